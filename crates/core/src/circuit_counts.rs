@@ -1,6 +1,7 @@
 //! Counts of circuits by state, kept up to date with each change, so that reading them is O(1).
 
 use crate::circuit::{Circuit, State};
+use crate::condition::Condition;
 use crate::mode::Mode;
 use crate::state::StateName;
 
@@ -25,6 +26,10 @@ pub struct CircuitCounts {
     pub metrics_only: u64,
     /// Adaptive circuits that admit only a share of the calls. They are part of the closed ones.
     pub shedding: u64,
+    /// Circuits with the condition [`Condition::Down`].
+    pub down: u64,
+    /// Circuits with the condition [`Condition::Limited`], without those that have only a ramp.
+    pub limited: u64,
 }
 
 impl CircuitCounts {
@@ -48,6 +53,11 @@ impl CircuitCounts {
         change(state, 1);
         if let State::HalfOpen { probes, .. } = &circuit.state {
             change(&mut self.permits, probes.permits.len() as u64);
+        }
+        match Condition::of(circuit.signs()) {
+            Condition::Down => change(&mut self.down, 1),
+            Condition::Limited => change(&mut self.limited, 1),
+            _ => {}
         }
         match circuit.mode() {
             Mode::Normal

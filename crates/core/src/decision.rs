@@ -75,6 +75,9 @@ pub enum Action {
         period_ms: Option<u64>,
     },
     /// Says who probes in the next half-open state, or in the current one.
+    ///
+    /// From feature level 10 on, it also applies during a stop: the clients that it names are
+    /// exempt from the share of the trickle.
     OrderProbes(ProbeOrder),
     /// Sets what a closed, adaptive circuit admits.
     Shed {
@@ -84,7 +87,7 @@ pub enum Action {
         /// [`MAX_LEASE_MS`](crate::limits::MAX_LEASE_MS) apply.
         lease_ms: u64,
     },
-    /// Ends the shedding, and its incident.
+    /// Ends the shedding. Its incident ends too, unless that of an outage has had no success yet.
     EndShedding,
     /// Lets the policy of the code follow the processes that run. It needs no controller.
     FollowRelease(ReleaseChoice),

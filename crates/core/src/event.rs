@@ -5,11 +5,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 mod details;
+mod names;
 
 pub use self::details::{DecidingRule, EventDetails, ModeChange, RuleKind, ShadowStates};
+pub use self::names::{EventName, EventSelector};
 
+use crate::condition::{Condition, Signs};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, PermitId};
+use crate::mode::Mode;
 use crate::named_enum::named_enum;
 use crate::shared_metadata::SharedMetadata;
 use crate::state::StateName;
@@ -137,8 +141,9 @@ named_enum! {
         /// It has stopped the fleet again, or has found another cause. Other changes of the share
         /// have no event.
         SheddingChanged = "shedding_changed",
-        /// It has admitted all calls for some seconds, or nobody has called it. A transition ends
-        /// the shedding without this event.
+        /// It has admitted all calls for some seconds, or nobody has called it. From feature level
+        /// 10 on, an outage also needs a success. A transition ends the shedding without this
+        /// event.
         SheddingEnded = "shedding_ended",
         /// A file's entry has changed for a circuit that is not registered: see
         /// [`EventDetails::layer_change`]. The event has no states.
@@ -248,67 +253,6 @@ impl EventSubkind {
     }
 }
 
-/// A name by which subscribers select events: the name of a kind or a subkind, or one of four
-/// others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventName {
-    /// Events of a kind, including those of its subkinds.
-    Kind(EventKind),
-    /// Events of a subkind.
-    Subkind(EventSubkind),
-    /// `state_change`: the state of a circuit changed.
-    StateChange,
-    /// `expiry`: the open period ended, and the circuit became half-open.
-    Expiry,
-    /// `cleanup`: a circuit was removed because it was idle.
-    Cleanup,
-}
-
-impl EventName {
-    /// Finds a name. `None`: it does not exist.
-    pub fn parse(name: &str) -> Option<Self> {
-        match name {
-            "state_change" => Some(Self::StateChange),
-            "expiry" => Some(Self::Expiry),
-            "cleanup" => Some(Self::Cleanup),
-            "connection_registered" => Some(Self::Kind(EventKind::Registration)),
-            _ => {
-                let mut kinds = EventKind::ALL.into_iter();
-                let mut subkinds = EventSubkind::ALL.into_iter();
-                let kind = kinds.find(|kind| kind.name() == name).map(Self::Kind);
-                kind.or_else(|| subkinds.find(|kind| kind.name() == name).map(Self::Subkind))
-            }
-        }
-    }
-
-    /// All names, for errors.
-    pub fn names() -> impl Iterator<Item = &'static str> {
-        let others = ["state_change", "expiry", "cleanup", "connection_registered"];
-        let kinds = EventKind::ALL.into_iter().map(EventKind::name);
-        let subkinds = EventSubkind::ALL.into_iter().map(EventSubkind::name);
-        kinds.chain(subkinds).chain(others)
-    }
-
-    /// Whether this name selects [reports](Event::is_report).
-    pub fn selects_reports(self) -> bool {
-        matches!(
-            self,
-            Self::Kind(EventKind::Success | EventKind::Failure) | Self::Subkind(EventSubkind::CallsReported)
-        )
-    }
-
-    /// Whether this name selects `event`.
-    pub fn selects(self, event: &Event) -> bool {
-        match self {
-            Self::Kind(kind) => event.kind == kind,
-            Self::Subkind(subkind) => event.subkind == Some(subkind),
-            Self::StateChange => event.changes_state(),
-            Self::Expiry => event.kind == EventKind::CircuitHalfOpened && event.cause == Cause::Expiry,
-            Self::Cleanup => event.kind == EventKind::ConnectionRemoved,
-        }
-    }
-}
-
 impl Event {
     /// The name of the subkind or kind, in filters, on the command line and in the documentation.
     pub fn type_name(&self) -> &'static str {
@@ -343,6 +287,37 @@ impl Event {
         matches!((self.previous_state, self.new_state), (Some(before), Some(after)) if before != after)
     }
 
+    /// The condition of the circuit after an event with which its fleet begins or ends to reject
+    /// calls, or with which a mode begins or ends. `None`: it is another event.
+    ///
+    /// Events do not follow the recent calls or a ramp, so the end is always
+    /// [`Condition::Healthy`]. The events between open and half-open have no condition.
+    pub fn condition(&self) -> Option<Condition> {
+        use EventSubkind::{ModeChanged, SheddingChanged, SheddingEnded, SheddingStarted};
+        let details = self.details.as_deref();
+        let is_closed = |state: Option<StateName>| state.is_none_or(|state| state == StateName::Closed);
+        let has_incident = details.is_some_and(|details| details.incident.is_some());
+        let is_change = match self.subkind {
+            Some(ModeChanged) => true,
+            Some(SheddingStarted | SheddingChanged | SheddingEnded) => details?.shadow.is_none(),
+            Some(_) => false,
+            None => has_incident || is_closed(self.previous_state) != is_closed(self.new_state),
+        };
+        if !is_change {
+            return None;
+        }
+        let shedding = details.and_then(|details| details.shedding.as_deref());
+        let shedding = shedding.filter(|_| self.subkind != Some(SheddingEnded));
+        let signs = Signs {
+            mode: (details.and_then(|details| details.mode)).map_or(Mode::Normal, |change| change.mode),
+            state: self.new_state.unwrap_or(StateName::Closed),
+            is_stopped: shedding.is_some_and(|shedding| shedding.seems_stopped()),
+            is_limited: shedding.is_some(),
+            is_failing: false,
+        };
+        (details.and_then(|details| details.condition)).or(Some(Condition::of(signs)))
+    }
+
     /// The size of the event, as `max_event_bytes` limits it: the bytes of its texts, and a
     /// constant for the rest. It is computed from replicated values only, so that all nodes drop
     /// the same events.
@@ -353,19 +328,5 @@ impl Event {
             + self.metadata.cost_bytes()
             + self.details.as_ref().map_or(0, |details| details.cost_bytes());
         160 + texts as u64
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_listed_name_selects_events() {
-        let names: Vec<_> = EventName::names().collect();
-        assert_eq!(names.len(), EventKind::ALL.len() + EventSubkind::ALL.len() + 4);
-        for name in names {
-            assert!(EventName::parse(name).is_some(), "{name}");
-        }
     }
 }

@@ -15,6 +15,7 @@ pub mod circuit;
 pub mod circuit_counts;
 pub mod codec;
 pub mod command;
+pub mod condition;
 pub mod cursor;
 pub mod decision;
 pub mod deployment;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::report::Totals;
 
 use crate::access::Rights;
+use crate::condition::Condition;
 use crate::ids::{CircuitName, Name};
 use crate::incident::Incident;
 use crate::mode::{Mode, ModeStatus};
@@ -95,6 +96,10 @@ pub struct CircuitStatus {
     /// The limit of running calls that belongs to the shedding.
     #[serde(with = "crate::feature_level::since_9")]
     pub limit: Option<RunningLimit>,
+    /// How the circuit is doing. A status from a node has it. One from a state machine does not,
+    /// because the condition also depends on the recent calls.
+    #[serde(skip)]
+    pub condition: Option<Condition>,
 }
 
 impl CircuitStatus {

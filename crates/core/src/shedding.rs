@@ -1,6 +1,8 @@
 //! Shedding: with the option `adaptive`, a closed circuit admits only a share of the calls, or
 //! limits those that run.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::limits::MAX_CALL_MS;
@@ -9,8 +11,11 @@ use crate::time::ClusterTime;
 
 /// The share of all calls, in millionths.
 pub const ALL_CALLS: u32 = 1_000_000;
-/// After how many milliseconds a rejected call can be tried again. Each call is decided by chance.
+/// After how many milliseconds a rejected call can be tried again, unless the fleet is stopped.
 pub const RETRY_AFTER_MS: u64 = 100;
+/// That time during a stop is `min(FIRST + age / 4, LONGEST)`, like the pauses of the trickle.
+const FIRST_STOP_RETRY_MS: u64 = 1000;
+const LONGEST_STOP_RETRY_MS: u64 = 5000;
 /// With `adaptive`, a client that decides alone probes at least this often, in milliseconds.
 pub const MAX_PAUSE_MS: u64 = 3000;
 
@@ -40,6 +45,37 @@ impl Shedding {
     pub fn rejects_calls(&self) -> bool {
         self.share_ppm < ALL_CALLS
     }
+
+    /// Whether it stops the fleet, for a reader that has only this value. It also takes the first
+    /// moments of a recovery for a stop.
+    pub fn seems_stopped(&self) -> bool {
+        self.cause == SheddingCause::Outage && self.rejects_calls()
+    }
+
+    /// The same shedding with all calls admitted.
+    pub(crate) fn lifted(self) -> Self {
+        Self {
+            share_ppm: ALL_CALLS,
+            ..self
+        }
+    }
+
+    /// The time between two calls of a stop's trickle, in milliseconds. Most are shorter.
+    pub(crate) fn stop_retry_after_ms(&self, now: ClusterTime) -> u64 {
+        (FIRST_STOP_RETRY_MS + self.since.ms_until(now) / 4).min(LONGEST_STOP_RETRY_MS)
+    }
+}
+
+/// What a caller learns whose call a shedding rejects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rejection {
+    /// Whether the fleet is stopped, so that only a trickle passes.
+    pub is_down: bool,
+    /// After how many milliseconds to try again.
+    pub retry_after_ms: u64,
+    /// The reason of the last failure, if that belongs to the incident.
+    pub reason: Option<Arc<str>>,
 }
 
 /// What each client of a shedding circuit obeys in place of the share. Clients before 0.9.0 do not.

@@ -252,35 +252,36 @@ impl Node {
             }
         };
         let backups = Schedule::new(&config.backup);
-        let sources = Sources {
-            replica: replica.clone(),
-            backups: backups.clone(),
-            health: checks.clone(),
-            requests: stats.clone(),
-            subscribers: subscribers.clone(),
-            fleet: fleet.clone(),
-            connections: connections.clone(),
-            access: access.clone(),
-            security: security.clone(),
-            history: history.clone(),
-        };
-        let operations = Operations::new(checks.clone(), Arc::new(Metrics::new(&config, sources)));
         let api = Api::new(
             replica.clone(),
             normalize,
             notifier.clone(),
-            fleet,
+            fleet.clone(),
             history.clone(),
             node.webhooks.clone(),
             &config,
-            subscribers,
-            stats,
+            subscribers.clone(),
+            stats.clone(),
             quorum.clone(),
             node.end_streams.clone(),
             security.clone(),
             access.clone(),
             backups.clone(),
         );
+        let sources = Sources {
+            replica: replica.clone(),
+            backups: backups.clone(),
+            health: checks.clone(),
+            requests: stats,
+            subscribers,
+            fleet,
+            connections: connections.clone(),
+            access: access.clone(),
+            security: security.clone(),
+            history: history.clone(),
+            monitor: api.monitor(),
+        };
+        let operations = Operations::new(checks.clone(), Arc::new(Metrics::new(&config, sources)));
         let backups = backups.run(replica.clone(), api.backups());
         let sample = api.monitor().run();
         let rollouts = api.clone().follow_rollouts();

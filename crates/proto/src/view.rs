@@ -129,6 +129,15 @@ pub fn of_machine(
         Some((status, availability)) => v1::CircuitView {
             reason: availability.reason.as_deref().map(str::to_owned),
             status: Some(status_message(&status, now)),
+            rejection: (status.obeyed_shedding())
+                .and_then(|_| machine.health(name)?.rejection(now))
+                .map(|rejection| {
+                    Box::new(v1::ViewRejection {
+                        down: rejection.is_down,
+                        retry_after_ms: rejection.retry_after_ms,
+                        reason: rejection.reason.as_deref().map(str::to_owned),
+                    })
+                }),
             ..of_status(&status, now, sampling)
         },
         None => missing(&machine.global_config().1),
@@ -154,8 +163,8 @@ fn status_message(status: &CircuitStatus, now: ClusterTime) -> v1::Circuit {
     (&status).into()
 }
 
-/// The view of a registered circuit, without `name`, `tag`, `revision`, `reason`, `suspension` and
-/// `status`. `sampling`: `None` for a small fleet.
+/// The view of a registered circuit, without `name`, `tag`, `revision`, `reason`, `suspension`,
+/// `rejection` and `status`. `sampling`: `None` for a small fleet.
 pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Sampling>) -> v1::CircuitView {
     let (policy, shedding) = (&status.policy, status.obeyed_shedding());
     let hold_after = |max_attempts| {
@@ -296,6 +305,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         status,
         shedding,
         limit,
+        rejection,
     } = view;
     let mut tag = DefaultHasher::new();
     (context, admit, state, generation, reason, hold_after, slow_ms).hash(&mut tag);
@@ -308,6 +318,8 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         offline.map(|rules| rules.encode_to_vec()),
         shedding.as_ref().map(|shedding| shedding.encode_to_vec()),
         limit.map(|limit| limit.encode_to_vec()),
+        // Its time and its reason change too often, and arrive with the next limit.
+        rejection.as_ref().map(|rejection| rejection.down),
     )
         .hash(&mut tag);
     if let Some(status) = status {

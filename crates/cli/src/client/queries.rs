@@ -172,6 +172,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
         page_token: String::new(),
         consistency: args.consistency.map(ConsistencyArg::to_proto),
         selector: args.select.clone(),
+        conditions: Vec::new(),
     };
     let traffic = v1::ListTrafficRequest {
         selector: args.select.clone(),

@@ -154,6 +154,7 @@ impl Client {
     pub async fn list(&self, list: List) -> Result<Page, Error> {
         let selector = list.selector;
         let request = v1::ListRequest {
+            conditions: Vec::new(),
             scope: list.scope,
             states: list
                 .states

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use brama_core::command::{ClusterId, Command, PermitId};
 use brama_core::cursor;
-use brama_core::event::{Event, EventName};
+use brama_core::event::{Event, EventSelector};
 use brama_core::policy::Policy;
 use brama_core::query::ListQuery;
 use brama_core::reply::{Admission, BatchReply, Reply};
@@ -387,7 +387,7 @@ impl Events for Services {
         let names = names(&message.names)?;
         let events = message.events.iter().map(|name| {
             let problem = || status::invalid("events", &format!("has the unknown event {name:?}"));
-            EventName::parse(name).ok_or_else(problem)
+            EventSelector::parse(name).ok_or_else(problem)
         });
         let events: Vec<_> = events.collect::<Result<_, _>>()?;
         let scopes = message.scopes;

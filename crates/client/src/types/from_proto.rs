@@ -23,6 +23,7 @@ pub(crate) fn required(circuit: Option<v1::Circuit>) -> Result<CircuitStatus, Er
 
 pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
     Ok(CircuitStatus {
+        condition: Some(convert::condition_of(&circuit)),
         name: name(circuit.name)?,
         state: state(circuit.state)?,
         generation: circuit.generation,

@@ -321,7 +321,10 @@ impl Circuit {
             Some(FleetState::Level8(fleet)) if closes => fleet.on_closed(),
             Some(FleetState::Level8(fleet)) => fleet.on_outage(),
             Some(FleetState::Controlled(fleet)) => {
-                (fleet.wait, fleet.grace, fleet.shed) = (None, None, None);
+                if fleet.shed.is_some() {
+                    fleet.probe_order = None;
+                }
+                (fleet.wait, fleet.grace, fleet.shed, fleet.outage) = (None, None, None, None);
                 if closes {
                     (fleet.period_ms, fleet.probe_order) = (None, None);
                     // Clients forget a suspension with its generation, so each gets it again.

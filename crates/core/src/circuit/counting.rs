@@ -115,7 +115,7 @@ impl Circuit {
         if let Some(more) = &more {
             self.remember(more, rules.now);
             next_pause = self.follow_client(more, other_generation, reason, rules);
-            shedding = self.follow_adaptive(more, rules);
+            shedding = self.follow_adaptive(more, other_generation, rules);
         }
         let probe = item.permit.filter(|_| reporter.decides);
         if probe.is_some() && rules.level.remembers_returned_permits() {

@@ -29,6 +29,7 @@ impl Circuit {
     ) -> Option<Transition> {
         let rules = self.adapted(rules);
         let is_closed = self.state == State::Closed;
+        let takes_order = !is_closed || (rules.level.exempts_from_stops() && self.has_trickle());
         let fleet = self.controlled_mut()?;
         match (action, is_closed) {
             (
@@ -48,9 +49,9 @@ impl Circuit {
             (Action::Open { rule, period_ms }, true) => {
                 return self.open_by_decision(rule.as_ref(), *period_ms, rules, effect);
             }
-            (Action::OrderProbes(order), false) => fleet.probe_order = Some(order.clone()),
+            (Action::OrderProbes(order), _) if takes_order => fleet.probe_order = Some(order.clone()),
             (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
-            (Action::EndShedding, true) => self.end_shedding(effect),
+            (Action::EndShedding, true) => self.end_shedding(rules, effect),
             _ => {}
         }
         None

@@ -1,13 +1,18 @@
 //! The part of the state machine in the option `adaptive`. It stores what the controller admits,
 //! and ends that with its lease. While deciding clients report, `max_attempts` opens nothing here.
+//!
+//! Silence is no recovery: after the stop for an outage, only a success ends the incident. Until
+//! then, the end of the shedding only lets all calls pass.
 
 use super::rule_input::RuleInput;
 use super::rules::RuleEffect;
 use super::{Circuit, Rules};
+use crate::condition::Signs;
 use crate::decision::Shed;
 use crate::event::EventSubkind;
 use crate::limits::{MAX_LEASE_MS, SESSION_IDLE_MS};
-use crate::shedding::{ALL_CALLS, RunningLimit, Shedding};
+use crate::rules::fleet::Controlled;
+use crate::shedding::{RunningLimit, Shedding, SheddingCause};
 
 /// For this long after a success, in milliseconds, a `retry_after` means a quota and no outage.
 const QUOTA_MS: u64 = 2000;
@@ -19,6 +24,15 @@ pub(crate) struct SheddingChange {
     pub(crate) shedding: Shedding,
 }
 
+impl SheddingChange {
+    fn end_of(shedding: Shedding) -> Self {
+        Self {
+            subkind: EventSubkind::SheddingEnded,
+            shedding: shedding.lifted(),
+        }
+    }
+}
+
 impl Circuit {
     fn shed(&self) -> Option<&Shed> {
         self.controlled()?.shed.as_deref().map(|(shed, _)| shed)
@@ -28,7 +42,27 @@ impl Circuit {
     pub(crate) fn shedding(&self) -> Option<Shedding> {
         self.shed()
             .map(|shed| shed.shedding)
+            .or_else(|| self.controlled()?.outage.as_deref().copied())
             .or_else(|| self.shedding_8())
+    }
+
+    /// Whether it admits only a trickle, also underneath a mode.
+    pub(crate) fn has_trickle(&self) -> bool {
+        match self.controlled() {
+            Some(_) => self.shed().is_some_and(|shed| shed.is_stopped),
+            None => self.shedding_8().is_some_and(|shedding| shedding.seems_stopped()),
+        }
+    }
+
+    /// The facts for its condition, without a ramp and without failures.
+    pub(crate) fn signs(&self) -> Signs {
+        Signs {
+            mode: self.mode(),
+            state: self.shown_name(),
+            is_stopped: self.has_trickle() || self.controlled().is_some_and(|fleet| fleet.outage.is_some()),
+            is_limited: self.shedding().is_some(),
+            is_failing: false,
+        }
     }
 
     /// Also underneath a mode.
@@ -47,10 +81,11 @@ impl Circuit {
     }
 
     /// Follows any item, also a late one. Returns the end of the shedding if the policy is no
-    /// longer adaptive.
+    /// longer adaptive, or if the incident has only waited for this success.
     pub(super) fn follow_adaptive(
         &mut self,
         input: &RuleInput<'_>,
+        is_late: bool,
         rules: Rules<'_>,
     ) -> Option<SheddingChange> {
         let Some(fleet) = self.controlled_mut() else {
@@ -63,7 +98,9 @@ impl Circuit {
         if input.reporter.decides {
             fleet.adaptive_at = Some(rules.now);
         }
-        None
+        let has_success = !is_late && input.ended().summary.successes > 0;
+        let outage = fleet.outage.take_if(|_| has_success)?;
+        fleet.shed.is_none().then(|| SheddingChange::end_of(*outage))
     }
 
     /// Whether a `retry_after` is left to the controller, because other calls succeed.
@@ -86,22 +123,29 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) {
-        let (before, mut shed) = (self.shed().copied(), shed.bounded());
+        let was_stopped = self.shed().is_some_and(|before| before.is_stopped);
+        let (before, mut shed) = (self.shedding(), shed.bounded());
         let Some(fleet) = self.controlled_mut().filter(|_| rules.policy.adaptive) else {
-            return self.end_shedding(effect);
+            return self.end_shedding(rules, effect);
         };
-        shed.shedding.since = before.map_or(rules.now, |before| before.shedding.since);
+        shed.shedding.since = before.map_or(rules.now, |before| before.since);
         fleet.shed = Some(Box::new((shed, rules.now.plus_ms(lease_ms.min(MAX_LEASE_MS)))));
-        let stops = shed.is_stopped && !before.is_some_and(|before| before.is_stopped);
+        if !shed.is_stopped {
+            fleet.probe_order = None;
+        }
+        let stops = shed.is_stopped && !was_stopped;
+        if shed.shedding.cause != SheddingCause::Outage {
+            fleet.outage = None;
+        } else if stops && rules.level.outages_await_success() {
+            fleet.outage = Some(Box::new(shed.shedding.lifted()));
+        }
         if stops {
             fleet.suspended.clear();
             self.generation += 1;
         }
         let subkind = match before {
             None => EventSubkind::SheddingStarted,
-            Some(before) if stops || before.shedding.cause != shed.shedding.cause => {
-                EventSubkind::SheddingChanged
-            }
+            Some(before) if stops || before.cause != shed.shedding.cause => EventSubkind::SheddingChanged,
             Some(_) => return,
         };
         let effect = effect.get_or_insert_default();
@@ -113,28 +157,30 @@ impl Circuit {
     }
 
     /// Applies [`Action::EndShedding`](crate::decision::Action::EndShedding).
-    pub(super) fn end_shedding(&mut self, effect: &mut Option<Box<RuleEffect>>) {
-        if let Some(ended) = self.take_shed() {
+    pub(super) fn end_shedding(&mut self, rules: Rules<'_>, effect: &mut Option<Box<RuleEffect>>) {
+        let awaits_success = |fleet: &&mut Controlled| fleet.outage.is_some() && rules.policy.adaptive;
+        if let Some(fleet) = self.controlled_mut().filter(awaits_success) {
+            (fleet.shed, fleet.probe_order) = (None, None);
+        } else if let Some(ended) = self.take_shed() {
             effect.get_or_insert_default().shedding = Some(ended);
         }
     }
 
     fn take_shed(&mut self) -> Option<SheddingChange> {
-        let (shed, _) = *self.controlled_mut()?.shed.take()?;
-        Some(SheddingChange {
-            subkind: EventSubkind::SheddingEnded,
-            shedding: Shedding {
-                share_ppm: ALL_CALLS,
-                ..shed.shedding
-            },
-        })
+        let fleet = self.controlled_mut()?;
+        let (shed, outage) = (fleet.shed.take(), fleet.outage.take());
+        let ended = shed
+            .map(|shed| shed.0.shedding)
+            .or(outage.map(|outage| *outage))?;
+        fleet.probe_order = None;
+        Some(SheddingChange::end_of(ended))
     }
 
     /// Ends a shedding that no decision has renewed.
     pub(super) fn end_lease(&mut self, rules: Rules<'_>, effect: &mut Option<Box<RuleEffect>>) {
         let shed = self.controlled().and_then(|fleet| fleet.shed.as_deref());
         if shed.is_some_and(|(_, ends_at)| *ends_at <= rules.now) {
-            self.end_shedding(effect);
+            self.end_shedding(rules, effect);
         }
     }
 }

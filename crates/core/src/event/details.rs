@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::TokenInfo;
 use crate::caller::{Caller, ClientName};
+use crate::condition::Condition;
 use crate::ids::Name;
 use crate::incident::Incident;
 use crate::layers::LayerChange;
@@ -81,6 +82,10 @@ pub struct EventDetails {
     /// With `by_registration`: the event is in the audit, because a layer has changed.
     #[serde(with = "crate::feature_level::since_9")]
     pub audited: bool,
+    /// `SheddingStarted`, `SheddingChanged` and `ModeChanged` of a circuit with a shedding: its
+    /// condition afterwards. Read it with [`Event::condition`](super::Event::condition).
+    #[serde(with = "crate::feature_level::since_10")]
+    pub condition: Option<Condition>,
 }
 
 /// A change of a circuit's mode.

@@ -33,12 +33,14 @@ pub struct ControlledCircuit<'a> {
     pub suspended: &'a BTreeMap<u128, Suspended>,
     /// When the current or the next half-open state begins.
     pub half_opens_at: Option<ClusterTime>,
-    /// The order of probes of that state.
+    /// The order of probes of that state, or of a stop.
     pub probe_order: Option<&'a ProbeOrder>,
     /// The last open period in milliseconds, if the controller has chosen it.
     pub period_ms: Option<u64>,
     /// What it admits, and when that ends without another decision.
     pub shed: Option<(Shed, ClusterTime)>,
+    /// Whether an order of probes applies during a stop.
+    pub exempts_from_stops: bool,
 }
 
 impl Machine {
@@ -77,6 +79,7 @@ impl Machine {
             waiting: circuit.waiting(resolved.rules(self.state.feature_level, self.state.time, draw)),
             grace_ends_at: fleet.grace.map(|grace| grace.ends_at),
             shed: fleet.shed.as_deref().copied(),
+            exempts_from_stops: self.state.feature_level.exempts_from_stops(),
             suspended: &fleet.suspended,
             half_opens_at: circuit
                 .expires_at()

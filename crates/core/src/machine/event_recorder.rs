@@ -6,6 +6,7 @@ use super::digest::Digest;
 use crate::apply_counters::ApplyCounters;
 use crate::caller::ClientName;
 use crate::circuit::Circuit;
+use crate::condition::Condition;
 use crate::event::{Event, EventSubkind};
 use crate::event_log::EventLog;
 use crate::feature_level::FeatureLevel;
@@ -58,6 +59,13 @@ impl<'a> EventRecorder<'a> {
             && let Some(incident) = circuit.follow_incident(&event, failures)
         {
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
+        }
+        if self.level.records_conditions()
+            && circuit.shedding().is_some()
+            && event.subkind.is_some()
+            && event.condition().is_some()
+        {
+            event.details.get_or_insert_default().condition = Some(Condition::of(circuit.signs()));
         }
         self.follow_outages(circuit, &event);
         self.webhooks.notify(&event, circuit, &followers, self.level);

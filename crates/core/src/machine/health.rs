@@ -2,19 +2,23 @@
 
 use super::Machine;
 use crate::circuit::Circuit;
+use crate::condition::{Condition, Signs};
 use crate::event::{Event, EventSubkind};
 use crate::ids::CircuitName;
 use crate::incident::Incident;
 use crate::mode::Mode;
 use crate::report::Totals;
 use crate::selector::Selector;
-use crate::shedding::{RunningLimit, Shedding};
+use crate::shedding::{RETRY_AFTER_MS, Rejection, RunningLimit, Shedding};
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
-/// A view of a registered circuit. Each method is O(1).
+/// A failure this many milliseconds before an incident can still have caused it.
+const BEFORE_INCIDENT_MS: u64 = 30_000;
+
+/// A view of a registered circuit. Its methods resolve no policy, and copy no table.
 #[derive(Clone, Copy, Debug)]
-pub struct CircuitHealth<'a>(&'a Circuit);
+pub struct CircuitHealth<'a>(pub(super) &'a Circuit);
 
 impl<'a> CircuitHealth<'a> {
     /// The name of the circuit.
@@ -30,6 +34,59 @@ impl<'a> CircuitHealth<'a> {
     /// What decides about its calls.
     pub fn mode(self) -> Mode {
         self.0.mode()
+    }
+
+    /// Its condition at `now`. `calls_fail`: whether its recent calls fail or are slow, which only
+    /// a node knows.
+    pub fn condition(self, now: ClusterTime, calls_fail: bool) -> Condition {
+        let signs = self.0.signs();
+        let fleet = self.0.fleet().filter(|fleet| fleet.suspended_count() > 0);
+        Condition::of(Signs {
+            is_limited: signs.is_limited || self.0.ramp_ends_at(now).is_some(),
+            is_failing: calls_fail
+                || fleet.is_some_and(|fleet| fleet.suspended().any(|(_, own)| own.lasts(now))),
+            ..signs
+        })
+    }
+
+    /// What a caller learns whose call its shedding rejects. `None`: that rejects no calls.
+    pub fn rejection(self, now: ClusterTime) -> Option<Rejection> {
+        let shedding = self.shedding().filter(|_| self.admitted_share() < 1.0)?;
+        let is_down = self.0.has_trickle();
+        let is_of_incident = |at: ClusterTime| at.plus_ms(BEFORE_INCIDENT_MS) >= shedding.since;
+        Some(Rejection {
+            is_down,
+            retry_after_ms: match is_down {
+                true => shedding.stop_retry_after_ms(now),
+                false => RETRY_AFTER_MS,
+            },
+            reason: (self.0.last_reason.clone())
+                .filter(|_| self.last_failure_at().is_some_and(is_of_incident)),
+        })
+    }
+
+    /// The sessions of the clients that are exempt from the share of its stop.
+    pub fn exempt_clients(self) -> impl Iterator<Item = u128> + 'a {
+        let fleet = self.0.controlled().filter(|_| self.admitted_share() < 1.0);
+        let order = fleet.and_then(|fleet| fleet.probe_order.as_ref());
+        order
+            .into_iter()
+            .flat_map(|order| order.delays_ms.keys().copied())
+    }
+
+    /// Its generation, which rises with each transition and each stop.
+    pub fn generation(self) -> u64 {
+        self.0.generation
+    }
+
+    /// Its consecutive failures.
+    pub fn failure_count(self) -> u32 {
+        self.0.longest_run()
+    }
+
+    /// When the state by its policy last changed.
+    pub fn changed_at(self) -> ClusterTime {
+        self.0.changed_at
     }
 
     /// The incident that lasts.

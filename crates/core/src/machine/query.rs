@@ -1,6 +1,6 @@
 //! Reads the state.
 
-use super::Machine;
+use super::{CircuitHealth, Machine};
 use crate::circuit::{Circuit, ShownState, State};
 use crate::circuit_counts::CircuitCounts;
 use crate::event_log::KeptEvent;
@@ -82,11 +82,21 @@ impl Machine {
             shedding: circuit.shedding().filter(|_| policy.adaptive),
             limit: circuit.running_limit().filter(|_| policy.adaptive),
             policy,
+            condition: None,
         }
     }
 
     /// The circuits that match a query, ordered by name.
     pub fn list(&self, query: &ListQuery) -> Vec<CircuitStatus> {
+        self.list_where(query, |_| true)
+    }
+
+    /// As [`Machine::list`], with only the circuits for which `is_wanted` holds.
+    pub fn list_where(
+        &self,
+        query: &ListQuery,
+        is_wanted: impl Fn(CircuitHealth<'_>) -> bool,
+    ) -> Vec<CircuitStatus> {
         let in_scope = |name: &CircuitName| {
             let scope = query.scope.as_deref();
             scope.is_none_or(|scope| name.scope.as_deref().unwrap_or_default() == scope)
@@ -101,7 +111,7 @@ impl Machine {
             .filter(|(name, _)| name.identifier.starts_with(&query.identifier_prefix))
             .filter_map(|(_, id)| self.circuits.get(id))
             .filter(|circuit| query.states.is_empty() || query.states.contains(&circuit.shown_name()))
-            .filter(|circuit| circuit.matches(&query.selector))
+            .filter(|circuit| circuit.matches(&query.selector) && is_wanted(CircuitHealth(circuit)))
             .take(query.limit)
             .map(|circuit| self.status_from(circuit))
             .collect()

@@ -9,6 +9,7 @@ use crate::circuit::{MetRule, Reporter, level_8};
 use crate::decision::{ProbeOrder, Shed};
 use crate::feature_level::coding_level;
 use crate::limits::SESSION_IDLE_MS;
+use crate::shedding::Shedding;
 use crate::time::ClusterTime;
 
 /// Two others besides any reporter.
@@ -38,12 +39,16 @@ pub(crate) struct Controlled {
     pub(crate) grace: Option<Grace>,
     /// The last open period of this outage in milliseconds, if the controller has chosen it.
     pub(crate) period_ms: Option<u64>,
-    /// It lasts until the circuit opens again or closes.
+    /// It lasts until the circuit opens again or closes, or until its stop ends.
     pub(crate) probe_order: Option<ProbeOrder>,
     /// The last report of a deciding client, while the policy is adaptive.
     pub(crate) adaptive_at: Option<ClusterTime>,
     /// What the closed circuit admits, and the end of that lease.
     pub(crate) shed: Option<Box<(Shed, ClusterTime)>>,
+    /// Set from the stop for an outage until a call succeeds. It outlasts `shed`, and is then the
+    /// shedding of the circuit: all calls pass, and the incident lasts.
+    #[serde(with = "crate::feature_level::since_10")]
+    pub(crate) outage: Option<Box<Shedding>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -126,11 +131,12 @@ impl Controlled {
     /// A summary of `adaptive` for the state hash. The limit follows from commands.
     pub(crate) fn adaptive_words(&self) -> Option<[u64; 3]> {
         let reported_at = self.adaptive_at.map_or(0, ClusterTime::as_micros);
+        let outage = u64::from(self.outage.is_some()) << 63;
         let Some((shed, ends_at)) = self.shed.as_deref() else {
-            return self.adaptive_at.map(|_| [reported_at, 0, 0]);
+            return self.adaptive_at.map(|_| [reported_at, outage, 0]);
         };
         let flags = u64::from(shed.limit.is_some()) << 1 | u64::from(shed.is_stopped);
-        let admitted = u64::from(shed.shedding.share_ppm) << 2 | flags;
+        let admitted = u64::from(shed.shedding.share_ppm) << 2 | flags | outage;
         Some([reported_at, admitted, ends_at.as_micros()])
     }
 

@@ -15,7 +15,7 @@ use tokio::time::{Duration, Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
 use brama_core::Machine;
-use brama_core::event::{Event, EventName};
+use brama_core::event::{Event, EventSelector};
 use brama_core::event_log::KeptEvent;
 use brama_core::mutants::{self, Mutant};
 use brama_core::name::{CircuitName, Name};
@@ -55,7 +55,7 @@ pub(crate) struct EventFilters {
     /// The selected scopes; all if empty. `None` selects circuits without a scope.
     pub(crate) scopes: HashSet<Option<Name>>,
     /// The selected event names; all if empty.
-    pub(crate) events: Vec<EventName>,
+    pub(crate) events: Vec<EventSelector>,
     pub(crate) filter: Option<Filter>,
     pub(crate) selector: Option<Selector>,
     /// The subscriber, if it may see only some events.

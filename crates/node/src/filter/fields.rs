@@ -7,6 +7,7 @@ use cel::Value;
 
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
+use brama_core::condition::Condition;
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates,
 };
@@ -16,7 +17,7 @@ use brama_core::report::{ReportDetails, Summary};
 use brama_core::{ClusterTime, SharedMetadata};
 
 /// The names of the fields of `event`.
-pub(super) const NAMES: [&str; 25] = [
+pub(super) const NAMES: [&str; 26] = [
     "revision",
     "time",
     "scope",
@@ -24,6 +25,7 @@ pub(super) const NAMES: [&str; 25] = [
     "type",
     "previous_state",
     "new_state",
+    "condition",
     "failure_count",
     "cause",
     "reason",
@@ -99,6 +101,7 @@ pub(super) fn of(event: &Event) -> Value {
         text(event.type_name()),
         state(event.previous_state),
         state(event.new_state),
+        optional(event.condition().map(Condition::name)),
         number(event.failure_count.into()),
         text(event.cause.name()),
         optional(event.reason.as_deref()),

@@ -11,12 +11,15 @@ use super::LocalState;
 pub(super) struct Admitted {
     pub(super) share: f64,
     limit: Option<RunningLimit>,
+    /// The number of clients that are exempt from the share of a stop.
+    exempt: usize,
 }
 
 impl Admitted {
     pub(super) const ALL: Self = Self {
         share: 1.0,
         limit: None,
+        exempt: 0,
     };
 
     pub(super) fn read(replica: &impl LocalState, name: &CircuitName) -> Self {
@@ -27,12 +30,14 @@ impl Admitted {
             circuit.map_or(Self::ALL, |circuit| Self {
                 share: circuit.admitted_share(),
                 limit: circuit.running_limit(),
+                exempt: circuit.exempt_clients().count(),
             })
         })
     }
 
-    pub(super) fn of_view(view: &v1::CircuitView) -> Self {
+    pub(super) fn of_view(view: &v1::CircuitView, exempt: usize) -> Self {
         Self {
+            exempt,
             share: view.shedding.as_ref().map_or(1.0, |shedding| shedding.share),
             limit: view.limit.map(Into::into),
         }

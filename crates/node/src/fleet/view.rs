@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use brama_core::CircuitName;
 use brama_core::event::Event;
+use brama_core::machine::CircuitHealth;
 use brama_proto::v1;
 use brama_proto::view::{self, Sampling};
 
@@ -42,6 +43,8 @@ pub(super) struct View {
     unregistered_at: Option<u64>,
     /// Whether the views of single clients can have a suspension.
     pub(super) has_suspended_clients: bool,
+    /// The sessions of the clients that are exempt from the share of a stop.
+    exempt: Vec<u128>,
     /// Whether it has rates in a window of calls, and whether that is strained.
     pub(super) has_call_window: bool,
     pub(super) is_strained: bool,
@@ -153,10 +156,11 @@ impl Known {
         let suspended = view.suspended(replica, name, sessions);
         (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
         self.only_picks = view.only_picks && suspended.is_none();
-        if self.has_tag(&suspended.as_ref().unwrap_or(&view.message).tag) {
+        let own = suspended.or_else(|| view.exempted(sessions));
+        if self.has_tag(&own.as_ref().unwrap_or(&view.message).tag) {
             return None;
         }
-        let message = suspended.unwrap_or_else(|| view.message.clone());
+        let message = own.unwrap_or_else(|| view.message.clone());
         self.tag = parse_tag(&message.tag);
         if view.status.is_some() {
             self.seen = message.revision;
@@ -171,7 +175,16 @@ impl Known {
 
 impl View {
     pub(super) fn admitted(&self) -> Admitted {
-        Admitted::of_view(&self.message)
+        Admitted::of_view(&self.message, self.exempt.len())
+    }
+
+    /// The message for the client with these sessions, if it is exempt from the share of a stop.
+    fn exempted(&self, sessions: &[u128]) -> Option<v1::CircuitView> {
+        sessions.iter().find(|session| self.exempt.contains(session))?;
+        let mut message = self.message.clone();
+        message.limit.as_mut()?.share = 1.0;
+        message.tag = view::tag(&message, &self.message.tag);
+        Some(message)
     }
 
     /// The message for the client with these sessions, if it has a suspension.
@@ -237,7 +250,12 @@ pub(super) fn build(
         if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
             calm::stop_picking(report);
         }
+        let stopped = message.limit.and_then(|_| machine.health(name));
         let built = View {
+            exempt: stopped
+                .into_iter()
+                .flat_map(CircuitHealth::exempt_clients)
+                .collect(),
             only_picks,
             can_be_calm,
             is_calm,

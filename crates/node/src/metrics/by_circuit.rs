@@ -2,17 +2,20 @@
 
 use std::collections::BinaryHeap;
 use std::fmt;
+use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 
 use brama_core::access::Rights;
 use brama_core::circuit::StateName;
+use brama_core::condition::Condition;
 use brama_core::machine::CircuitHealth;
 use brama_core::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, Machine};
 
 use super::encoder::Encoder;
 use super::{Format, Groups};
+use crate::monitor::Conditions;
 
 /// A closed circuit counts as unhealthy for this long after a failure.
 const FAILING_MS: u64 = 5 * 60_000;
@@ -21,6 +24,7 @@ const FAILING_MS: u64 = 5 * 60_000;
 /// `machine` is a frozen one, and it runs on a thread for blocking work.
 pub(super) fn render(
     machine: Machine,
+    conditions: Arc<Conditions>,
     now: ClusterTime,
     rights: Rights,
     limit: usize,
@@ -33,7 +37,7 @@ pub(super) fn render(
             .into_iter()
             .filter_map(|name| machine.health(name))
             .collect();
-        write(encoder, &circuits, omitted)
+        write(encoder, &circuits, |circuit| conditions.of(circuit, now), omitted)
     });
     format.encode(&registry)
 }
@@ -79,7 +83,12 @@ fn choose<'a>(
     )
 }
 
-fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64) -> fmt::Result {
+fn write(
+    encoder: &mut Encoder<'_>,
+    circuits: &[CircuitHealth<'_>],
+    condition_of: impl Fn(CircuitHealth<'_>) -> Condition,
+    omitted: u64,
+) -> fmt::Result {
     let rows = || {
         circuits.iter().map(|circuit| {
             let name = circuit.name();
@@ -90,6 +99,12 @@ fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64
             )
         })
     };
+    encoder.gauges(
+        "brama_circuit_condition",
+        "1 for the condition of the circuit; the other conditions have no series",
+        ["scope", "circuit", "condition"],
+        rows().map(|(scope, name, circuit)| ([scope, name, condition_of(circuit).name()], true)),
+    )?;
     encoder.gauges(
         "brama_circuit_state",
         "1 for the state of the circuit that clients obey",
@@ -143,7 +158,7 @@ fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64
     )?;
     encoder.gauges(
         "brama_circuit_stopped_clients",
-        "Clients that have stopped calling because the failures are their own; only if there are any",
+        "Clients that are suspended because the failures are their own; only if there are any",
         ["scope", "circuit"],
         rows()
             .map(|(scope, name, circuit)| ([scope, name], circuit.suspended_clients()))

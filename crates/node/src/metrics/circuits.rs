@@ -5,15 +5,18 @@ use std::fmt;
 use brama_core::FeatureLevel;
 use brama_core::apply_counters::ApplyCounters;
 use brama_core::circuit_counts::CircuitCounts;
+use brama_core::condition::Condition;
 use brama_core::limits::Limits;
 use brama_raft::Replica;
 
 use super::encoder::{Encoder, Number, Scale};
+use crate::monitor::Conditions;
 
-pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica) -> fmt::Result {
+pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica, conditions: &Conditions) -> fmt::Result {
     let now = replica.now();
     // One read, so that the values are consistent. It copies a few hundred bytes.
     let values = replica.read(|machine| Values {
+        conditions: conditions.counts(machine),
         circuit_counts: machine.circuit_counts(),
         bulk_commands: machine.bulk_commands(),
         apply_counters: machine.apply_counters().clone(),
@@ -52,6 +55,7 @@ pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica) -> fmt::Result
 }
 
 struct Values {
+    conditions: [(Condition, u64); 5],
     circuit_counts: CircuitCounts,
     bulk_commands: u64,
     apply_counters: ApplyCounters,
@@ -76,6 +80,14 @@ fn state(encoder: &mut Encoder<'_>, values: &Values) -> fmt::Result {
         shedding,
         ..
     } = values.circuit_counts;
+    encoder.gauges(
+        "brama_circuits_by_condition",
+        "Registered circuits in each condition",
+        ["condition"],
+        values
+            .conditions
+            .map(|(condition, count)| ([condition.name()], count)),
+    )?;
     encoder.gauges(
         "brama_circuits",
         "Registered circuits",

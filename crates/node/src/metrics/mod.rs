@@ -57,6 +57,7 @@ use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
 use crate::health::Health;
 use crate::history::NodeHistory;
+use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::server::connection_limit::ConnectionLimit;
 use crate::server::request_stats::RequestStats;
@@ -90,9 +91,9 @@ impl Format {
 }
 
 /// All metrics of a node.
-#[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,
+    monitor: Monitor,
     /// The duration of the last scrape in microseconds.
     scrape_micros: Arc<AtomicU64>,
 }
@@ -109,6 +110,7 @@ pub(crate) struct Sources {
     pub(crate) security: Security,
     pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) history: NodeHistory,
+    pub(crate) monitor: Monitor,
 }
 
 impl Metrics {
@@ -125,6 +127,7 @@ impl Metrics {
             security,
             access,
             history,
+            monitor,
         } = sources;
         let scrape_micros = Arc::new(AtomicU64::new(0));
         let mut registry = Registry::default();
@@ -133,8 +136,10 @@ impl Metrics {
         let process = Process::new(config, replica.clone());
         add.group("process", move |encoder| process.write(encoder));
         add.group("health", move |encoder| health::write(encoder, &health));
-        let source = replica.clone();
-        add.group("circuits", move |encoder| circuits::write(encoder, &source));
+        let (source, of_calls) = (replica.clone(), monitor.clone());
+        add.group("circuits", move |encoder| {
+            circuits::write(encoder, &source, &of_calls.conditions())
+        });
         let source = replica.clone();
         add.group("raft", move |encoder| raft::write(encoder, &source));
         let source = replica.clone();
@@ -163,6 +168,7 @@ impl Metrics {
         });
         Self {
             registry,
+            monitor,
             scrape_micros,
         }
     }
@@ -179,21 +185,22 @@ impl Metrics {
         self.scrape_micros.store(micros, Relaxed);
         Ok(page)
     }
-}
 
-/// The metrics of at most `limit` circuits that `rights` include. Reads all circuits, so it must
-/// run on a thread for blocking work.
-///
-/// # Errors
-/// See [`Metrics::render`].
-pub(crate) fn render_circuits(
-    replica: &Replica,
-    rights: Rights,
-    limit: usize,
-    format: Format,
-) -> Result<String, fmt::Error> {
-    let machine = replica.read(Machine::freeze).reader();
-    by_circuit::render(machine, replica.now(), rights, limit, format)
+    /// The metrics of at most `limit` circuits that `rights` include. Reads all circuits, so it
+    /// must run on a thread for blocking work.
+    ///
+    /// # Errors
+    /// See [`Metrics::render`].
+    pub(crate) fn render_circuits(
+        &self,
+        replica: &Replica,
+        rights: Rights,
+        limit: usize,
+        format: Format,
+    ) -> Result<String, fmt::Error> {
+        let (machine, conditions) = (replica.read(Machine::freeze).reader(), self.monitor.conditions());
+        by_circuit::render(machine, conditions, replica.now(), rights, limit, format)
+    }
 }
 
 struct Groups<'a>(&'a mut Registry);

@@ -3,10 +3,14 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | [`traffic`] | the calls of circuits in the last minutes, from their replicated totals |
+//! | [`conditions`] | how each circuit is doing, by its state and those calls |
+//! | [`incident_log`] | the lines of the leader about incidents |
 //! | [`clients`] | who sends reports to this node, and for which circuits |
 //! | [`merge`] | makes one answer of what several nodes know of clients |
 
 mod clients;
+mod conditions;
+mod incident_log;
 pub(crate) mod merge;
 mod traffic;
 
@@ -19,6 +23,8 @@ use tokio::time::MissedTickBehavior;
 use brama_raft::Replica;
 
 pub(crate) use self::clients::{ClientQuery, Clients};
+pub(crate) use self::conditions::Conditions;
+use self::incident_log::IncidentLog;
 pub(crate) use self::traffic::{STEP_MS, Traffic};
 
 /// The time between two samples of the traffic.
@@ -33,6 +39,9 @@ pub(crate) struct Monitor {
     pub(crate) clients: Clients,
     /// Locked before the state machine, and only on threads for blocking work.
     traffic: Arc<Mutex<Traffic>>,
+    /// Locked only to copy or replace the pointer.
+    conditions: Arc<Mutex<Arc<Conditions>>>,
+    incident_log: Arc<Mutex<IncidentLog>>,
 }
 
 impl Monitor {
@@ -41,7 +50,14 @@ impl Monitor {
             replica,
             clients: Clients::default(),
             traffic: Arc::default(),
+            conditions: Arc::default(),
+            incident_log: Arc::default(),
         }
+    }
+
+    /// What finds the conditions of circuits. Does not block.
+    pub(crate) fn conditions(&self) -> Arc<Conditions> {
+        self.conditions.lock().clone()
     }
 
     /// Reads the traffic up to now. Blocks for some milliseconds.
@@ -51,7 +67,7 @@ impl Monitor {
         read(&traffic)
     }
 
-    /// Samples the traffic and forgets old clients. Never ends.
+    /// Samples the traffic, logs incidents and forgets old clients. Never ends.
     pub(crate) async fn run(self) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -59,7 +75,10 @@ impl Monitor {
             ticks.tick().await;
             let monitor = self.clone();
             let work = tokio::task::spawn_blocking(move || {
-                monitor.with_traffic(|_| ());
+                let new = monitor.with_traffic(|traffic| Conditions::new(traffic, &monitor.replica));
+                // The old ones are freed after the lock.
+                let _old = std::mem::replace(&mut *monitor.conditions.lock(), Arc::new(new));
+                monitor.incident_log.lock().follow(&monitor.replica);
                 if tick.is_multiple_of(SWEEP_TICKS) {
                     monitor.clients.sweep(monitor.replica.now());
                 }

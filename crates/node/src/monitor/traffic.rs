@@ -6,6 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use brama_core::condition::Condition;
 use brama_core::event::{Event, EventKind};
 use brama_core::machine::CircuitHealth;
 use brama_core::{CircuitName, ClusterTime, Machine};
@@ -17,13 +18,17 @@ pub(crate) const STEP_MS: u64 = 5000;
 const STEPS: u64 = 60;
 /// The newest steps, from which rates are computed.
 const RATE_STEPS: u64 = 6;
+/// The time of these steps, in milliseconds.
+pub(super) const RECENT_MS: u64 = RATE_STEPS * STEP_MS;
 /// Circuits that are followed, and the higher limit for circuits with failures.
 const MAX_CIRCUITS: usize = 10_000;
 const MAX_WITH_FAILING: usize = 12_000;
 /// A sample looks for new circuits in this many of the newest events.
 const MAX_EVENTS: u64 = 16_384;
 /// Events or circuits that are read while the state machine waits.
-const CHUNK: usize = 512;
+pub(super) const CHUNK: usize = 512;
+/// Clients report a call up to about this many milliseconds later.
+const REPORT_DELAY_MS: u64 = 1500;
 /// After so long without a majority, the node applies calls of unknown times. It skips them.
 const MAX_OUTAGE: Duration = Duration::from_secs(10);
 
@@ -45,17 +50,53 @@ struct Series {
     registered_at: ClusterTime,
     first_call_at: ClusterTime,
     /// The steps with calls, in their order: the number of each, and its counts.
-    steps: VecDeque<(u32, [u32; 4])>,
+    steps: VecDeque<(u32, [u32; 5])>,
+    phase: Phase,
+    /// When the calls of the current phase began to count, and the totals then.
+    phase_start: Option<(ClusterTime, Counts)>,
 }
 
-/// Calls, the failed and the slow ones among them, and rejected calls.
-type Counts = [u64; 4];
+/// Calls, the failed and the slow ones among them, rejected calls, and the ignored ones among the
+/// calls.
+pub(super) type Counts = [u64; 5];
 
-fn totals_of(circuit: CircuitHealth<'_>) -> Counts {
+/// A time in which a circuit treats its calls alike. With the calls of the phase before, a dead
+/// dependency would look mild, and a recovered one sick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Phase {
+    generation: u64,
+    condition: Condition,
+}
+
+impl Phase {
+    pub(super) fn of(circuit: CircuitHealth<'_>, now: ClusterTime) -> Self {
+        Self {
+            generation: circuit.generation(),
+            // Failures and suspensions begin no phase.
+            condition: circuit.condition(now, true),
+        }
+    }
+}
+
+/// Where the recent calls of a circuit begin: at most 30 seconds ago, and in its current phase.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Start {
+    pub(super) phase: Phase,
+    pub(super) registered_at: ClusterTime,
+    pub(super) totals: Counts,
+}
+
+pub(super) fn totals_of(circuit: CircuitHealth<'_>) -> Counts {
     let (totals, slow) = (circuit.totals(), circuit.slow_calls());
     let calls = [totals.successes, totals.failures, totals.ignored, slow];
     let calls = calls.into_iter().fold(0, u64::saturating_add);
-    [calls, circuit.failed_calls(), slow, totals.rejected]
+    [
+        calls,
+        circuit.failed_calls(),
+        slow,
+        totals.rejected,
+        totals.ignored,
+    ]
 }
 
 fn counts_of(event: &Event) -> Counts {
@@ -70,14 +111,14 @@ fn counts_of(event: &Event) -> Counts {
     } else {
         0
     };
-    [calls, failures, summary.slow, summary.rejected]
+    [calls, failures, summary.slow, summary.rejected, summary.ignored]
 }
 
 fn plus(a: Counts, b: Counts) -> Counts {
     std::array::from_fn(|i| a[i].saturating_add(b[i]))
 }
 
-fn minus(a: Counts, b: Counts) -> Counts {
+pub(super) fn minus(a: Counts, b: Counts) -> Counts {
     std::array::from_fn(|i| a[i].saturating_sub(b[i]))
 }
 
@@ -107,7 +148,7 @@ impl Traffic {
             while all.peek().is_some() {
                 replica.read(|machine| {
                     for (name, series) in all.by_ref().take(CHUNK) {
-                        let added = machine.health(name).map(|circuit| series.advance(circuit));
+                        let added = machine.health(name).map(|circuit| series.advance(circuit, now));
                         series.add(added.filter(|_| !is_late).unwrap_or_default(), step_of(now));
                     }
                 });
@@ -134,7 +175,7 @@ impl Traffic {
                         .as_ref()
                         .filter(|name| !self.circuits.contains_key(name))
                     {
-                        let (_, counts) = found.entry(name.clone()).or_insert((event.time, [0; 4]));
+                        let (_, counts) = found.entry(name.clone()).or_insert((event.time, [0; 5]));
                         *counts = plus(*counts, counts_of(event));
                     }
                 }
@@ -173,7 +214,7 @@ impl Traffic {
         counts: Counts,
         now: ClusterTime,
     ) {
-        let [_, failures, _, rejected] = counts;
+        let [_, failures, _, rejected, _] = counts;
         let limit = if failures > 0 || rejected > 0 {
             MAX_WITH_FAILING
         } else {
@@ -183,7 +224,11 @@ impl Traffic {
             self.full_in = Some(step_of(now));
             return;
         }
+        // The first calls can be those of an incident that has ended already.
+        let has_changed = circuit.changed_at() > first_call_at;
         let series = Series {
+            phase: Phase::of(circuit, now),
+            phase_start: has_changed.then(|| (now.plus_ms(REPORT_DELAY_MS), totals_of(circuit))),
             totals: minus(totals_of(circuit), counts),
             registered_at: circuit.registered_at(),
             first_call_at,
@@ -204,6 +249,13 @@ impl Traffic {
             .map(move |(name, series)| (name, series.rates(now)))
     }
 
+    /// The start of the recent calls of each circuit.
+    pub(super) fn starts(&self, now: ClusterTime) -> impl Iterator<Item = (&CircuitName, Start)> {
+        self.circuits
+            .iter()
+            .map(move |(name, series)| (name, series.start(now)))
+    }
+
     pub(crate) fn series(&self, name: &CircuitName, now: ClusterTime) -> Option<v1::TrafficSeries> {
         let steps = &self.circuits.get(name)?.steps;
         let column = |index: usize| {
@@ -220,22 +272,29 @@ impl Traffic {
             calls: column(0),
             failures: column(1),
             rejected: column(3),
+            ignored: column(4),
         })
     }
 }
 
 impl Series {
     /// Returns the calls since the last sample.
-    fn advance(&mut self, circuit: CircuitHealth<'_>) -> Counts {
+    fn advance(&mut self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Counts {
+        let last_phase = std::mem::replace(&mut self.phase, Phase::of(circuit, now));
         if std::mem::replace(&mut self.registered_at, circuit.registered_at()) != self.registered_at {
-            self.totals = [0; 4];
+            (self.totals, self.phase_start) = ([0; 5], Some((now, [0; 5])));
+        } else if last_phase != self.phase {
+            self.phase_start = Some((now.plus_ms(REPORT_DELAY_MS), self.totals));
         }
         let before = std::mem::replace(&mut self.totals, totals_of(circuit));
+        if let Some((_, totals)) = self.phase_start.as_mut().filter(|(at, _)| now < *at) {
+            *totals = self.totals;
+        }
         minus(self.totals, before)
     }
 
     fn add(&mut self, counts: Counts, step: u64) {
-        if counts == [0; 4] {
+        if counts == [0; 5] {
             return;
         }
         let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
@@ -259,15 +318,29 @@ impl Series {
         !self.steps.is_empty()
     }
 
-    fn rates(&self, now: ClusterTime) -> v1::CircuitTraffic {
+    /// The first of the steps from which rates are computed, and their calls.
+    fn recent(&self, now: ClusterTime) -> (u64, Counts) {
         let first = step_of(now).saturating_sub(RATE_STEPS - 1);
-        let recent = self
-            .steps
-            .iter()
-            .rev()
-            .take_while(|(step, _)| u64::from(*step) >= first);
-        let [calls, failures, slow, rejected] =
-            recent.map(|(_, counts)| counts.map(u64::from)).fold([0; 4], plus);
+        let steps = self.steps.iter().rev();
+        let recent = steps.take_while(|(step, _)| u64::from(*step) >= first);
+        (
+            first,
+            recent.map(|(_, counts)| counts.map(u64::from)).fold([0; 5], plus),
+        )
+    }
+
+    fn start(&self, now: ClusterTime) -> Start {
+        let (first, recent) = self.recent(now);
+        let of_phase = self.phase_start.filter(|(at, _)| step_of(*at) >= first);
+        Start {
+            phase: self.phase,
+            registered_at: self.registered_at,
+            totals: of_phase.map_or(minus(self.totals, recent), |(_, totals)| totals),
+        }
+    }
+
+    fn rates(&self, now: ClusterTime) -> v1::CircuitTraffic {
+        let (first, [calls, failures, slow, rejected, _]) = self.recent(now);
         // A new circuit has had less time for its calls. Its first report covers about a second.
         let window_ms = now.as_micros() / 1000 - first * STEP_MS;
         let seconds = window_ms.min(self.first_call_at.ms_until(now) + 1000).max(1) as f64 / 1000.0;
@@ -296,13 +369,18 @@ mod tests {
     #[test]
     fn rates_follow_the_last_30_seconds_and_the_series_five_minutes() {
         let mut series = Series {
-            totals: [0; 4],
+            totals: [0; 5],
             registered_at: at(0),
             first_call_at: at(1),
             steps: VecDeque::new(),
+            phase: Phase {
+                generation: 1,
+                condition: Condition::Failing,
+            },
+            phase_start: None,
         };
         for second in 1..=100 {
-            series.add([50, 14, 0, 2], step_of(at(second)));
+            series.add([50, 14, 0, 2, 0], step_of(at(second)));
             let rates = series.rates(at(second));
             assert!(
                 (49.0..53.0).contains(&rates.calls_per_second),

@@ -6,6 +6,7 @@ use brama_core::Name;
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
 use brama_core::command::ClientName;
+use brama_core::condition::Condition;
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
@@ -98,6 +99,7 @@ impl From<&Event> for v1::Event {
             openings_in_a_row: event.openings_in_a_row,
             subtype: (event.subkind.filter(|subkind| type_of(*subkind).is_none()))
                 .map(|subkind| subkind.name().to_owned()),
+            condition: (event.condition()).map(|condition| v1::Condition::from(condition).into()),
             ..Self::default()
         };
         if let Some(details) = &event.details {
@@ -139,6 +141,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
         layer_change,
         suspect_clients,
         audited,
+        condition: _,
     } = details;
     message.rule = rule.as_deref().map(Into::into);
     message.summary = summary.as_ref().map(Into::into);
@@ -226,6 +229,7 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
             .map(Box::new),
         by_registration: message.by_registration,
         audited: message.audited,
+        condition: stored_condition(message),
         suspect_clients: message
             .suspect_clients
             .iter()
@@ -244,6 +248,13 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
             .map(Box::new),
     };
     (details != EventDetails::default()).then(|| Box::new(details))
+}
+
+/// The condition of an event, unless its states and its mode say it already.
+fn stored_condition(message: &v1::Event) -> Option<Condition> {
+    let condition = super::condition_named(message.condition?)?;
+    let has_shedding = matches!(condition, Condition::Down | Condition::Limited);
+    (has_shedding && message.new_state() == v1::State::Closed).then_some(condition)
 }
 
 fn deciding_rule(message: &v1::DecidingRule) -> Option<DecidingRule> {

@@ -119,9 +119,9 @@ pub fn trigger_text(trigger: &Trigger) -> String {
     let rule = match trigger {
         Trigger::Rule(rule) => rule,
         Trigger::Manual => return "opened manually".to_owned(),
+        // The first share is a guess, and says little about the share that clients then admit.
         Trigger::Shedding(shedding) => {
-            let share = share_text(shedding.share());
-            return format!("{}, {share} of the calls admitted", shedding.cause.name());
+            return format!("{}, {}", shedding.cause.name(), shedding.cause.reason());
         }
         _ => return "opened before the upgrade".to_owned(),
     };

@@ -4,7 +4,7 @@
 //! message.
 
 mod access;
-mod conditions;
+mod condition;
 mod control;
 mod deployment;
 mod effects;
@@ -16,6 +16,7 @@ mod layers;
 mod mode;
 mod policy;
 mod report;
+mod selector;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -23,7 +24,7 @@ mod to_proto;
 mod webhook;
 
 pub use access::*;
-pub use conditions::*;
+pub use condition::*;
 pub use control::*;
 pub use deployment::*;
 pub use effects::*;
@@ -35,6 +36,7 @@ pub use layers::*;
 pub use mode::*;
 pub use policy::*;
 pub use report::*;
+pub use selector::*;
 pub use text::*;
 pub use to_proto::*;
 pub use webhook::*;

@@ -84,7 +84,7 @@ pub fn window_figures(message: &v1::WindowFigures) -> WindowFigures {
 
 impl From<&CircuitStatus> for v1::Circuit {
     fn from(status: &CircuitStatus) -> Self {
-        Self {
+        let mut message = Self {
             name: Some((&status.name).into()),
             state: v1::State::from(status.state).into(),
             generation: status.generation,
@@ -118,7 +118,12 @@ impl From<&CircuitStatus> for v1::Circuit {
             limit: status.limit.map(Into::into),
             shedding: status.shedding.map(|shedding| Box::new((&shedding).into())),
             mode: status.mode.as_deref().map(Into::into),
-        }
+            condition: v1::Condition::Unspecified.into(),
+            admitted_share: None,
+        };
+        let condition = status.condition.unwrap_or_else(|| super::condition_of(&message));
+        message.set_condition(condition.into());
+        message
     }
 }
 
@@ -159,6 +164,7 @@ impl From<Availability> for v1::AvailableResponse {
             retry_after_ms: availability.retry_after_ms,
             reason: availability.reason.as_deref().map(str::to_owned),
             opened_at: availability.opened_at.map(timestamp),
+            condition: v1::Condition::Unspecified.into(),
         }
     }
 }

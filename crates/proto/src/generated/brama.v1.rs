@@ -593,6 +593,13 @@ pub struct Circuit {
     /// The limit of running calls that belongs to `shedding`. From feature level 9 on.
     #[prost(message, optional, tag = "30")]
     pub limit: ::core::option::Option<RunningLimit>,
+    /// How the circuit is doing, with any policy. Unspecified: the node is older than 0.10.0.
+    #[prost(enumeration = "Condition", tag = "31")]
+    pub condition: i32,
+    /// While it is down or limited: the measured share of the calls that clients have admitted, from 0
+    /// to 1. It covers at most 30 seconds, and only the current condition. Absent: there were no calls.
+    #[prost(double, optional, tag = "32")]
+    pub admitted_share: ::core::option::Option<f64>,
 }
 /// What each client of a shedding circuit admits. See docs/internals/protocol.md.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -617,7 +624,7 @@ pub struct RunningLimit {
 /// for some seconds, so the share can be 1.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Shedding {
-    /// More than 0, and at most 1.
+    /// The share at which the cluster aims: more than 0, and at most 1. See Circuit.admitted_share.
     #[prost(double, tag = "1")]
     pub share: f64,
     /// Why the share was last reduced: "outage" or "overload".
@@ -817,6 +824,51 @@ impl Mode {
             "MODE_FORCED_OPEN" => Some(Self::ForcedOpen),
             "MODE_FORCED_CLOSED" => Some(Self::ForcedClosed),
             "MODE_METRICS_ONLY" => Some(Self::MetricsOnly),
+            _ => None,
+        }
+    }
+}
+/// How a circuit is doing. Of several that apply, it has the last one in this list.
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Condition {
+    Unspecified = 0,
+    /// healthy
+    Healthy = 1,
+    /// failing: 1 % of the recent calls fail or are slow, or clients are suspended
+    Failing = 2,
+    /// limited: it has a shedding or a ramp
+    Limited = 3,
+    /// down: it is open or half-open, or an adaptive circuit has stopped its fleet
+    Down = 4,
+    /// forced: it has a mode
+    Forced = 5,
+}
+impl Condition {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CONDITION_UNSPECIFIED",
+            Self::Healthy => "CONDITION_HEALTHY",
+            Self::Failing => "CONDITION_FAILING",
+            Self::Limited => "CONDITION_LIMITED",
+            Self::Down => "CONDITION_DOWN",
+            Self::Forced => "CONDITION_FORCED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONDITION_UNSPECIFIED" => Some(Self::Unspecified),
+            "CONDITION_HEALTHY" => Some(Self::Healthy),
+            "CONDITION_FAILING" => Some(Self::Failing),
+            "CONDITION_LIMITED" => Some(Self::Limited),
+            "CONDITION_DOWN" => Some(Self::Down),
+            "CONDITION_FORCED" => Some(Self::Forced),
             _ => None,
         }
     }
@@ -1157,6 +1209,9 @@ pub struct ListRequest {
     /// Only circuits that match.
     #[prost(message, optional, tag = "7")]
     pub selector: ::core::option::Option<Selector>,
+    /// Only circuits in one of these conditions. Empty: in any. Nodes before 0.10.0 ignore it.
+    #[prost(enumeration = "Condition", repeated, tag = "8")]
+    pub conditions: ::prost::alloc::vec::Vec<i32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListResponse {
@@ -1180,6 +1235,7 @@ pub struct AvailableRequest {
 pub struct AvailableResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
+    /// While an adaptive circuit has stopped its fleet: whether a call of the trickle is due.
     #[prost(bool, tag = "2")]
     pub available: bool,
     #[prost(enumeration = "State", tag = "3")]
@@ -1190,11 +1246,14 @@ pub struct AvailableResponse {
     /// command ends the open period.
     #[prost(uint64, optional, tag = "5")]
     pub retry_after_ms: ::core::option::Option<u64>,
-    /// Why the circuit is not closed.
+    /// Why the circuit is not closed, or has stopped its fleet.
     #[prost(string, optional, tag = "6")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "7")]
     pub opened_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// As in Circuit.
+    #[prost(enumeration = "Condition", tag = "8")]
+    pub condition: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcquireRequest {
@@ -3173,6 +3232,7 @@ pub struct Event {
     /// * shedding_started: an adaptive circuit has begun to admit only a share of the calls.
     /// * shedding_changed: it has stopped the fleet again, or has found another cause.
     /// * shedding_ended: it has admitted all calls for some seconds, or nobody has called it.
+    ///   From feature level 10 on, an outage also needs a success.
     ///
     /// With a mode, these have `shadow`, and clients do not obey them.
     ///
@@ -3196,6 +3256,10 @@ pub struct Event {
     /// From feature level 9 on.
     #[prost(bool, tag = "42")]
     pub audited: bool,
+    /// Only in the events that `condition_change` selects: the condition of the circuit afterwards.
+    /// It is healthy when the rejections or the mode have ended, whatever the recent calls say.
+    #[prost(enumeration = "Condition", optional, tag = "43")]
+    pub condition: ::core::option::Option<i32>,
 }
 /// A suspended client, as it has named itself in ClientInfo.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3236,8 +3300,8 @@ pub struct SubscribeRequest {
     /// Only events of circuits with these scopes. "" means circuits without a scope. Empty: all.
     #[prost(string, repeated, tag = "2")]
     pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Only events with these names: those in the comments of EventType, a subtype, or state_change,
-    /// expiry, cleanup, connection_registered. Empty: all.
+    /// Only events with these names: those in the comments of EventType, a subtype, or
+    /// condition_change, state_change, expiry, cleanup, connection_registered. Empty: all.
     #[prost(string, repeated, tag = "3")]
     pub events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only events for which this CEL expression is true, for example
@@ -8698,6 +8762,9 @@ pub struct ListTrafficRequest {
     /// Also return `status`.
     #[prost(bool, tag = "5")]
     pub with_status: bool,
+    /// Only circuits in one of these conditions. Empty: in any.
+    #[prost(enumeration = "Condition", repeated, tag = "6")]
+    pub conditions: ::prost::alloc::vec::Vec<i32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTrafficResponse {
@@ -8744,12 +8811,17 @@ pub struct CircuitTraffic {
     /// As in Circuit. Most changes of the share have no event.
     #[prost(message, optional, tag = "10")]
     pub shedding: ::core::option::Option<Shedding>,
-    /// The clients that have stopped calling, because the failures are their own.
+    /// The clients that are suspended, because the failures are their own.
     #[prost(uint32, tag = "11")]
     pub stopped_clients: u32,
     /// As in Circuit. It belongs to `shedding`.
     #[prost(message, optional, tag = "12")]
     pub limit: ::core::option::Option<RunningLimit>,
+    /// As in Circuit. They change without an event.
+    #[prost(enumeration = "Condition", tag = "13")]
+    pub condition: i32,
+    #[prost(double, optional, tag = "14")]
+    pub admitted_share: ::core::option::Option<f64>,
 }
 /// Counts for each of the last 60 steps, oldest first. The last step has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8760,6 +8832,9 @@ pub struct TrafficSeries {
     pub failures: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, repeated, tag = "3")]
     pub rejected: ::prost::alloc::vec::Vec<u32>,
+    /// The ignored ones among `calls`.
+    #[prost(uint32, repeated, tag = "4")]
+    pub ignored: ::prost::alloc::vec::Vec<u32>,
 }
 /// A process that uses circuits. Programs that do not say who they are, such as curl and clients
 /// before 0.7, have no service and no version, and their address is their host.
@@ -8938,8 +9013,8 @@ pub struct ListDependenciesRequest {
 pub struct ListDependenciesResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// Those that are not closed first, then by their share of failed and rejected calls. At most
-    /// 1,000.
+    /// Those that are not closed or are down first, then by their share of failed and rejected calls.
+    /// At most 1,000.
     #[prost(message, repeated, tag = "2")]
     pub dependencies: ::prost::alloc::vec::Vec<Dependency>,
     /// Their number, also those beyond the limit.
@@ -8964,6 +9039,9 @@ pub struct Dependency {
     /// The calls of this service.
     #[prost(message, optional, tag = "5")]
     pub recent: ::core::option::Option<RecentCalls>,
+    /// As in Circuit. Unspecified: the circuit is not registered.
+    #[prost(enumeration = "Condition", tag = "6")]
+    pub condition: i32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetIdentityRequest {}
@@ -10852,7 +10930,8 @@ pub struct CircuitView {
     /// A call that takes longer is slow. 0: no limit.
     #[prost(uint64, tag = "13")]
     pub slow_ms: u64,
-    /// The classes of failures that have rules of their own.
+    /// The classes of failures that have rules of their own. An HTTP status without an entry has
+    /// that of `4xx` or `5xx`.
     #[prost(btree_map = "string, message", tag = "14")]
     pub classes: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -10881,6 +10960,21 @@ pub struct CircuitView {
     /// Only with `shedding`. Obey it in place of that share.
     #[prost(message, optional, tag = "21")]
     pub limit: ::core::option::Option<RunningLimit>,
+    /// Only with `shedding`: what its rejections say. Nodes before 0.10.0 do not send it.
+    #[prost(message, optional, boxed, tag = "22")]
+    pub rejection: ::core::option::Option<::prost::alloc::boxed::Box<ViewRejection>>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewRejection {
+    /// The fleet is stopped, and only a trickle of calls passes.
+    #[prost(bool, tag = "1")]
+    pub down: bool,
+    /// When to try again. It is the same for each rejection, and no countdown.
+    #[prost(uint64, tag = "2")]
+    pub retry_after_ms: u64,
+    /// The last failure. It can be private, so it belongs in no message of an error.
+    #[prost(string, optional, tag = "3")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewMode {

@@ -4,7 +4,7 @@ use brama_core::command::{
     Bootstrap, CircuitId, ClusterId, Configure, Due, IfExists, Register, ReportBatch, ReportItem,
     SessionStamp,
 };
-use brama_core::event::EventName;
+use brama_core::event::EventSelector;
 use brama_core::limits::Limits;
 use brama_core::query::ListQuery;
 use brama_core::report::Outcome;
@@ -199,7 +199,7 @@ fn query(script: &Script, command: &str, arguments: &mut Arguments<'_>) -> Resul
             let max = arguments.number("max")?.unwrap_or(usize::MAX);
             let named = arguments
                 .text("named")
-                .map(|name| EventName::parse(name).ok_or("unknown event name"));
+                .map(|name| EventSelector::parse(name).ok_or("unknown event name"));
             let named = named.transpose()?;
             let events = machine.events_after(after, max)?;
             let lines: Vec<_> = events

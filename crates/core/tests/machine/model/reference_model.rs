@@ -42,6 +42,7 @@ pub(crate) struct ReferenceModel {
     has_level_7: bool,
     pub(crate) has_level_8: bool,
     has_level_9: bool,
+    has_level_10: bool,
     /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
     pub(crate) is_beyond_bounds: bool,
     /// The rules that have decided something which no event shows.
@@ -147,6 +148,7 @@ impl ReferenceModel {
             has_level_7: level >= FeatureLevel::SEVENTH,
             has_level_8: level >= FeatureLevel::EIGHTH,
             has_level_9: level >= FeatureLevel::NINTH,
+            has_level_10: level >= FeatureLevel::TENTH,
             defaults,
             ..Self::default()
         }
@@ -164,7 +166,7 @@ impl ReferenceModel {
         let policy = self.policy_at(at);
         let shed = circuit.fleet.shed.filter(|_| policy.adaptive);
         let status = CircuitStatus {
-            shedding: shed.map(|(shed, _)| shed.shedding),
+            shedding: circuit.fleet.shedding().filter(|_| policy.adaptive),
             limit: shed.and_then(|(shed, _)| shed.limit),
             failure_count: circuit.longest_run(),
             probes_in_flight: circuit.permits.len() as u32,
@@ -291,6 +293,7 @@ impl ReferenceModel {
             slow_failures: 0,
             incident: None,
             shedding: None,
+            condition: None,
             limit: None,
         };
         self.circuits.push(Circuit {

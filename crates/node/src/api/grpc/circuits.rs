@@ -10,10 +10,11 @@ use tonic::{Request, Response, Status, Streaming};
 use brama_core::circuit::StateName;
 use brama_core::command::{Command, PermitId};
 use brama_core::layers::{Field, Target};
+use brama_core::machine::CircuitHealth;
 use brama_core::name::CircuitName;
-use brama_core::query::{Availability, ListQuery};
+use brama_core::query::{Availability, CircuitStatus, ListQuery};
 use brama_core::reply::{Admission, BatchReply, ItemReply, Reply};
-use brama_core::{Machine, Refusal, ramp, shedding};
+use brama_core::{ClusterTime, Machine, Refusal, ramp};
 use brama_proto::convert;
 use brama_proto::v1;
 use brama_proto::v1::circuits_server::Circuits;
@@ -69,7 +70,7 @@ impl Circuits for Api {
                 }
                 Ok(Response::new(v1::RegisterResponse {
                     header: self.header(revision),
-                    circuit: Some((&*circuit).into()),
+                    circuit: Some(self.described(&circuit)),
                     created,
                     look_alikes: similar.iter().map(Into::into).collect(),
                     kept: kept.as_deref().map(Into::into),
@@ -160,19 +161,22 @@ impl Circuits for Api {
         access::check_circuit(&name)?;
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
-        let found = self
-            .replica
-            .read(|machine| machine.status(&name).map(|status| (status, machine.revision())));
-        let (status, revision) = found.ok_or_else(|| not_found(Some(&name)))?;
+        let (conditions, now) = (self.monitor.conditions(), self.replica.now());
+        let found = self.replica.read(|machine| {
+            let circuit = conditions.describe(&machine.status(&name)?, machine, now);
+            Some((circuit, machine.revision()))
+        });
+        let (circuit, revision) = found.ok_or_else(|| not_found(Some(&name)))?;
         Ok(Response::new(v1::StatusResponse {
             header: self.header(revision),
-            circuit: Some((&status).into()),
+            circuit: Some(circuit),
         }))
     }
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListResponse>, Status> {
         let (message, deadline) = open(request)?;
         let limit = pagination::limit(message.page_size)?;
+        let wanted = convert::conditions(&message.conditions).map_err(errors::refusal)?;
         let query = ListQuery {
             scope: message.scope,
             states: convert::states(&message.states).map_err(errors::refusal)?,
@@ -185,10 +189,16 @@ impl Circuits for Api {
         };
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
-        let list = move |machine: &Machine| (machine.list(&query), machine.revision());
-        let (circuits, revision) = read_frozen(self.replica.read(Machine::freeze), list).await?;
-        let found = circuits.len();
-        let circuits = pagination::fill(circuits.iter().take(limit).map(Into::into));
+        let (conditions, now) = (self.monitor.conditions(), self.replica.now());
+        let list = move |machine: &Machine| {
+            let found = machine.list_where(&query, |circuit| {
+                wanted.is_empty() || wanted.contains(&conditions.of(circuit, now))
+            });
+            let page = found.iter().take(limit);
+            let page = pagination::fill(page.map(|status| conditions.describe(status, machine, now)));
+            (page, found.len(), machine.revision())
+        };
+        let (circuits, found, revision) = read_frozen(self.replica.read(Machine::freeze), list).await?;
         let next_page_token = match circuits.last().and_then(|last| last.name.as_ref()) {
             Some(last) if circuits.len() < found => pagination::encode_token(last),
             _ => String::new(),
@@ -209,11 +219,17 @@ impl Circuits for Api {
         access::check_circuit(&name)?;
         self.ensure_consistency(message.consistency, Level::Local(true), deadline)
             .await?;
-        let (availability, revision) = self.availability(&name)?;
-        Ok(Response::new(v1::AvailableResponse {
-            header: self.header(revision),
-            ..availability.into()
-        }))
+        let (conditions, now) = (self.monitor.conditions(), self.replica.now());
+        let response = self.replica.read(|machine| {
+            let (mut availability, circuit) = machine.available(&name, now).zip(machine.health(&name))?;
+            follow_trickle(&mut availability, circuit, now);
+            Some(v1::AvailableResponse {
+                header: self.header(machine.revision()),
+                condition: v1::Condition::from(conditions.of(circuit, now)).into(),
+                ..availability.into()
+            })
+        });
+        response.map(Response::new).ok_or_else(|| not_found(Some(&name)))
     }
 
     async fn acquire(
@@ -355,24 +371,37 @@ impl Api {
     /// Rejects a part of the calls while the circuit sheds calls, and during the ramp after it
     /// closed. Clients that cache the circuit do the same.
     fn apply_share(&self, name: &CircuitName, admission: &mut Admission) {
-        let Some(status) = self.replica.read(|machine| machine.status(name)) else {
+        let now = self.replica.now();
+        let read = |machine: &Machine| Some((machine.status(name)?, machine.health(name)?.rejection(now)));
+        let Some((status, rejection)) = self.replica.read(read) else {
             return;
         };
-        let now = self.replica.now();
-        let (share, retry_after_ms, reason) = match (status.obeyed_shedding(), status.ramp_ends_at) {
-            (Some(shed), _) => (shed.share(), shedding::RETRY_AFTER_MS, shed.cause.reason()),
+        let shedding = status.obeyed_shedding().zip(rejection);
+        let (share, retry_after_ms, reason) = match (shedding, status.ramp_ends_at) {
+            (Some((shed, rejection)), _) => (
+                shed.share(),
+                rejection.retry_after_ms,
+                rejection.reason.unwrap_or_else(|| shed.cause.reason().into()),
+            ),
             (None, Some(ends_at)) => (
                 ramp::share(status.changed_at, ends_at, status.policy.ramp_min, now),
                 ramp::retry_after_ms(ends_at, now),
-                ramp::REASON,
+                ramp::REASON.into(),
             ),
             (None, None) => return,
         };
         if rand::random::<f64>() >= share {
             admission.admitted = false;
             admission.retry_after_ms = Some(retry_after_ms);
-            admission.reason = Some(reason.into());
+            admission.reason = Some(reason);
         }
+    }
+
+    /// The message of a status in a reply, with the condition of its circuit.
+    pub(super) fn described(&self, status: &CircuitStatus) -> v1::Circuit {
+        let (conditions, now) = (self.monitor.conditions(), self.replica.now());
+        self.replica
+            .read(|machine| conditions.describe(status, machine, now))
     }
 
     pub(super) fn acquire_response(&self, admission: Admission, revision: u64) -> v1::AcquireResponse {
@@ -429,9 +458,22 @@ impl Api {
         };
         Ok(v1::ManualResponse {
             header: self.header(revision),
-            circuit: Some((&*circuit).into()),
+            circuit: Some(self.described(&circuit)),
         })
     }
+}
+
+/// During a stop, a call is due when none has failed for the time between two calls of the trickle.
+/// So a program that asks first also comes to probe.
+fn follow_trickle(availability: &mut Availability, circuit: CircuitHealth<'_>, now: ClusterTime) {
+    let Some(rejection) = circuit.rejection(now).filter(|rejection| rejection.is_down) else {
+        return;
+    };
+    let silence_ms = circuit.last_failure_at().map_or(u64::MAX, |at| at.ms_until(now));
+    let due_in_ms = rejection.retry_after_ms.saturating_sub(silence_ms);
+    availability.available = due_in_ms == 0;
+    availability.retry_after_ms = Some(due_in_ms).filter(|ms| *ms > 0);
+    availability.reason = rejection.reason;
 }
 
 fn not_found(name: Option<&CircuitName>) -> Status {

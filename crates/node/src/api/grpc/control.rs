@@ -34,7 +34,7 @@ impl Control for Api {
         match self.apply(convert::set_mode(message), deadline).await? {
             (Reply::Changed { circuit }, revision) => Ok(Response::new(v1::SetModeResponse {
                 header: self.header(revision),
-                circuit: Some((&*circuit).into()),
+                circuit: Some(self.described(&circuit)),
             })),
             (reply, _) => Err(unexpected(&reply)),
         }
@@ -74,9 +74,15 @@ impl Control for Api {
         self.replica
             .read(|machine| machine.precheck(&command))
             .map_err(refused)?;
+        let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let preview = move |machine: &Machine| {
             let mut preview = machine.preview(&bulk, after.as_ref(), limit);
-            let circuits = pagination::fill(preview.circuits.iter().map(Into::into));
+            let circuits = pagination::fill(
+                preview
+                    .circuits
+                    .iter()
+                    .map(|status| conditions.describe(status, machine, now)),
+            );
             if circuits.len() < preview.circuits.len() {
                 // The numbers must be those of this page.
                 preview = machine.preview(&bulk, after.as_ref(), circuits.len());

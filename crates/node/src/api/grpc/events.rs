@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use brama_core::access::Rights;
 use brama_core::command::ClusterId;
 use brama_core::cursor;
-use brama_core::event::{Event, EventName};
+use brama_core::event::{Event, EventSelector};
 use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_core::mutants::{self, Mutant};
 use brama_core::name::CircuitName;
@@ -121,7 +121,7 @@ impl Events for Api {
             changes_only: changes.clone(),
             policy_changes: message.vocabulary >= POLICY_CHANGES,
         };
-        let end = self.end_streams.clone();
+        let (end, api) = (self.end_streams.clone(), self.clone());
         let mut circuits = 0;
         let pages = snapshot(frozen, names, selector, access::limited_rights()).map(|page| page.map(Some));
         let snapshot = pages.chain(futures::stream::iter([Ok(None)])).map(move |page| {
@@ -134,7 +134,7 @@ impl Events for Api {
                     if let Some(changes) = &changes {
                         page.iter().for_each(|circuit| changes.add_snapshot(circuit));
                     }
-                    let circuits = page.iter().map(Into::into).collect();
+                    let circuits = page.iter().map(|status| api.described(status)).collect();
                     (String::new(), Message::Snapshot(v1::WatchSnapshot { circuits }))
                 }
                 None => (
@@ -325,8 +325,8 @@ impl Api {
 fn selection(message: &v1::SubscribeRequest) -> Result<Selection, Status> {
     let mut events = Vec::new();
     for name in &message.events {
-        let event = EventName::parse(name).ok_or_else(|| {
-            let known: Vec<_> = EventName::names().collect();
+        let event = EventSelector::parse(name).ok_or_else(|| {
+            let known: Vec<_> = EventSelector::names().collect();
             let known = known.join(", ");
             errors::invalid(
                 "events",

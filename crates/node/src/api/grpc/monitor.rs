@@ -11,6 +11,7 @@ use v1::consistency::Level;
 
 use brama_core::access::Rights;
 use brama_core::circuit::StateName;
+use brama_core::condition::Condition;
 use brama_core::limits::MAX_TOKEN_SCOPES;
 use brama_core::machine::CircuitHealth;
 use brama_core::selector::Pattern;
@@ -65,6 +66,7 @@ impl Monitor for Api {
         let (message, deadline) = open(request)?;
         let limit = limit(message.limit, 100, 1000)?;
         let selector = selector(message.selector)?;
+        let wanted = convert::conditions(&message.conditions).map_err(errors::refusal)?;
         let only = message
             .name
             .as_ref()
@@ -77,15 +79,16 @@ impl Monitor for Api {
         let (mut response, shown) = blocking(move || {
             monitor.with_traffic(|traffic| {
                 let (now, machine) = (replica.now(), replica.read(Machine::freeze).reader());
+                let conditions = monitor.conditions();
+                let is_wanted = |circuit: CircuitHealth<'_>| {
+                    circuit.matches(&selector)
+                        && (wanted.is_empty() || wanted.contains(&conditions.of(circuit, now)))
+                };
                 let mut found: Vec<_> = traffic
                     .rates(now)
                     .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name))
                     .filter(|(name, _)| rights.include_scope(name.scope.as_deref()))
-                    .filter(|(name, _)| {
-                        machine
-                            .health(name)
-                            .is_some_and(|circuit| circuit.matches(&selector))
-                    })
+                    .filter(|(name, _)| machine.health(name).is_some_and(is_wanted))
                     .collect();
                 found.sort_unstable_by(|(a, of_a), (b, of_b)| {
                     unsuccessful_share(of_b)
@@ -99,20 +102,21 @@ impl Monitor for Api {
                     step_ms: STEP_MS as u32,
                     ..Default::default()
                 };
-                let status = |name| machine.status(name).as_ref().map(Into::into);
-                let circuits = found
-                    .into_iter()
-                    .take(limit)
-                    .map(|(name, rates)| v1::CircuitTraffic {
+                let status = |name| Some(conditions.describe(&machine.status(name)?, &machine, now));
+                let circuits = found.into_iter().take(limit).filter_map(|(name, rates)| {
+                    let circuit = machine.health(name)?;
+                    Some(v1::CircuitTraffic {
                         name: Some(name.into()),
                         series: message.with_series.then(|| traffic.series(name, now)).flatten(),
                         status: message.with_status.then(|| status(name)).flatten(),
-                        shedding: (machine.health(name).and_then(CircuitHealth::shedding))
-                            .map(|shedding| (&shedding).into()),
-                        limit: (machine.health(name).and_then(CircuitHealth::running_limit)).map(Into::into),
+                        shedding: circuit.shedding().as_ref().map(Into::into),
+                        limit: circuit.running_limit().map(Into::into),
                         stopped_clients: machine.suspended_clients(name, now).len() as u32,
+                        condition: v1::Condition::from(conditions.of(circuit, now)).into(),
+                        admitted_share: conditions.admitted_share(circuit, now),
                         ..rates
-                    });
+                    })
+                });
                 (response, fitting(circuits))
             })
         })
@@ -230,21 +234,26 @@ impl Monitor for Api {
             ..Default::default()
         };
         let (known, coverage) = self.ask_all_nodes(question, deadline).await?;
-        let header = self.current_header();
+        let (header, conditions, now) = (
+            self.current_header(),
+            self.monitor.conditions(),
+            self.replica.now(),
+        );
         let response = read_frozen(self.replica.read(Machine::freeze), move |machine| {
             let mut found = merge::dependencies(known.uses);
             found.sort_by_cached_key(|(name, dependency)| {
-                let is_closed = machine
-                    .health(name)
-                    .is_none_or(|circuit| circuit.state() == StateName::Closed);
+                let is_up = machine.health(name).is_none_or(|circuit| {
+                    circuit.state() == StateName::Closed && conditions.of(circuit, now) != Condition::Down
+                });
                 // The bits of floats that are not negative have their order.
                 let share = merge::unsuccessful_share(dependency.recent).to_bits();
-                (is_closed, Reverse(share))
+                (is_up, Reverse(share))
             });
             let total = found.len() as u64;
             let dependencies = found.into_iter().take(MAX_GROUPS).map(|(name, mut dependency)| {
                 if let Some(circuit) = machine.health(&name) {
                     dependency.set_state(circuit.state().into());
+                    dependency.set_condition(conditions.of(circuit, now).into());
                     dependency.incident = circuit.incident().as_ref().map(Into::into);
                 }
                 dependency

@@ -17,7 +17,7 @@ use brama_core::access::Rights;
 use super::json;
 use crate::access;
 use crate::health::Health;
-use crate::metrics::{Format, Metrics, render_circuits};
+use crate::metrics::{Format, Metrics};
 
 /// The timeout of a scrape, including the wait for earlier ones.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,7 +88,9 @@ async fn circuit_metrics(
     }
     let (format, rights) = (format(&headers), access::limited_rights().unwrap_or(Rights::ALL));
     scrape(operations.scraping_circuits, format, move || {
-        render_circuits(&replica, rights, limit, format)
+        operations
+            .metrics
+            .render_circuits(&replica, rights, limit, format)
     })
     .await
 }

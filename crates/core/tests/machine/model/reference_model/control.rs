@@ -227,6 +227,7 @@ impl ReferenceModel {
                     ends_at: new.and_then(|mode| mode.ends_at),
                 }),
                 ramp_ends_at: after.ramp_ends_at,
+                condition: self.condition_of_shedding(at),
                 ..EventDetails::default()
             })),
             ..Event::default()

@@ -28,7 +28,7 @@ impl ReferenceModel {
         circuit.status.openings_in_a_row = 0;
         circuit.ramp = None;
         (circuit.fleet.wait, circuit.fleet.window_rule) = (None, None);
-        if previous != StateName::Closed || circuit.fleet.shed.is_some() {
+        if previous != StateName::Closed || circuit.fleet.shedding().is_some() {
             circuit.fleet.stops.clear();
             circuit.status.generation += 1;
             self.enter_closed(at);
@@ -73,7 +73,7 @@ impl ReferenceModel {
     pub(crate) fn is_closed_without_ramp(&self, at: usize) -> bool {
         let circuit = &self.circuits[at];
         let in_ramp = circuit.ramp.is_some_and(|(end, _)| end > self.now);
-        circuit.status.state == StateName::Closed && !in_ramp && circuit.fleet.shed.is_none()
+        circuit.status.state == StateName::Closed && !in_ramp && circuit.fleet.shedding().is_none()
     }
 
     /// A circuit was half-open for too long.
@@ -255,7 +255,7 @@ impl ReferenceModel {
         let policy = self.policy_at(at);
         let before = self.circuits[at].status.clone();
         let count_before = self.circuits[at].longest_run();
-        let ignores_failures = failures_of(call, &policy) == Failures::Ignored;
+        let ignores_failures = failures_of(call, &policy, self.has_level_10) == Failures::Ignored;
         self.follow_client(
             at,
             call,

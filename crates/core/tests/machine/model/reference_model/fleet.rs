@@ -37,6 +37,8 @@ pub(crate) struct Fleet {
     pub(super) adaptive_at: Option<ClusterTime>,
     /// With the end of its lease.
     pub(crate) shed: Option<(Shed, ClusterTime)>,
+    /// The stop for an outage that no success has followed.
+    pub(super) unanswered_stop: Option<Shed>,
     last_deciding_report: Option<ClusterTime>,
     last_search: ClusterTime,
     /// Each report that shows that its client makes calls: the client, the time, the calls.
@@ -217,6 +219,7 @@ impl Fleet {
     pub(super) fn enter(&mut self, state: StateName) {
         if self.is_controlled {
             (self.wait, self.window_rule, self.grace, self.shed) = (None, None, None, None);
+            self.unanswered_stop = None;
             self.order.take_if(|_| state != StateName::HalfOpen);
             return;
         }

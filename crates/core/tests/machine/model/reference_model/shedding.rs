@@ -2,14 +2,53 @@
 //! need no bounds.
 
 use brama_core::circuit::StateName;
+use brama_core::condition::Condition;
 use brama_core::decision::Shed;
 use brama_core::event::{Cause, EventDetails, EventKind, EventSubkind, ShadowStates};
 use brama_core::policy::EffectivePolicy;
-use brama_core::shedding::{ALL_CALLS, Shedding};
+use brama_core::report::Outcome;
+use brama_core::shedding::{ALL_CALLS, Shedding, SheddingCause};
 
+use super::fleet::Fleet;
 use super::{Call, ReferenceModel, TEN_MINUTES};
 
+impl Fleet {
+    pub(super) fn shedding(&self) -> Option<Shedding> {
+        let lifted = self.unanswered_stop.map(|stop| Shedding {
+            share_ppm: ALL_CALLS,
+            ..stop.shedding
+        });
+        self.shed.map(|(shed, _)| shed.shedding).or(lifted)
+    }
+}
+
 impl ReferenceModel {
+    /// The condition in an event, if the circuit has a shedding.
+    pub(super) fn condition_of_shedding(&self, at: usize) -> Option<Condition> {
+        let (fleet, mode) = (&self.circuits[at].fleet, &self.circuits[at].mode);
+        fleet.shedding().filter(|_| self.has_level_10)?;
+        let is_stopped =
+            fleet.unanswered_stop.is_some() || fleet.shed.is_some_and(|(shed, _)| shed.is_stopped);
+        Some(match (mode, is_stopped) {
+            (Some(_), _) => Condition::Forced,
+            (None, true) => Condition::Down,
+            (None, false) => Condition::Limited,
+        })
+    }
+
+    /// Lets all calls pass. Returns the shedding if its incident ends.
+    pub(super) fn end_shed(&mut self, at: usize) -> Option<Shed> {
+        let is_adaptive = self.policy_at(at).adaptive;
+        let fleet = &mut self.circuits[at].fleet;
+        let ended = fleet.shed.take().map(|(shed, _)| shed);
+        if is_adaptive && fleet.unanswered_stop.is_some() {
+            self.reached.push("an outage outlasts its limit");
+            return None;
+        }
+        let stop = fleet.unanswered_stop.take();
+        ended.or(stop)
+    }
+
     fn adapts(&self, at: usize) -> bool {
         let reported_at = self.circuits[at].fleet.adaptive_at;
         reported_at.is_some_and(|time| self.now < time.plus_ms(TEN_MINUTES)) && self.policy_at(at).adaptive
@@ -38,33 +77,39 @@ impl ReferenceModel {
     /// Returns the shedding that a report ends.
     pub(super) fn follow_adaptive(&mut self, at: usize, call: &Call) -> Option<Shed> {
         let is_adaptive = self.policy_at(at).adaptive;
+        let is_current = call
+            .generation
+            .is_none_or(|own| own == self.circuits[at].status.generation);
         let fleet = &mut self.circuits[at].fleet;
         if is_adaptive {
             fleet.adaptive_at = call.decides.then_some(self.now).or(fleet.adaptive_at);
-            return None;
+            let has_success = is_current && call.outcomes.contains(&Outcome::Success);
+            return (fleet.unanswered_stop.take_if(|_| has_success)).filter(|_| fleet.shed.is_none());
         }
         fleet.adaptive_at = None;
-        let (ended, _) = fleet.shed.take()?;
+        let ended = self.end_shed(at)?;
         self.reached.push("a report ends a shedding without the option");
         Some(ended)
     }
 
     /// Returns the shedding whose lease is over.
     pub(super) fn end_lease(&mut self, at: usize) -> Option<Shed> {
-        let (ended, _) = self.circuits[at]
-            .fleet
-            .shed
-            .take_if(|(_, end)| *end <= self.now)?;
+        self.circuits[at].fleet.shed.filter(|(_, end)| *end <= self.now)?;
         self.reached.push("a lease ends");
-        Some(ended)
+        self.end_shed(at)
     }
 
     pub(super) fn shed(&mut self, at: usize, mut shed: Shed, lease_ms: u64) {
         let circuit = &mut self.circuits[at];
-        let before = circuit.fleet.shed.map(|(before, _)| before);
-        shed.shedding.since = before.map_or(self.now, |before| before.shedding.since);
+        let before = circuit.fleet.shedding();
+        let stops = shed.is_stopped && circuit.fleet.shed.is_none_or(|(before, _)| !before.is_stopped);
+        shed.shedding.since = before.map_or(self.now, |before| before.since);
         circuit.fleet.shed = Some((shed, self.now.plus_ms(lease_ms)));
-        let stops = shed.is_stopped && before.is_none_or(|before| !before.is_stopped);
+        match shed.shedding.cause {
+            SheddingCause::Outage if stops && self.has_level_10 => circuit.fleet.unanswered_stop = Some(shed),
+            SheddingCause::Outage => {}
+            _ => circuit.fleet.unanswered_stop = None,
+        }
         if stops {
             circuit.status.generation += 1;
             if !std::mem::take(&mut circuit.fleet.stops).is_empty() {
@@ -73,7 +118,7 @@ impl ReferenceModel {
         }
         match before {
             None => self.record_shedding(at, EventSubkind::SheddingStarted, shed.shedding),
-            Some(before) if stops || before.shedding.cause != shed.shedding.cause => {
+            Some(before) if stops || before.cause != shed.shedding.cause => {
                 self.reached.push("a stop or another cause has an event");
                 self.record_shedding(at, EventSubkind::SheddingChanged, shed.shedding);
             }
@@ -97,6 +142,7 @@ impl ReferenceModel {
         };
         let details = EventDetails {
             shedding: Some(Box::new(shedding)),
+            condition: self.condition_of_shedding(at).filter(|_| circuit.mode.is_none()),
             shadow: circuit.mode.as_ref().map(|_| ShadowStates {
                 previous_state: StateName::Closed,
                 new_state: StateName::Closed,

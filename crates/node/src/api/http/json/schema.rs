@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost_reflect::{Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
-use brama_core::event::EventName;
+use brama_core::event::EventSelector;
 use brama_core::limits::{
     MAX_APPLIED, MAX_BINDINGS, MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS,
     MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_MODE_MS,
@@ -196,7 +196,7 @@ fn limits() -> BTreeMap<String, Value> {
         .chain([GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD])
         .collect();
     let options_of_circuits: Vec<_> = OPTIONS.iter().map(|option| option.name).collect();
-    let events: Vec<_> = EventName::names().collect();
+    let events: Vec<_> = EventSelector::names().collect();
     let at_least_one = json!({ "minimum": 1 });
     let pattern = json!({ "maxLength": MAX_PATTERN_BYTES });
     let binding = json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } });

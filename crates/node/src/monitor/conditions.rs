@@ -1,0 +1,122 @@
+//! The conditions of circuits, with what their recent calls add to the replicated state.
+//!
+//! The recent calls are the current totals less those at their [`Start`]. So a condition includes
+//! the newest report, and a reader needs no lock of the [traffic](super::traffic).
+
+use std::collections::HashMap;
+
+use brama_core::condition::Condition;
+use brama_core::machine::CircuitHealth;
+use brama_core::query::CircuitStatus;
+use brama_core::{CircuitName, ClusterTime, Machine};
+use brama_proto::v1;
+use brama_raft::Replica;
+
+use super::traffic::{CHUNK, Counts, Phase, RECENT_MS, Start, Traffic, minus, totals_of};
+
+/// From this share of failed or slow calls on, a circuit is failing.
+const FAILING_SHARE: f64 = 0.01;
+
+/// What the last sample of the traffic says. It does not change.
+#[derive(Debug, Default)]
+pub(crate) struct Conditions {
+    starts: HashMap<CircuitName, Start>,
+    /// The circuits that were failing, and those that only a ramp has limited.
+    failing: u64,
+    ramps: u64,
+}
+
+impl Conditions {
+    /// Blocks for some milliseconds.
+    pub(super) fn new(traffic: &Traffic, replica: &Replica) -> Self {
+        let now = replica.now();
+        let starts = traffic.starts(now).map(|(name, start)| (name.clone(), start));
+        let conditions = Self {
+            starts: starts.collect(),
+            ..Self::default()
+        };
+        let (mut names, mut failing, mut ramps) = (conditions.starts.keys().peekable(), 0, 0);
+        while names.peek().is_some() {
+            replica.read(|machine| {
+                for circuit in names.by_ref().take(CHUNK).filter_map(|name| machine.health(name)) {
+                    let condition = conditions.of(circuit, now);
+                    failing += u64::from(condition == Condition::Failing);
+                    ramps += u64::from(condition == Condition::Limited && circuit.shedding().is_none());
+                }
+            });
+        }
+        Self {
+            failing,
+            ramps,
+            ..conditions
+        }
+    }
+
+    /// The condition of a circuit.
+    pub(crate) fn of(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Condition {
+        let recent = self.recent_calls(circuit, now);
+        let is_recent = |at: ClusterTime| at > circuit.changed_at() && at.ms_until(now) < RECENT_MS;
+        // The counts can lack a failure that came before the first sample, or early in a phase.
+        let has_failure = (circuit.failure_count() > 0 || !self.starts.contains_key(circuit.name()))
+            && circuit.last_failure_at().is_some_and(is_recent);
+        let [calls, failures, slow, ..] = recent;
+        let bad = failures.saturating_add(slow).max(has_failure.into());
+        circuit.condition(now, bad > 0 && bad as f64 >= FAILING_SHARE * calls as f64)
+    }
+
+    /// The share of its recent calls that clients have admitted, while it is down or limited.
+    pub(crate) fn admitted_share(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Option<f64> {
+        let [calls, _, _, rejected, _] = self.recent_calls(circuit, now);
+        let rejects = matches!(
+            circuit.condition(now, false),
+            Condition::Down | Condition::Limited
+        );
+        let all = calls.saturating_add(rejected);
+        (rejects && all > 0).then(|| calls as f64 / all as f64)
+    }
+
+    /// The message of a status. It gets the condition by this machine, unless that is behind.
+    pub(crate) fn describe(
+        &self,
+        status: &CircuitStatus,
+        machine: &Machine,
+        now: ClusterTime,
+    ) -> v1::Circuit {
+        let mut message = v1::Circuit::from(status);
+        let is_same = |circuit: &CircuitHealth<'_>| {
+            (circuit.generation(), circuit.mode()) == (status.generation, status.mode())
+        };
+        if let Some(circuit) = machine.health(&status.name).filter(is_same) {
+            message.set_condition(self.of(circuit, now).into());
+            message.admitted_share = self.admitted_share(circuit, now);
+        }
+        message
+    }
+
+    /// The number of circuits in each condition. That of the failing ones is up to a second old.
+    pub(crate) fn counts(&self, machine: &Machine) -> [(Condition, u64); 5] {
+        let counts = machine.circuit_counts();
+        let forced = counts.forced_open + counts.forced_closed + counts.metrics_only;
+        let others = machine
+            .circuit_count()
+            .saturating_sub(counts.down + counts.limited + forced);
+        let ramps = self.ramps.min(others);
+        let failing = self.failing.min(others - ramps);
+        [
+            (Condition::Down, counts.down),
+            (Condition::Limited, counts.limited + ramps),
+            (Condition::Failing, failing),
+            (Condition::Forced, forced),
+            (Condition::Healthy, others - ramps - failing),
+        ]
+    }
+
+    /// All counts are 0 if the last sample lacks the circuit or its current phase.
+    fn recent_calls(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Counts {
+        let is_current = |start: &&Start| {
+            start.registered_at == circuit.registered_at() && start.phase == Phase::of(circuit, now)
+        };
+        let start = self.starts.get(circuit.name()).filter(is_current);
+        start.map_or_else(Counts::default, |start| minus(totals_of(circuit), start.totals))
+    }
+}
