@@ -64,7 +64,7 @@ const PENDING_MS: u64 = 1000;
 /// An incident ends when all calls have passed for this long. An overload often returns.
 const CALM_AFTER_OUTAGE_MS: u64 = 5000;
 const CALM_AFTER_OVERLOAD_MS: u64 = 15_000;
-/// It also ends when nobody has called for this long.
+/// The limit also ends when nobody has called for this long.
 const IDLE_MS: u64 = 30_000;
 /// Each change goes to all clients, so one below this factor waits. A trickle need not be exact.
 const TOLERANCE: f64 = 1.05;
@@ -210,6 +210,9 @@ impl Adaptive {
                     decided_at: judge.now,
                 }));
             }
+        }
+        if self.is_stopped() && self.applied.is_some_and(|shed| shed.is_stopped) {
+            outage::exempt_quiet_clients(judge);
         }
         let renewed = judge.circuit.shed.filter(|(_, ends_at)| {
             judge.has_come(ClusterTime::from_micros(

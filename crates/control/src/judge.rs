@@ -107,9 +107,9 @@ impl<'a> Judge<'a> {
         let usual = self.table.stray_failures.highest().max(self.failures_of_load);
         let failures = (run.failures - run.invalid) as f64;
         let meets_rule = run.rule.as_ref().is_none_or(|rule| failures >= rule.threshold);
-        // A blip can end all long calls at once, and the probe of a suspension would take as long.
+        // The successes of long calls are still on their way, and a probe would take as long.
         let lasts = client.load.latency < REPORT_TIME
-            || client.failed_at.since(run.began_at).as_secs_f64() >= REPORT_TIME;
+            || client.failed_at.since(run.began_at).as_secs_f64() >= client.load.latency;
         meets_rule && lasts && usual.powf(failures) <= self.tuning.chance
     }
 

@@ -1,6 +1,7 @@
 //! Lets a trickle of calls look for the recovery of a dependency that is down.
 
 use brama_core::ClusterTime;
+use brama_core::decision::{Action, ProbeOrder};
 use brama_core::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::report::Load;
 use brama_core::shedding::RunningLimit;
@@ -8,6 +9,8 @@ use brama_core::shedding::RunningLimit;
 use super::check::Claim;
 use super::numbers::{FEW, OUTLIER, PAUSE};
 use super::{Fleet, after, seconds};
+use crate::Rule;
+use crate::client::Client;
 use crate::judge::Judge;
 
 /// The trickle has at most `FIRST_TRICKLE / sqrt(age)` calls a second. `age` begins at 1 s.
@@ -141,5 +144,29 @@ impl Outage {
             (rate, mean) = (2.0 * rate, 2.0 * rate);
         }
         (rate, mean)
+    }
+}
+
+/// Exempts the quietest clients that have not failed from the share of the trickle, each until its
+/// first failure. If only the busy clients are sick, the trickle would hardly ever reach another.
+pub(super) fn exempt_quiet_clients(judge: &mut Judge) {
+    let has_not_failed = |client: &Client| client.succeeded.is_some_and(|(_, last)| last > client.failed_at);
+    let current = judge.circuit.probe_order;
+    let mut exempt: Vec<_> = match current {
+        Some(order) => (order.delays_ms.keys())
+            .filter_map(|id| Some((*id, &**judge.table.clients.get(id)?)))
+            .collect(),
+        None => judge.healthy().collect(),
+    };
+    exempt.retain(|(_, client)| has_not_failed(client));
+    exempt.sort_by(|(_, a), (_, b)| a.rate().total_cmp(&b.rate()));
+    exempt.truncate(judge.tuning.witnesses);
+    if judge.circuit.exempts_from_stops && exempt.len() != current.map_or(0, |order| order.delays_ms.len()) {
+        let order = ProbeOrder {
+            delays_ms: exempt.iter().map(|(id, _)| (*id, 0)).collect(),
+            ..ProbeOrder::default()
+        };
+        let reason = Rule::ProbeOrder.with([("exempt", exempt.len() as f64)]);
+        judge.act(Action::OrderProbes(order), reason);
     }
 }
