@@ -7,8 +7,11 @@ import { runInThisContext } from "node:vm";
 
 import { messageOf, RejectedError } from "./errors.js";
 
-/** `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process. */
-export type Blame = "dependency" | "timeout" | "cancelled" | "caller";
+/**
+ * `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process.
+ * `pool`: the wait for a place has timed out. A dependency that hangs causes that, too.
+ */
+export type Blame = "dependency" | "timeout" | "pool" | "cancelled" | "caller";
 
 export interface Thrown {
   name?: unknown;
@@ -25,7 +28,7 @@ export interface Thrown {
   statusCode?: unknown;
   $metadata?: { httpStatusCode?: unknown };
   response?: unknown;
-  headers?: { get?: (name: string) => unknown; "retry-after"?: unknown };
+  headers?: { get?: (name: string) => unknown; "retry-after"?: unknown; date?: unknown };
 }
 
 const MAX_CAUSES = 8;
@@ -53,15 +56,14 @@ const MISTAKE_TEXT = new RegExp(
     ...["^Request with GET/HEAD method cannot have body", "^Only absolute URLs are supported"],
     ...["^Only HTTP\\(S\\) protocols are supported", "^Unsupported protocol "],
     ...["^Metadata (?:key|string value) ", "^13 INTERNAL: Request message serialization failure"],
-    // Bottleneck, async-mutex, and the queues of generic-pool, pg and mysql2.
-    ...[
-      "^This job has been dropped by Bottleneck",
-      "^timeout while waiting for mutex",
-      "^mutex already locked",
-    ],
-    ...["^max waitingClients count", "^timeout exceeded when trying to connect", "^Queue limit reached\\.$"],
+    // Bottleneck, async-mutex, generic-pool and mysql2 refuse at once with these.
+    ...["^This job has been dropped by Bottleneck", "^mutex already locked", "^max waitingClients count"],
+    ...["^Queue limit reached\\.$", "^No connections available\\.$"],
   ].join("|"),
 );
+/** The timeouts of pg's pool and of async-mutex. */
+const POOL_TEXT = /^timeout (?:exceeded when trying to connect|while waiting for mutex)/;
+const NETWORK_CODES = /^(?:ECONN|EHOST|ENET|EAI_|ENOTFOUND|EPIPE|UND_ERR_SOCKET)/;
 /** How node-fetch ends the text for a header, which begins with the header itself. */
 const ILLEGAL_HEADER = "is not a legal HTTP header";
 /** The error of node-fetch lacks the reason of its signal, but it is made in the signal's timer. */
@@ -91,11 +93,15 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
     );
     return byTimer || chain.some(meansTimeout) ? "timeout" : "cancelled";
   }
+  if (isBadRedirect(chain)) return "dependency";
   if (chain.some(isMistake)) return "caller";
+  if (chain.some((link) => !responseStatus(link) && POOL_TEXT.test(messageOf(link)))) return "pool";
   const members = chain.find((link) => Array.isArray(link.errors))?.errors as unknown[] | undefined;
   if (members?.length && depth < MAX_GROUP_DEPTH) {
     const blames = new Set(members.map((member) => blame(member, signal, depth + 1)));
-    return (["dependency", "timeout", "cancelled"] as const).find((each) => blames.has(each)) ?? "caller";
+    return (
+      (["dependency", "timeout", "pool", "cancelled"] as const).find((each) => blames.has(each)) ?? "caller"
+    );
   }
   // For the network, `fetch` rejects with a TypeError that has a cause.
   if (inspect(error).cause === undefined && isFromFetch(inspect(error))) {
@@ -121,6 +127,20 @@ export function responseStatus({ response, $metadata, status, statusCode }: Thro
   // The `status` of a child process is its exit code.
   const own = isStatus(status) && status > 255 && status;
   return [answer.status, answer.statusCode, $metadata?.httpStatusCode, statusCode, own].find(isStatus);
+}
+
+/**
+ * Whether the message of the chain's first error can have the body of a response. A status alone
+ * suggests a response, unless an error of the network has caused the error with that status.
+ */
+export function canHaveBody(chain: Thrown[]): boolean {
+  const isOfNetwork = (link: Thrown): boolean =>
+    isTimeout(link) || (isText(link.code) && NETWORK_CODES.test(link.code));
+  return chain.some(
+    (link, index) =>
+      responseStatus(link) &&
+      (!!(link.response ?? link.headers) || !chain.slice(index + 1).some(isOfNetwork)),
+  );
 }
 
 export function isStatus(value: unknown): value is number {
@@ -169,6 +189,15 @@ function isTimeout(error: Thrown): boolean {
 /** For the reason of an abort, which the program chooses freely. */
 function meansTimeout(reason: unknown): boolean {
   return chainOf(reason).some(isTimeout) || TIMEOUT_TEXT.test(messageOf(reason));
+}
+
+/** axios and `fetch` wrap the error of an invalid `Location`. Alone, it looks like a mistake. */
+function isBadRedirect(chain: Thrown[]): boolean {
+  return chain.some(
+    (link) =>
+      link.code === "ERR_FR_REDIRECTION_FAILURE" ||
+      (inspect(link.cause).code === "ERR_INVALID_URL" && messageOf(link) === "fetch failed"),
+  );
 }
 
 function isMistake(error: Thrown): boolean {

@@ -1,6 +1,7 @@
 /** Describes a failed call to the fleet: a reason without secrets, and a class. */
 
 import {
+  canHaveBody,
   chainOf,
   grpcCode,
   inspect,
@@ -12,6 +13,7 @@ import {
 } from "./blame.js";
 import { messageOf } from "./errors.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";
+import type { ClassRules } from "./view.js";
 
 /** The class of a call that has passed a deadline. */
 export const TIMEOUT = "timeout";
@@ -57,8 +59,7 @@ export interface Choices {
   readonly errorClass?: string | undefined;
   readonly retryAfter?: number | undefined;
   readonly isTimeout?: boolean;
-  /** The classes for which the circuit has a rule. */
-  readonly rules?: ReadonlyMap<string, unknown>;
+  readonly rules?: ClassRules;
   /** The reason is the type of the error, or else the class. */
   readonly typeOnly?: boolean;
 }
@@ -71,7 +72,9 @@ const MAX_RETRY_AFTER = 30 * 86_400_000;
 export function describeError(error: unknown, choices: Choices = {}): Failure {
   const found = examine(error);
   const derived = choices.errorClass ?? (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
-  const names = choices.errorClass === undefined ? found.names : undefined;
+  // A rule that ignores the derived class wins over one for the type.
+  const names =
+    choices.errorClass === undefined && !choices.rules?.ignores(derived) ? found.names : undefined;
   const errorClass = names?.find((name) => choices.rules?.has(name)) ?? className(derived);
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
   const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
@@ -83,11 +86,16 @@ function className(text: string): string {
   return /^[ -~]{0,64}$/.test(text) ? text : cut(text, MAX_CLASS).replace(NO_TEXT, " ");
 }
 
-/** The milliseconds of a `Retry-After` header. */
-export function parseRetryAfter(header: unknown): number | undefined {
-  if (!isText(header)) return undefined;
-  if (/^\d+$/.test(header)) return Number(header) * 1000;
-  return header.endsWith(" GMT") ? Date.parse(header) - Date.now() : undefined;
+/** The milliseconds of a `Retry-After` header. A date counts from the response's `Date`. */
+export function parseRetryAfter(header: unknown, date?: unknown): number | undefined {
+  if (isText(header) && /^\d+$/.test(header)) return Number(header) * 1000;
+  const until = parseDate(header);
+  return until === undefined ? undefined : until - (parseDate(date) ?? Date.now());
+}
+
+function parseDate(header: unknown): number | undefined {
+  const time = isText(header) && header.endsWith(" GMT") ? Date.parse(header) : NaN;
+  return Number.isNaN(time) ? undefined : time;
 }
 
 function examine(error: unknown): Choices & { text: string; type?: string | undefined; names?: string[] } {
@@ -97,21 +105,23 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
     const [thrown = {}, cause] = chain;
     const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
     // The message of fetch is only "fetch failed". Those of many SDKs have the body of the response.
-    const texts = status
-      ? [type, `HTTP status ${status}`]
-      : [thrown.name, messageOf(error).trimStart(), cause && messageOf(thrown.cause)];
+    const texts =
+      status && canHaveBody(chain)
+        ? [type, `HTTP status ${status}`]
+        : [thrown.name, messageOf(error).trimStart(), cause && messageOf(thrown.cause)];
     // Unlike `join`, a template copies no text.
     let text = "";
     for (const [index, part] of texts.entries()) {
       if (isText(part) && texts.indexOf(part) === index) text = text ? `${text}: ${part}` : part;
     }
     const { headers } = inspect(thrown.response ?? error);
+    const header = (name: "retry-after" | "date"): unknown => headers?.get?.(name) ?? headers?.[name];
     return {
       text,
       type,
       names: namesOf(thrown, cause, type).filter(isText),
       errorClass: [...chain.map(statusOf), thrown.code, cause?.code, thrown.name].find(isText),
-      retryAfter: parseRetryAfter(headers?.get?.("retry-after") ?? headers?.["retry-after"]),
+      retryAfter: parseRetryAfter(header("retry-after"), header("date")),
     };
   } catch {
     // Getters are code of others.

@@ -70,7 +70,7 @@ export function guardFetch(
     };
     const failureIn = ({ status, headers }: Response): ResultFailure | undefined => {
       if (!failed) return undefined;
-      const retryAfter = parseRetryAfter(headers.get("retry-after"));
+      const retryAfter = parseRetryAfter(headers.get("retry-after"), headers.get("date"));
       return { text: `HTTP status ${status}`, errorClass: `${status}`, retryAfter };
     };
     const job = { action: exchange, wantsSignal: chosen.hasTimeout, failureIn, isMistake: () => mistaken };

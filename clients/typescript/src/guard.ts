@@ -4,7 +4,7 @@ import { RejectedError, type TimeoutError } from "./errors.js";
 import type { Decision } from "./gate/admission.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
-import type { Circumstances, Judge, Verdict } from "./judge.js";
+import { type Circumstances, isCausedBy, type Judge, type Verdict } from "./judge.js";
 import type { Running, Timeouts } from "./timeouts.js";
 
 /** What the calls of one breaker have in common. */
@@ -151,7 +151,7 @@ function follow<Result>(
 ): Result {
   const step = async (
     advance: () => Promise<IteratorResult<unknown>>,
-    mistaken: boolean,
+    thrownIn: unknown[],
   ): Promise<IteratorResult<unknown>> => {
     started.add(generator);
     try {
@@ -159,6 +159,7 @@ function follow<Result>(
       if (next.done && ticket.running) judge.end(gate, ticket, "success");
       return next;
     } catch (error) {
+      const mistaken = thrownIn.some((given) => isCausedBy(error, given));
       if (ticket.running) judge.endWithError(gate, ticket, error, { ...circumstances, mistaken });
       throw error;
     }
@@ -166,7 +167,7 @@ function follow<Result>(
   for (const name of ["next", "return", "throw"] as const) {
     const method: (value: unknown) => Promise<IteratorResult<unknown>> = generator[name].bind(generator);
     // With `throw`, a consumer such as `Readable.from` hands in an error of its own.
-    const value = (given: unknown): unknown => step(() => method(given), name === "throw");
+    const value = (given: unknown): unknown => step(() => method(given), name === "throw" ? [given] : []);
     Reflect.defineProperty(generator, name, { value, writable: true, configurable: true });
   }
   observer?.onSuccess(generator, 0);

@@ -107,6 +107,8 @@ export class Judge {
       return filtered;
     }
     if (found === "cancelled") return this.cancel(gate, ticket) === "failure" ? "failure" : "ignored";
+    // A success meanwhile shows that the places of a pool are held by calls that get answers.
+    if (found === "pool" && gate.recorder.successes > ticket.successesBefore) found = "caller";
     if (found === "caller" || (found === "timeout" && tooLate)) {
       this.end(gate, ticket, "ignored");
       return "ignored";
@@ -153,6 +155,10 @@ function learnFromProbe(gate: Gate, ticket: Ticket, error: unknown, signal?: Abo
   if (signal?.aborted || has(isAbort)) probes.onCancelled(ticket);
   else if (isOwn) probes.hidesInnerCalls = true;
   return isOwn;
+}
+
+export function isCausedBy(error: unknown, cause: unknown): boolean {
+  return error === cause || !!attempt(() => chainOf(error).some((link) => link === cause));
 }
 
 function findBlame(error: unknown, signal?: AbortSignal): Blame {

@@ -3,6 +3,9 @@
 import type { State } from "./errors.js";
 import * as wire from "./wire.js";
 
+/** The longest opening of an adaptive circuit that decides alone. */
+const ADAPTIVE_PAUSE = 3000;
+
 export class Reporting {
   readonly failures: boolean;
   readonly nextSuccess: boolean;
@@ -52,6 +55,21 @@ export class OfflineRules {
   }
 }
 
+/** The rules by the names of classes, and of the ranges `4xx` and `5xx`. */
+export class ClassRules extends Map<string, { ignored: boolean; holdAfter: number }> {
+  /** The entry that counts the failures of a class, or "" for the rule of the circuit. */
+  ruleOf(errorClass: string): string {
+    if (this.size === 0) return "";
+    if (this.has(errorClass)) return errorClass;
+    const range = /^[45]\d\d$/.test(errorClass) ? `${errorClass.charAt(0)}xx` : "";
+    return this.has(range) ? range : "";
+  }
+
+  ignores(errorClass: string): boolean {
+    return !!this.get(this.ruleOf(errorClass))?.ignored;
+  }
+}
+
 export class View {
   tag: string;
   revision: number;
@@ -68,7 +86,7 @@ export class View {
   readonly shedding: { readonly share: number; readonly reason: string | undefined } | undefined;
   readonly slow: number;
   readonly holdAfter: number;
-  readonly classes = new Map<string, { ignored: boolean; holdAfter: number }>();
+  readonly classes = new ClassRules();
   readonly offline: OfflineRules;
   private readonly rampFrom: number;
   private readonly rampMin: number;
@@ -106,16 +124,27 @@ export function isMissing(view: Partial<wire.View>): boolean {
 }
 
 /** The rules of a circuit that the cluster does not have: its policy over `defaults`. */
-export function rulesOf(policy: wire.Policy, defaults?: wire.OfflineRules): Partial<wire.View> {
+export function rulesOf(
+  policy: wire.Policy,
+  standalone: boolean,
+  defaults?: wire.OfflineRules,
+): Partial<wire.View> {
   const base = defaults ?? { failures: 5, open_ms: 60_000 };
   const rules = Object.entries(policy.classes?.rules ?? {});
+  // A standalone client ignores the options that `further` gives, and warns of them.
+  const further = standalone ? {} : policy;
+  const failures = [policy.max_attempts ?? base.failures, further.failure_count_threshold];
+  let open = (policy.expiry ? policy.expiry.ms : base.open_ms) ?? Infinity;
+  if (further.expiry_strategy === "progressive") {
+    open = Math.min(further.initial_expiry_ms ?? open, further.max_expiry_ms ?? Infinity);
+  }
   return {
     offline: {
-      failures: policy.max_attempts ?? base.failures ?? 0,
+      failures: Math.min(...failures.map(wire.limit)),
       rate: policy.failure_rate_threshold ?? base.rate ?? 0,
       min_calls: Math.min(policy.minimum_calls ?? base.min_calls ?? 20, policy.window?.calls ?? Infinity),
       window_ms: policy.window?.ms ?? base.window_ms ?? 10_000,
-      open_ms: (policy.expiry ? policy.expiry.ms : base.open_ms) ?? Infinity,
+      open_ms: further.adaptive ? Math.min(open, ADAPTIVE_PAUSE) : open,
     },
     classes: Object.fromEntries(
       rules.map(([name, rule]) => [name, { ignored: rule.ignored, hold_after: rule.max_attempts }]),

@@ -16,7 +16,12 @@ export interface Policy {
   [option: string]: unknown;
   max_attempts?: number;
   failure_rate_threshold?: number;
+  failure_count_threshold?: number;
   minimum_calls?: number;
+  adaptive?: boolean;
+  expiry_strategy?: string;
+  initial_expiry_ms?: number;
+  max_expiry_ms?: number;
   window?: { ms?: number; calls?: number };
   expiry?: { ms?: number; never?: boolean };
   classes?: { rules: Record<string, { ignored?: boolean; max_attempts?: number }> };

@@ -8,11 +8,15 @@ import { connect, createServer } from "node:net";
 import { before, describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import axios from "axios";
+
 import {
+  type Circuit,
   CircuitBreaker,
   type CircuitEvent,
   Client,
   type ClientOptions,
+  guardFetch,
   type Policy,
   RejectedError,
 } from "../src/index.js";
@@ -62,6 +66,46 @@ describe("with a cluster", { concurrency: 3 }, () => {
     await assert.rejects(circuit.call(() => Promise.reject(error)));
     Object.defineProperty(error, "message", { get: () => assert.fail("read after the call") });
     assert.equal((await circuit.status()).data.last_reason, "Error: to http://bank");
+  });
+
+  test("a date in Retry-After counts from the Date of its response", async (t) => {
+    // The clock of this dependency is years ahead.
+    const date = (ahead: number): string => new Date(Date.UTC(2100, 0) + ahead).toUTCString();
+    const busy = createHttpServer((_request, response) => {
+      response.writeHead(503, { Date: date(0), "Retry-After": date(200_000), Connection: "close" }).end();
+    });
+    const [client, url] = [connected(t), `http://${await listen(busy)}`];
+    const attempts = [
+      (circuit: Circuit): Promise<unknown> => guardFetch(circuit)(url),
+      (circuit: Circuit): Promise<unknown> =>
+        circuit.call(() => axios.get(url, { proxy: false })).catch(String),
+    ];
+    for (const [index, attempt] of attempts.entries()) {
+      const circuit = client.circuit(`date ${index}`, { policy: { honorRetryAfter: true } });
+      await circuit.register();
+      await attempt(circuit);
+      await until(async () => (await circuit.status()).state === "open" && circuit.state === "open");
+      await assert.rejects(circuit.call(String), ({ retryAfter = 0 }: RejectedError) => {
+        return retryAfter > 100_000 && retryAfter <= 200_000;
+      });
+    }
+  });
+
+  test("without a view, the declared policy gives the rules that a node would send", async (t) => {
+    const policies: Policy[] = [
+      { adaptive: true, failureCountThreshold: 3 },
+      { adaptive: true, expiry: 1000 },
+      { adaptive: true, expiry: "never", maxAttempts: 2 },
+      { expiryStrategy: "progressive", initialExpiry: 2000 },
+      { expiryStrategy: "progressive", maxExpiry: 9000 },
+    ];
+    const client = connected(t);
+    for (const [index, policy] of policies.entries()) {
+      const circuit = client.circuit(`declared ${index}`, { policy });
+      const declared = circuit.gate.view.offline;
+      await circuit.register();
+      assert.deepEqual([circuit.gate.view.missing, declared], [false, circuit.gate.view.offline]);
+    }
   });
 
   test("of many calls at once, one is the probe", async (t) => {

@@ -25,7 +25,7 @@ interface Command {
   on_unreachable?: ClientOptions["onUnreachable"];
   standalone?: boolean;
   drop_limit_ms?: number;
-  policy: Record<string, number | undefined>;
+  policy: Record<string, number | undefined> & { adaptive?: boolean };
   follow_deployment?: boolean;
   nested?: boolean;
   takes_ms?: number;
@@ -64,10 +64,11 @@ function create(command: Command): void {
 }
 
 async function register(command: Command): Promise<void> {
-  const { max_attempts: maxAttempts, expiry_ms: expiry, ...others } = command.policy;
+  const { max_attempts: maxAttempts, expiry_ms: expiry, adaptive, ...others } = command.policy;
   const handle = circuit(command, {
     maxAttempts,
     expiry,
+    adaptive,
     failureRateThreshold: others.failure_rate_threshold,
     initialExpiry: others.initial_expiry_ms,
     maxExpiry: others.max_expiry_ms,

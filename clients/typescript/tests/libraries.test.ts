@@ -3,16 +3,18 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { createServer as createTcpServer } from "node:net";
+import { createServer as createTcpServer, type Socket } from "node:net";
 import { Readable, Writable } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import { after, describe, test } from "node:test";
+import { after, describe, test, type TestContext } from "node:test";
 
 import * as grpc from "@grpc/grpc-js";
 import axios from "axios";
+import { createPool } from "mysql2/promise";
 import nodeFetch, { type RequestInit as NodeFetchInit } from "node-fetch";
 import OpenAI from "openai";
 import Opossum from "opossum";
+import { Pool } from "pg";
 import * as undici from "undici";
 
 import {
@@ -23,7 +25,8 @@ import {
   type Policy,
   RejectedError,
 } from "../src/index.js";
-import { block, HOST, listen, until } from "./support.js";
+import { awaited } from "../src/time.js";
+import { block, HOST, listen, reservePort, until } from "./support.js";
 
 /** The types of node-fetch do not know `exactOptionalPropertyTypes`. */
 type NodeFetchSignal = NonNullable<NodeFetchInit["signal"]>;
@@ -155,6 +158,29 @@ describe("HTTP", () => {
     );
   });
 
+  test("a malformed response is a failure", async () => {
+    const heads = [
+      "302 Found\r\nLocation: http://[",
+      "200 OK\r\nContent-Length: 1\r\nContent-Length: 2",
+      "200 OK\r\nContent-Length: x",
+    ];
+    const clients = [fetch, undici.fetch, nodeFetch, (url: string): Promise<unknown> => http.get(url)];
+    for (const head of heads) {
+      const odd = createTcpServer((socket) => {
+        socket.on("error", String).once("data", () => socket.end(`HTTP/1.1 ${head}\r\n\r\n`));
+      });
+      const url = `http://${await listen(odd)}`;
+      for (const [index, get] of clients.entries()) {
+        const circuit = new Client({ standalone: true }).circuit("pay");
+        await assert.rejects(
+          circuit.call<unknown>(() => get(url)),
+          `client ${index}: ${head}`,
+        );
+        assert.equal((await circuit.status()).failures, 1, `client ${index}: ${head}`);
+      }
+    }
+  });
+
   test("a connection that breaks during an upload is a failure", async () => {
     const url = `http://${await listen(createServer((request) => request.socket.destroy()))}`;
     const endless = (): Readable => {
@@ -200,7 +226,7 @@ describe("SDKs", () => {
     assert.equal((await circuit.status()).successes, 2);
   });
 
-  test("a rule matches by the type of an error and by its status, and the type wins", async () => {
+  test("a rule matches by the type of an error and by its status", async () => {
     const { models } = await sdk;
     const missing = Object.assign(new Error("no key"), {
       name: "NoSuchKey",
@@ -210,6 +236,11 @@ describe("SDKs", () => {
     const cases: [Policy["classes"], () => Promise<unknown>, string][] = [
       [{ NoSuchKey: "ignored", 404: 1 }, () => Promise.reject(missing), "closed"],
       [{ 404: "ignored" }, () => Promise.reject(missing), "closed"],
+      [{ 404: "ignored", NoSuchKey: 1 }, () => Promise.reject(missing), "closed"],
+      [{ "4xx": "ignored", RateLimitError: 1 }, () => models.retrieve("bad"), "closed"],
+      [{ "4xx": "ignored", 429: 1 }, () => models.retrieve("bad"), "open"],
+      [{ 429: "off", RateLimitError: 1 }, () => models.retrieve("bad"), "open"],
+      [{ timeout: "ignored", ECONNABORTED: 1 }, async () => http.get(await hang, { timeout: 20 }), "closed"],
       [{ RateLimitError: "ignored", 429: 1 }, () => models.retrieve("bad"), "closed"],
       [{ ECONNABORTED: "ignored" }, async () => http.get(await hang, { timeout: 20 }), "closed"],
       [{ TypeError: "ignored" }, () => Promise.reject(refused), "open"],
@@ -241,6 +272,67 @@ describe("SDKs", () => {
     );
     await assert.rejects(circuit.call(String), { reason: "RateLimitError: HTTP status 429" });
   });
+
+  test("an error with a status keeps its message if the network has caused it", async () => {
+    const url = `http://${HOST}:${await reservePort()}`;
+    const circuit = circuitWith({ maxAttempts: 1 });
+    const wrap = (cause: unknown): never => {
+      throw Object.assign(new Error("no ledger", { cause }), { status: 500 });
+    };
+    await assert.rejects(circuit.call(() => fetch(url).catch(wrap)));
+    await assert.rejects(circuit.call(String), { reason: "Error: no ledger: fetch failed" });
+    await circuit.reset();
+    await assert.rejects(circuit.call(async () => (await sdk).models.retrieve("bad").catch(wrap)));
+    await assert.rejects(circuit.call(String), { reason: "Error: HTTP status 500" });
+  });
+});
+
+describe("pools", () => {
+  /** A database that accepts connections and never answers. */
+  async function silent(t: TestContext): Promise<{ host: string; port: number }> {
+    const sockets: Socket[] = [];
+    const database = createTcpServer((socket) => sockets.push(socket.on("error", String)));
+    const address = await listen(database);
+    t.after(() => [database.close(), ...sockets.map((socket) => socket.destroy())]);
+    return { host: HOST, port: Number(address.split(":")[1]) };
+  }
+
+  test("the timeout of pg's pool is ignored only if a call has succeeded meanwhile", async (t) => {
+    const pool = new Pool({ ...(await silent(t)), max: 1 });
+    // This attempt has no time limit, so it keeps the only place.
+    pool.connect().catch(String);
+    pool.options.connectionTimeoutMillis = 20;
+    const circuit = new Client({ standalone: true }).circuit("db", { policy: { classes: { Error: 1 } } });
+    const query = (): Promise<void> =>
+      assert.rejects(awaited(circuit.call(() => pool.query("select 1"))), /timeout exceeded/);
+    await Promise.all([query(), circuit.call(String)]);
+    assert.deepEqual([circuit.state, (await circuit.status()).ignored], ["closed", 1]);
+    await query();
+    assert.equal(circuit.state, "open");
+  });
+
+  test("the refusals of mysql2's pool are ignored", async (t) => {
+    for (const options of [{ waitForConnections: false }, { queueLimit: 1 }]) {
+      const pool = createPool({ ...(await silent(t)), connectionLimit: 1, connectTimeout: 0, ...options });
+      for (let held = 0; held < 2; held++) pool.getConnection().catch(String);
+      await areIgnored((circuit) => circuit.call(() => pool.query("select 1")));
+      pool.end().catch(String);
+    }
+  });
+});
+
+test("a generator that fails after it has handled the error of its consumer is a failure", async () => {
+  const circuit = new Client({ standalone: true }).circuit("pay");
+  const generator = await circuit.call(async function* () {
+    try {
+      yield 1;
+    } finally {
+      await http.get(`${await origin}/503`);
+    }
+  });
+  await generator.next();
+  await assert.rejects(generator.throw(new Error("the disk is full")), /503/);
+  assert.equal((await circuit.status()).failures, 1);
 });
 
 test("other breakers, and the errors of a consumer, are ignored", async () => {

@@ -38,7 +38,10 @@ export class Gate {
     private readonly tasks: Tasks,
     readonly declaration: Declaration,
   ) {
-    const view = new View(rulesOf(declaration.registration.policy ?? {}), context.clock.now());
+    const view = new View(
+      rulesOf(declaration.registration.policy ?? {}, context.standalone),
+      context.clock.now(),
+    );
     this.name = declaration.name;
     this.state = new CircuitState(context, view, (...change) => tasks.announce(this, ...change));
     this.registration = new Registration(declaration, context.settings.firstViewTimeout, () => {
@@ -65,7 +68,7 @@ export class Gate {
   onView(message: wire.View, streamed: boolean): void {
     const { state, context } = this;
     const now = context.clock.now();
-    const own = isMissing(message) && rulesOf(this.registration.policy, message.offline);
+    const own = isMissing(message) && rulesOf(this.registration.policy, context.standalone, message.offline);
     const view = new View({ ...message, ...own }, now);
     if (message.report && (streamed || !this.streamed)) {
       state.report = new Reporting(message.report);

@@ -96,7 +96,7 @@ export class Item {
   /** It takes no further outcome. */
   complete: boolean;
   failure: Failure | undefined;
-  /** The class whose rule counts the failures, or "" for the rule of the circuit. */
+  /** The class or range whose rule counts the failures, or "" for the rule of the circuit. */
   rule: string | undefined;
 
   constructor(

@@ -33,6 +33,8 @@ export class Recorder {
   readonly outcomes = new Outcomes();
   readonly load = new Load();
   reportNextSuccess = false;
+  /** The calls that have succeeded in this process. */
+  successes = 0;
   private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
   private readonly rateAlarm = new RateAlarm(() => this.hurry({ regular: true }));
@@ -50,6 +52,7 @@ export class Recorder {
     const { slow } = this.state.view;
     ticket.running = true;
     ticket.stalledBefore = clock.stalled;
+    ticket.successesBefore = this.successes;
     clock.beginCall();
     if (this.state.report.load) this.load.begin(ticket, isInner);
     if (slow) this.slowCalls.add(ticket, slow);
@@ -72,6 +75,7 @@ export class Recorder {
     const failure = typeof outcome === "string" ? undefined : outcome;
     if (ticket.running) context.clock.endCall();
     ticket.running = false;
+    if (outcome === "success") this.successes++;
     this.load.end(ticket, outcome);
     if (context.closed) context.drop(1, CLOSED);
     this.outcomes.expire(this.oldBefore(now));
@@ -118,7 +122,7 @@ export class Recorder {
   }
 
   private ignores(ticket: Ticket, { errorClass, isTimeout }: Failure): boolean {
-    if (this.state.view.classes.get(errorClass)?.ignored) return true;
+    if (this.state.view.classes.ignores(errorClass)) return true;
     const lost = ticket.waited + this.context.clock.stalled - ticket.stalledBefore;
     const whole = ticket.waited + ticket.endedAt - ticket.began;
     const exceeds = (time: number, part: number): boolean => time >= LOST_TIME && time > part * whole;
@@ -168,15 +172,11 @@ export class Recorder {
     }
   }
 
-  private ruleOf(failure: Failure): string {
-    return this.state.view.classes.has(failure.errorClass) ? failure.errorClass : "";
-  }
-
   private extendRun(item: Item, failure: Failure, picked: boolean, now: number): void {
     const { state } = this;
     const { view, breaker, runs } = state;
     const { settings } = this.context;
-    const rule = (item.rule = this.ruleOf(failure));
+    const rule = (item.rule = view.classes.ruleOf(failure.errorClass));
     const run = runs.get(rule) ?? { began: now, failures: 0, unpicked: 0 };
     runs.set(rule, run);
     run.failures++;
@@ -219,7 +219,7 @@ export class Recorder {
     const item =
       context.alone || (late && !permit && !(generation && failure?.retryAfter))
         ? outcomes.old
-        : outcomes.itemFor(generation, permit, failure && this.ruleOf(failure), now);
+        : outcomes.itemFor(generation, permit, failure && view.classes.ruleOf(failure.errorClass), now);
     item.add(kind, failure, wasSlow);
     // Without a cluster, no report would ever take the text away.
     if (context.alone) item.failure = undefined;

@@ -14,6 +14,8 @@ export class Ticket {
   waited = 0;
   /** `Clock.stalled` at `began`, plus the time for which its own code has blocked. */
   stalledBefore = 0;
+  /** `Recorder.successes` at `began`. */
+  successesBefore = 0;
   /** The counter of running calls that has it. */
   cohort: { running: number } | undefined;
   slowAt = Infinity;
