@@ -25,6 +25,8 @@ type ticket struct {
 	askedAt, admittedAt instant
 	// The sum of the stalls of the process at admittedAt.
 	stalled time.Duration
+	// The successes of the gate at admittedAt.
+	successes uint64
 }
 
 // hasLostTime reports whether the wait and the stalls can be why the call has timed out.
@@ -69,7 +71,7 @@ func (c *Client) waitLimits(ctx context.Context, timeout time.Duration, now inst
 // admit decides about a call. Its error is a *RejectedError, or that of ctx.
 func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error) {
 	now, stalls := clock(), &g.client.stalls
-	t := ticket{askedAt: now, admittedAt: now, stalled: stalls.before(now)}
+	t := ticket{askedAt: now, admittedAt: now, stalled: stalls.before(now), successes: g.allSuccesses.Load()}
 	if stalls.lastPause.Load() != g.lastPause.Load() {
 		g.update(func(instant) {})
 	}
@@ -118,7 +120,7 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 			// It is decided again, and can need a permit of its own.
 			call.permit = min(waitUntil, now.add(g.client.config.AcquireTimeout))
 		}
-		t.admittedAt, t.stalled = now, stalls.before(now)
+		t.admittedAt, t.stalled, t.successes = now, stalls.before(now), g.allSuccesses.Load()
 	}
 }
 

@@ -124,7 +124,8 @@ func (c *Call) Context() context.Context { return c.ctx }
 //   - It is ignored if the error is the rejection of another circuit, or if IsExcluded says so.
 //   - It is a success if IsSuccessful says so. Without that function, it is one if err is nil.
 //   - It is ignored if net/http or grpc-go has found the request invalid, or if a limiter, a pool or
-//     a breaker of this process has refused it.
+//     a breaker of this process has refused it at once. The timeout of go-redis's pool is ignored
+//     only if a call of the circuit has succeeded in this process meanwhile.
 //   - It is a failure. A [*Failure] in the chain of err says more about it.
 //
 // A timeout is ignored if the wait of Allow has taken over a tenth of the call's time, or if that
@@ -156,11 +157,15 @@ func (c *Call) judge(err error) outcome {
 	case circuit.isSuccessful == nil && err == nil,
 		circuit.isSuccessful != nil && circuit.isSuccessful(err):
 		return outcome{kind: succeeded}
-	case found.mistake && found.class == "" && found.response == 0:
+	case (found.mistake || (found.poolTimeout && c.sawSuccess())) && found.class == "" && found.response == 0:
 		return outcome{kind: ignored}
 	}
 	return outcome{kind: failed, failure: circuit.describe(c.ctx, err, &found)}
 }
+
+// sawSuccess reports whether another call has succeeded since the admission of this one. Then the
+// places of a pool are held by calls that get answers.
+func (c *Call) sawSuccess() bool { return c.circuit.gate.allSuccesses.Load() > c.ticket.successes }
 
 // Ignore ends the call as neither a success nor a failure. A probe returns its permit.
 func (c *Call) Ignore() {

@@ -152,7 +152,7 @@ func (g *gate) declare(settings *Settings) error {
 		g.client.registrar.add(g)
 	}
 	if g.registration = declared; g.view.missing() {
-		g.view.classes, g.view.offline = declared.policy.classRules(), declared.policy.offlineRules(g.view.defaults)
+		g.view.classes, g.view.offline = declared.policy.classRules(), declared.policy.offlineRules(g.view.defaults, g.client.config.Standalone)
 		g.refresh(clock())
 	}
 	return nil

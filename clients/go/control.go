@@ -82,7 +82,7 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 		return err
 	}
 	return c.command(ctx, "/open", reason, body, func(g *gate, now instant) {
-		g.breaker.open(reason, now.add(policy.offlineRules(g.view.offline).open))
+		g.breaker.open(reason, now.add(policy.offlineRules(g.view.offline, true).open))
 	})
 }
 

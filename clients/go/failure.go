@@ -43,7 +43,8 @@ type failure struct {
 	reason, class string
 	frozen        *frozenError // It takes the place of reason.
 	retryAfter    time.Duration
-	// The name of a type. It takes the place of class if the circuit has a rule for it.
+	// The name of a type. It takes the place of class if the circuit has a rule for it, and does
+	// not ignore class.
 	typeClass string
 }
 
@@ -83,7 +84,7 @@ func (c *Circuit) describe(ctx context.Context, err error, found *findings) fail
 	case f.reason != "":
 	case client.config.Reasons == ReasonsType:
 		f.reason = cmp.Or(found.typeName, f.class, "error")
-	case found.response != 0:
+	case found.hasBody:
 		// The errors of many SDKs have the body of the response in their text.
 		f.reason = (&StatusError{found.response}).Error()
 		if found.responseType != "" && found.responseType != "brama.StatusError" {

@@ -91,12 +91,40 @@ func (NoSuchKey) StatusCode() int { return 404 }
 
 func TestARuleMatchesByTypeAndByStatus(t *testing.T) {
 	wrapped := &url.Error{Op: "Get", Err: NoSuchKey{}}
-	for _, classes := range []map[string]int{{"brama.NoSuchKey": Ignored, "404": 1}, {"url.Error": 1, "404": Ignored}} {
+	for _, classes := range []map[string]int{
+		{"brama.NoSuchKey": Ignored, "404": 1}, {"url.Error": 1, "404": Ignored},
+		{"brama.NoSuchKey": 1, "404": Ignored}, {"brama.NoSuchKey": 1, "4xx": Ignored},
+	} {
 		circuit := standalone(t, Settings{Policy: Policy{Classes: classes}})
 		circuit.Do(background, func(context.Context) error { return wrapped })
 		equal(t, status(t, circuit).Totals, Totals{Ignored: 1})
 	}
 	equal(t, described(t, Config{}, Settings{}, wrapped).reason, "brama.NoSuchKey: HTTP 404 Not Found")
+}
+
+type LedgerError struct {
+	StatusCode int
+	Err        error
+}
+
+func (e LedgerError) Error() string { return "no ledger: " + e.Err.Error() }
+func (e LedgerError) Unwrap() error { return e.Err }
+
+func TestAnErrorWithAStatusKeepsItsTextIfTheNetworkHasCausedIt(t *testing.T) {
+	_, refused := net.Dial("tcp", unreachableConfig(t).Endpoints[0])
+	equal(t, described(t, Config{}, Settings{}, LedgerError{500, refused}).reason, "no ledger: "+refused.Error())
+	for _, err := range []error{LedgerError{500, errBoom}, errors.Join(LedgerError{500, refused}, NoSuchKey{})} {
+		equal(t, described(t, Config{}, Settings{}, err).reason, "brama.LedgerError: HTTP 500 Internal Server Error")
+	}
+}
+
+func TestAMistakeExcusesNoOtherErrorOfItsGroup(t *testing.T) {
+	circuit := standalone(t, Settings{})
+	_, mistake := url.Parse(":")
+	for _, other := range []error{mistake, errBoom, nil} {
+		circuit.Do(background, func(context.Context) error { return errors.Join(other, mistake) })
+	}
+	equal(t, status(t, circuit).Totals, Totals{Failures: 1, Ignored: 2})
 }
 
 // The text of a changing error is gone after its call.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"reflect"
@@ -44,18 +45,25 @@ type findings struct {
 	rejectedBy name
 	// deadline is that of a context. timeout is any other.
 	deadline, timeout, cancelled, rejection, mistake bool
+	// The wait for a place of a pool has timed out. A dependency that hangs causes that, too.
+	poolTimeout bool
+	// The text can have the body of a response.
+	hasBody bool
 
 	inspected int
 }
 
-// mistakes are how the errors begin that a request causes by itself, or a pool, a limiter or a
-// breaker of its process. The libraries have no types for them.
+const redisPoolTimeout = "redis: connection pool timeout"
+
+// mistakes are how the errors begin that a request causes by itself, and the refusals of a pool, a
+// limiter or a breaker of its process. The libraries have no types for them. The list lacks
+// gobreaker's "too many requests", because programs give that text to a response with 429.
 var mistakes = []string{
 	"net/http: invalid header field", "net/http: invalid trailer field", "net/http: invalid method",
 	"net/http: can't write control character", "http: invalid Host header", "http: no Host in request URL",
 	"http: nil Request.", "http: Request.", "http: ContentLength=", "unsupported protocol scheme",
 	"http2: request body larger than specified", "http2: invalid Host header",
-	"redis: connection pool ", "redigo: connection pool exhausted", "rate: Wait(n=", "bulkhead full",
+	"redis: connection pool exhausted", "redigo: connection pool exhausted", "rate: Wait(n=", "bulkhead full",
 	"circuit breaker is open", "circuit breaker open", "hystrix: circuit open", "hystrix: max concurrency",
 	"rpc error: code = Internal desc = header key ",
 	"rpc error: code = Internal desc = there is an empty key in the header",
@@ -68,6 +76,7 @@ var beginsMistake = func() (first [256]bool) {
 	for _, mistake := range mistakes {
 		first[mistake[0]] = true
 	}
+	first[redisPoolTimeout[0]] = true
 	return first
 }()
 
@@ -190,23 +199,31 @@ func (f *findings) visitForeign(err error) {
 	if timed, ok := err.(interface{ Timeout() bool }); ok && timed.Timeout() {
 		f.timeout = true
 	}
-	if answer, ok := err.(interface{ StatusCode() int }); ok && f.status == 0 {
-		f.status = answer.StatusCode()
-	} else if answer, ok := err.(interface{ HTTPStatusCode() int }); ok && f.status == 0 {
-		f.status = answer.HTTPStatusCode()
+	status := 0
+	if answer, ok := err.(interface{ StatusCode() int }); ok {
+		status = answer.StatusCode()
+	} else if answer, ok := err.(interface{ HTTPStatusCode() int }); ok {
+		status = answer.HTTPStatusCode()
 	}
-	if f.response == 0 {
-		if status := cmp.Or(f.status, statusField(err)); isStatus(status) {
+	f.status = cmp.Or(f.status, status)
+	if status = cmp.Or(status, statusField(err)); isStatus(status) {
+		if f.response == 0 {
 			f.response, f.responseType = status, exportedName(err)
 		}
+		f.hasBody = f.hasBody || !wrapsNetworkError(err)
 	}
 	switch wrapper := err.(type) {
 	case interface{ Unwrap() error }:
 		f.visit(wrapper.Unwrap())
 	case interface{ Unwrap() []error }:
-		for _, inner := range wrapper.Unwrap() {
+		// A mistake excuses no other error of its group.
+		before, all, members := f.mistake, true, wrapper.Unwrap()
+		for _, inner := range members {
+			f.mistake = false
 			f.visit(inner)
+			all = all && f.mistake
 		}
+		f.mistake = before || (all && len(members) > 0)
 	default:
 		text := f.text
 		if f.inspected > 1 || f.frozen != nil {
@@ -214,6 +231,19 @@ func (f *findings) visitForeign(err error) {
 		}
 		f.readLeaf(text)
 	}
+}
+
+// wrapsNetworkError reports whether an error with a status stands for a request without a response.
+func wrapsNetworkError(err error) bool {
+	defer func() { _ = recover() }()
+	for range maxInspected {
+		if err = errors.Unwrap(err); err == nil {
+			break
+		} else if _, ok := err.(*net.OpError); ok || err == context.DeadlineExceeded {
+			return true
+		}
+	}
+	return false
 }
 
 // statusField is the HTTP status that the errors of most SDKs have in a field, or 0.
@@ -259,6 +289,7 @@ func (f *findings) readLeaf(text string) {
 		return
 	}
 	f.mistake = f.mistake || slices.ContainsFunc(mistakes, func(start string) bool { return strings.HasPrefix(text, start) })
+	f.poolTimeout = f.poolTimeout || strings.HasPrefix(text, redisPoolTimeout)
 	if f.grpcClass == "" && strings.HasPrefix(text, grpcPrefix) {
 		f.readStatus(text)
 	}

@@ -30,6 +30,8 @@ type gate struct {
 	goroutines markedGoroutines
 
 	mu sync.Mutex
+	// The calls that have succeeded in this process. Reading it needs no lock.
+	allSuccesses atomic.Uint64
 	// The grant of ordinary calls.
 	current *grant
 	// Set to current while calls need no decision, and successes only need counting.
@@ -120,7 +122,7 @@ func newProbe(generation int64, epoch uint64, permit string) *grant {
 func newGate(client *Client, circuit name, declared registration) *gate {
 	return &gate{
 		client: client, name: circuit, registration: declared,
-		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, 0),
+		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, client.config.Standalone, 0),
 		probes: &ownProbes{}, holdUntil: never, unansweredAt: never,
 		state: StateClosed, settledPause: client.stalls.lastPause.Load(),
 	}

@@ -10,7 +10,7 @@ const rateReportGap = 100 * time.Millisecond
 
 // A run is the consecutive failures of this process for one count of the hold.
 type run struct {
-	rule     string // A class with a rule of its own, or "" for all other failures.
+	rule     string // A class or range with a rule, or "" for all other failures.
 	began    instant
 	failures int
 	unpicked uint64
@@ -35,6 +35,9 @@ func (g *gate) end(t *ticket, o outcome) kind {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if o.kind == succeeded {
+		g.allSuccesses.Add(1)
+	}
 	if t.cohort != nil {
 		g.load.end(t, &o)
 	}
@@ -49,7 +52,7 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		g.changes.send()
 	}
 	if o.typeClass != "" {
-		if _, hasRule := g.view.classes[o.typeClass]; hasRule {
+		if _, hasRule := g.view.classes[o.typeClass]; hasRule && !g.view.ignores(o.class) {
 			o.class = o.typeClass
 		}
 	}
@@ -75,7 +78,7 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		g.countSlow(t.grant, now)
 	}
 	switch {
-	case o.kind == ignored || g.isOldProbe(t.grant) || (o.kind == failed && g.view.classes[o.class].Ignored):
+	case o.kind == ignored || g.isOldProbe(t.grant) || (o.kind == failed && g.view.ignores(o.class)):
 		if b := g.breaker; b != nil && b.probe == t.grant {
 			b.probe = nil
 		}
@@ -230,13 +233,6 @@ func (g *gate) isOldProbe(granted *grant) bool {
 	return isProbe && granted.epoch != g.current.epoch
 }
 
-func (g *gate) ruleOf(o *outcome) string {
-	if _, own := g.view.classes[o.class]; own {
-		return o.class
-	}
-	return ""
-}
-
 // limitOf is the consecutive failures that begin a hold or open the breaker, or 0.
 func (g *gate) limitOf(rule string) int {
 	if rule != "" {
@@ -249,7 +245,7 @@ func (g *gate) limitOf(rule string) int {
 
 func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 	v, b := &g.view, g.breaker
-	rule, index := g.ruleOf(o), 0
+	rule, index := v.ruleOf(o.class), 0
 	for index < len(g.runs) && g.runs[index].rule != rule {
 		index++
 	}
@@ -315,7 +311,7 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 	}
 	// Late calls between current ones would use up the items.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
-	i, rule := &w.old, g.ruleOf(o)
+	i, rule := &w.old, g.view.ruleOf(o.class)
 	if !g.client.alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.retryAfter > 0) {
 		i = w.itemFor(granted, o.kind, rule, now)
 	}

@@ -153,7 +153,7 @@ func (g *gate) onView(message *circuitView, fromStream bool) {
 			g.client.reporter.reportWithin(g.report.limit(forever), now)
 		}
 		if message.Revision >= g.view.revision {
-			g.replaceView(newView(message, &g.registration.policy, now), now)
+			g.replaceView(newView(message, &g.registration.policy, g.client.config.Standalone, now), now)
 			g.followAfterRemoval()
 			g.unregistered = g.view.missing() && (g.unregistered || message.Unregistered)
 			if g.unregistered || !g.view.missing() {

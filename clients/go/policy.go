@@ -69,7 +69,8 @@ type Policy struct {
 
 	// MinReporters is the number of clients from which the failures must come (1).
 	MinReporters int
-	// Classes has for each class of failures its own MaxAttempts, Off or Ignored.
+	// Classes has for each class of failures its own MaxAttempts, Off or Ignored. "4xx" and "5xx"
+	// each have one count for their statuses that have no rule.
 	Classes map[string]int
 	// RampDuration is the time after closing until the circuit admits all calls (off).
 	RampDuration time.Duration
@@ -182,14 +183,30 @@ func setOption[T ~int | ~int64 | ~float64](e *policyEncoder, key string, value T
 
 func isCount(value int) bool { return value > 0 && int64(value) <= math.MaxUint32 }
 
-// offlineRules are those of a circuit that the cluster does not have: p over the defaults.
-func (p Policy) offlineRules(rules offlineRules) offlineRules {
+// The longest opening of an adaptive circuit that decides alone.
+const adaptivePause = 3 * time.Second
+
+// offlineRules are those of a circuit that the cluster does not have: p over the defaults. A
+// standalone client ignores the options of clusterOnly.
+func (p Policy) offlineRules(rules offlineRules, standalone bool) offlineRules {
 	rules.failures = max(cmp.Or(p.MaxAttempts, rules.failures), 0)
 	rules.rate = max(cmp.Or(p.FailureRateThreshold, rules.rate), 0)
 	rules.minCalls = min(cmp.Or(p.MinimumCalls, rules.minCalls), cmp.Or(p.WindowCalls, math.MaxInt))
 	rules.window = cmp.Or(p.Window, rules.window)
 	if rules.open = cmp.Or(p.Expiry, rules.open); p.Expiry == Never {
 		rules.open = forever
+	}
+	if standalone {
+		return rules
+	}
+	if limit := p.FailureCountThreshold; limit > 0 {
+		rules.failures = min(cmp.Or(rules.failures, limit), limit)
+	}
+	if p.ProgressiveExpiry == On {
+		rules.open = min(cmp.Or(p.InitialExpiry, rules.open), cmp.Or(p.MaxExpiry, forever))
+	}
+	if p.Adaptive == On {
+		rules.open = min(rules.open, adaptivePause)
 	}
 	return rules
 }

@@ -87,3 +87,15 @@ func TestASuccessThatCompletesTheRateIsReportedAtOnce(t *testing.T) {
 	circuit.Do(background, succeed)
 	equal(t, planned() != 0, true)
 }
+
+func TestTheDeclaredPolicyGivesTheOfflineRulesThatANodeSends(t *testing.T) {
+	for _, policy := range []Policy{
+		{Adaptive: On, FailureCountThreshold: 3}, {Adaptive: On, Expiry: time.Second}, {Adaptive: On, Expiry: Never, MaxAttempts: Off},
+		{ProgressiveExpiry: On, InitialExpiry: 2 * time.Second}, {ProgressiveExpiry: On, MaxExpiry: 9 * time.Second},
+	} {
+		var sent offlineRules
+		g := connected(t, Settings{Policy: policy}).gate
+		g.update(func(instant) { sent = g.view.offline })
+		equal(t, policy.offlineRules(builtInRules, false), sent)
+	}
+}

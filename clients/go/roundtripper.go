@@ -18,9 +18,10 @@ import (
 // soon as the caller does not wait for the body. A failed response and a stream of server-sent
 // events end their calls with the head.
 //
-// Errors count as in [Call.Done]. A request is ignored if its own body fails, or if its time ends
-// in the queue of [http.Transport.MaxConnsPerHost]. A failed response is a [*StatusError] for the
-// circuit's functions. Its class is the status, and it has the time of Retry-After.
+// Errors count as in [Call.Done]. A request is ignored if its own body fails. If its time ends in
+// the queue of [http.Transport.MaxConnsPerHost], it is ignored only if a call of the circuit has
+// succeeded in this process meanwhile. A failed response is a [*StatusError] for the circuit's
+// functions. Its class is the status, and it has the time of Retry-After.
 type Transport struct {
 	// Circuit guards all requests.
 	Circuit *Circuit
@@ -64,7 +65,7 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	sent, isOwnFault := t.prepare(call.ctx, request)
 	response, err := t.base().RoundTrip(sent)
 	if err != nil {
-		if isOwnFault() {
+		if isOwnFault(call.sawSuccess()) {
 			call.Ignore()
 		}
 		call.Done(err)
@@ -78,7 +79,7 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 }
 
 // prepare copies the request. isOwnFault reports whether its error comes from this process.
-func (t *Transport) prepare(ctx context.Context, request *http.Request) (_ *http.Request, isOwnFault func() bool) {
+func (t *Transport) prepare(ctx context.Context, request *http.Request) (_ *http.Request, isOwnFault func(sawSuccess bool) bool) {
 	var uploadFailed, queued atomic.Bool
 	if base, ok := t.base().(*http.Transport); ok && base.MaxConnsPerHost > 0 {
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -92,10 +93,10 @@ func (t *Transport) prepare(ctx context.Context, request *http.Request) (_ *http
 	if canFail(sent) {
 		watchUpload(sent, &uploadFailed)
 	}
-	return sent, func() bool {
+	return sent, func(sawSuccess bool) bool {
 		deadline, hasDeadline := ctx.Deadline()
 		hasEnded := ctx.Err() != nil || (hasDeadline && time.Until(deadline) <= 0)
-		return uploadFailed.Load() || (queued.Load() && hasEnded)
+		return uploadFailed.Load() || (queued.Load() && hasEnded && sawSuccess)
 	}
 }
 
@@ -151,14 +152,18 @@ func (t *Transport) isFailure(response *http.Response) bool {
 	return response.StatusCode == http.StatusTooManyRequests || response.StatusCode >= 500
 }
 
-// retryAfter reads seconds or a date. It is 0 without a valid header.
+// retryAfter reads seconds, or a date that counts from Date. It is 0 without a valid header.
 func retryAfter(header http.Header) time.Duration {
 	text := header.Get("Retry-After")
 	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil || errors.Is(err, strconv.ErrRange) {
 		return time.Duration(seconds) * time.Second
 	}
-	if date, err := http.ParseTime(text); err == nil {
-		return time.Until(date)
+	until, err := http.ParseTime(text)
+	if err != nil {
+		return 0
 	}
-	return 0
+	if sent, err := http.ParseTime(header.Get("Date")); err == nil {
+		return until.Sub(sent)
+	}
+	return time.Until(until)
 }

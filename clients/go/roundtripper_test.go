@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"strconv"
 	"strings"
 	"testing"
@@ -103,9 +104,9 @@ func TestMistakesOfTheCallerAreIgnored(t *testing.T) {
 	equal(t, status(t, circuit).Totals, Totals{Ignored: uint64(2*len(mistakes) + 1)})
 }
 
-func TestATimeoutInTheLocalPoolIsIgnored(t *testing.T) {
+func TestATimeoutInTheLocalPoolIsIgnoredOnlyBesideASuccess(t *testing.T) {
 	busy := make(chan struct{})
-	url, circuit := dependency(t, func() { close(busy) }), standalone(t, Settings{})
+	url := dependency(t, func() { close(busy) })
 	base := &http.Transport{MaxConnsPerHost: 1}
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
@@ -113,12 +114,45 @@ func TestATimeoutInTheLocalPoolIsIgnored(t *testing.T) {
 	must(t, err)
 	go base.RoundTrip(request)
 	receive(t, busy)
+	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off, Classes: map[string]int{"timeout": 1}}})
 	client := &http.Client{Transport: &Transport{Circuit: circuit, Base: base}, Timeout: 20 * time.Millisecond}
+
+	trace := &httptrace.ClientTrace{GetConn: func(string) { circuit.Do(background, succeed) }}
 	eventually(t, "a call", func() bool {
-		client.Get(url + "/200")
-		return status(t, circuit).Totals != Totals{}
+		client.Do(request.WithContext(httptrace.WithClientTrace(background, trace)))
+		return status(t, circuit).Totals.Successes > 0
 	})
-	equal(t, status(t, circuit).Totals, Totals{Ignored: 1})
+	equal(t, status(t, circuit).Totals.Failures, 0)
+	eventually(t, "a failure", func() bool {
+		client.Get(url + "/200")
+		return circuit.State() == StateOpen
+	})
+}
+
+func TestAMalformedResponseIsAFailure(t *testing.T) {
+	for _, head := range []string{
+		"302 Found\r\nLocation: http://[", "200 OK\r\nContent-Length: 1\r\nContent-Length: 2", "200 OK\r\na: \x00",
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if conn, _, err := w.(http.Hijacker).Hijack(); err == nil {
+				io.WriteString(conn, "HTTP/1.1 "+head+"\r\n\r\n")
+				conn.Close()
+			}
+		}))
+		defer server.Close()
+		circuit := standalone(t, Settings{})
+		Execute(background, circuit, func(context.Context) (*http.Response, error) { return http.Get(server.URL) })
+		equal(t, status(t, circuit).Totals, Totals{Failures: 1})
+	}
+}
+
+func TestADateInRetryAfterCountsFromTheDateOfTheResponse(t *testing.T) {
+	sent := time.Now().Add(time.Hour)
+	header := http.Header{"Retry-After": {sent.Add(3 * time.Second).UTC().Format(http.TimeFormat)}}
+	header.Set("Date", sent.UTC().Format(http.TimeFormat))
+	equal(t, retryAfter(header), 3*time.Second)
+	header.Set("Date", "today")
+	equal(t, retryAfter(header) > 50*time.Minute, true)
 }
 
 func TestABodyThatHangsIsATimeout(t *testing.T) {

@@ -23,7 +23,7 @@ func (g *gate) beginStreak(granted *grant, i *item, o *outcome) {
 	// That failure has asked for a report, unless the node only wants the next success.
 	waits := g.reportNextSuccess && !g.report.Failures
 	if g.steady && granted == g.current && !o.wasSlow && !i.complete && !waits && g.view.offline.rate == 0 {
-		rule := g.ruleOf(o)
+		rule := g.view.ruleOf(o.class)
 		g.streak, g.quiet = streak{granted, i, o.class, rule, g.limitOf(rule), min(g.room, maxStreak)}, nil
 	}
 }

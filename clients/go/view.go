@@ -2,6 +2,7 @@ package brama
 
 import (
 	"math"
+	"strings"
 	"time"
 )
 
@@ -48,7 +49,7 @@ type offlineRules struct {
 var builtInRules = offlineRules{failures: 5, minCalls: 20, window: 10 * time.Second, open: time.Minute}
 
 // newView uses own only if the cluster does not have the circuit.
-func newView(message *circuitView, own *Policy, now instant) view {
+func newView(message *circuitView, own *Policy, standalone bool, now instant) view {
 	rules := builtInRules
 	if sent := message.Offline; sent != nil {
 		rules = offlineRules{
@@ -61,7 +62,7 @@ func newView(message *circuitView, own *Policy, now instant) view {
 	default:
 		return view{
 			revision: message.Revision, admit: admitMissing, state: StateClosed, generation: noGeneration,
-			classes: own.classRules(), offline: own.offlineRules(rules), defaults: rules,
+			classes: own.classRules(), offline: own.offlineRules(rules, standalone), defaults: rules,
 		}
 	}
 	ramp := message.Ramp
@@ -84,6 +85,24 @@ func newView(message *circuitView, own *Policy, now instant) view {
 }
 
 func (v *view) missing() bool { return v.admit == admitMissing }
+
+// ruleOf is the entry of classes that counts the failures of a class, or "" for the circuit's rule.
+func (v *view) ruleOf(class string) string {
+	if _, hasRule := v.classes[class]; hasRule {
+		return class
+	}
+	if len(class) != 3 || strings.Trim(class, "0123456789") != "" {
+		return ""
+	}
+	for _, statuses := range [...]string{"4xx", "5xx"} {
+		if _, hasRule := v.classes[statuses]; hasRule && class[0] == statuses[0] {
+			return statuses
+		}
+	}
+	return ""
+}
+
+func (v *view) ignores(class string) bool { return v.classes[v.ruleOf(class)].Ignored }
 
 // rampShare is the share of admitted calls before rampUntil.
 func (v *view) rampShare(now instant) float64 {

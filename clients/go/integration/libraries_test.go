@@ -3,6 +3,7 @@ package integration
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	brama "brama.example/brama.git/clients/go"
 	"brama.example/brama.git/clients/go/bramatest"
+	"github.com/redis/go-redis/v9"
 	"github.com/sony/gobreaker/v2"
 	"golang.org/x/oauth2/clientcredentials"
 	"golang.org/x/sync/errgroup"
@@ -47,6 +49,38 @@ func TestTheLimitersOfTheProcessAreIgnored(t *testing.T) {
 		if found, _ := circuit.Status(background); found.Totals != (brama.Totals{Ignored: 1}) {
 			t.Error(refusal, found.Totals)
 		}
+	}
+}
+
+func TestTheTextOfAHalfOpenGobreakerIsNoProof(t *testing.T) {
+	circuit := opensAtOnce(t, nil)
+	circuit.Do(background, func(context.Context) error { return gobreaker.ErrTooManyRequests })
+	if circuit.State() != brama.StateOpen {
+		t.Fatal(circuit.State())
+	}
+}
+
+func TestTheTimeoutOfThePoolOfRedisIsIgnoredOnlyBesideASuccess(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer silent.Close()
+	db := redis.NewClient(&redis.Options{
+		Addr: silent.Addr().String(), PoolSize: 1, PoolTimeout: 10 * time.Millisecond, ReadTimeout: time.Hour, MaxRetries: -1,
+	})
+	defer db.Close()
+	go db.Ping(background) // It keeps the only connection.
+	conn, err := silent.Accept()
+	must(t, err)
+	defer conn.Close()
+
+	circuit := opensAtOnce(t, nil)
+	circuit.Do(background, func(ctx context.Context) error {
+		must(t, circuit.Do(background, func(context.Context) error { return nil }))
+		return db.Ping(ctx).Err()
+	})
+	err = circuit.Do(background, func(ctx context.Context) error { return db.Ping(ctx).Err() })
+	if found, _ := circuit.Status(background); found.Totals != (brama.Totals{Successes: 1, Ignored: 1, Failures: 1}) {
+		t.Fatal(found.Totals, err)
 	}
 }
 

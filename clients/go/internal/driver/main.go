@@ -32,6 +32,7 @@ type policy struct {
 	InitialExpiry        millis  `json:"initial_expiry_ms"`
 	MaxExpiry            millis  `json:"max_expiry_ms"`
 	HalfOpenSuccesses    int     `json:"half_open_successes"`
+	Adaptive             bool    `json:"adaptive"`
 }
 
 // A command has the fields of all operations.
@@ -170,13 +171,14 @@ func (d *driver) register(ctx context.Context, c *command) error {
 	circuit, err := d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope, Policy: brama.Policy{
 		MaxAttempts: p.MaxAttempts, Expiry: p.Expiry.duration(), FailureRateThreshold: p.FailureRateThreshold,
 		InitialExpiry: p.InitialExpiry.duration(), MaxExpiry: p.MaxExpiry.duration(), HalfOpenSuccesses: p.HalfOpenSuccesses,
+		Adaptive: map[bool]brama.Switch{true: brama.On}[p.Adaptive],
 	}, FollowDeployment: c.FollowDeployment})
 	if err != nil {
 		return err
 	}
 	d.circuits[c.Name] = circuit
 	// As in most programs, the client registers a new circuit with a simple policy by itself.
-	if !isKnown && p == (policy{MaxAttempts: p.MaxAttempts, Expiry: p.Expiry}) {
+	if !isKnown && p == (policy{MaxAttempts: p.MaxAttempts, Expiry: p.Expiry, Adaptive: p.Adaptive}) {
 		return nil
 	}
 	if err := circuit.Register(ctx); !errors.Is(err, context.DeadlineExceeded) {
