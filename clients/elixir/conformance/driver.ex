@@ -5,6 +5,7 @@ defmodule Brama.ConformanceDriver do
   @durations [:report_interval, :acquire_timeout, :unreachable_after, :drop_limit]
   @outcomes [:success, :failure, :ignored, :rejected]
   @options %{
+    "adaptive" => :adaptive,
     "max_attempts" => :max_attempts,
     "expiry_ms" => :expiry,
     "initial_expiry_ms" => :initial_expiry,

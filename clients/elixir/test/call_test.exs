@@ -118,6 +118,36 @@ defmodule Brama.CallTest do
     end
   end
 
+  test "a rule that ignores a status or its range wins over one for the type" do
+    for range <- ["404", "4xx"] do
+      rules = %{range => %{ignored: true}, "Brama.Error" => %{max_attempts: 1}}
+      Brama.register(range, policy: %{classes: %{rules: rules}})
+
+      for {status, outcome} <- [{404, :ignored}, {500, :failure}, {404, :rejected}] do
+        Brama.call(range, fn -> {:error, %Brama.Error{status: status}} end)
+        assert outcome() == outcome
+      end
+    end
+  end
+
+  test "the timeout of a pool is ignored only if a call has succeeded meanwhile" do
+    Brama.register("db", max_attempts: 1)
+    pool = spawn_link(&hang/0)
+    # The request of `:poolboy.checkout/3`.
+    checkout = fn -> :gen_server.call(pool, {:checkout, make_ref(), true}, 1) end
+
+    for succeed <- [
+          fn -> Brama.call("db", fn -> :ok end) end,
+          fn -> Brama.success("db", metadata: %{path: "through the circuit's process"}) end
+        ] do
+      catch_exit(Brama.call("db", fn -> Process.sleep(2) && succeed.() && checkout.() end))
+      assert {outcome(), outcome()} == {:success, :ignored}
+    end
+
+    eventually(fn -> catch_exit(Brama.call("db", checkout)) && outcome() == :failure end)
+    assert {:ok, %{state: :open}} = Brama.status("db")
+  end
+
   test "a killed call is ignored, except after the drop limit" do
     Brama.register("pay", max_attempts: 1)
     assert killed([]) == :ignored
@@ -186,10 +216,16 @@ defmodule Brama.CallTest do
   end
 
   test "a rejected caller gets the term, or the text without secrets that the program has chosen" do
-    for {error, reason} <- [{{:http, 503}, {:http, 503}}, {"password=SECRET", "password=***"}] do
+    for {error, reason, text} <- [
+          {{:http, 503}, {:http, 503}, "{:http, 503}"},
+          {:down, :down, "down"},
+          {"password=SECRET", "password=***", "password=***"},
+          {%{password: "SECRET"}, "%{password: ***}", "%{password: ***}"},
+          {%Brama.Error{message: "no", reason: "token=SECRET"}, "no", "no"}
+        ] do
       Brama.register("pay", max_attempts: 1)
       Brama.call("pay", fn -> {:error, error} end)
-      assert {:error, %{reason: ^reason}} = Brama.call("pay", &flunk/0)
+      assert {:error, %{reason: ^reason, reason_text: ^text}} = Brama.call("pay", &flunk/0)
       reset("pay")
     end
 

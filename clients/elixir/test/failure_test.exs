@@ -27,14 +27,31 @@ defmodule Brama.FailureTest do
         ],
         do: assert(Failure.class(error) == class)
 
-    assert Failure.blameless?(grpc.(1))
+    assert Failure.blameless?(Map.put(grpc.(1), :message, "The operation was cancelled"))
+    refute Failure.blameless?(Map.put(grpc.(1), :message, "by a proxy"))
     refute Failure.blameless?([:improper | :list])
   end
 
-  test "a full pool of poolboy is no failure, unlike another call that times out" do
-    exit = &{:timeout, {:gen_server, :call, [:pool, &1, 5_000]}}
-    assert Failure.blameless?(exit.({:checkout, make_ref(), true}))
-    refute Failure.blameless?(exit.(:query))
+  test "a malformed response is a failure" do
+    {:ok, server} = :gen_tcp.listen(0, ip: :loopback, active: false)
+    {:ok, port} = :inet.port(server)
+
+    for answer <- ["HTTP/1.1 200 OK\r\ncontent-length: x\r\n\r\n", "HTTP/1.1 OK\r\n\r\n"] do
+      request = Task.async(fn -> :httpc.request(~c"http://127.0.0.1:#{port}") end)
+      {:ok, socket} = :gen_tcp.accept(server)
+      {:ok, _} = :gen_tcp.recv(socket, 0)
+      :gen_tcp.send(socket, answer)
+      :gen_tcp.close(socket)
+      assert {:error, error} = Task.await(request, :infinity)
+      refute Failure.blameless?(error)
+    end
+  end
+
+  test "an exception with a status keeps its message if the network has caused it" do
+    {:error, refused} = :gen_tcp.connect(~c"127.0.0.1", Brama.TestNode.refusing_port(), [])
+    assert Failure.without_body(%Brama.Error{status: 500, reason: refused}) == nil
+    assert Failure.without_body(%Brama.Error{status: 500}) == "Brama.Error: HTTP 500"
+    assert Failure.without_body(%{status: 504, reason: :timeout, detail: "IBAN"}) == "HTTP 504"
   end
 
   test "no count of an item is above the limit of the protocol" do

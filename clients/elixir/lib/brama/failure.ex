@@ -9,11 +9,11 @@ defmodule Brama.Failure do
                  PERMISSION_DENIED RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE
                  UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED)
   @timeouts [:timeout, :etimedout, :connect_timeout, :recv_timeout]
-  # Of Mint, and so of Finch and Req; of `:httpc`; of the pool of hackney; and of other breakers.
-  # `:queue_timeout` of DBConnection is none: it is also the only sign of a database that is down.
+  @network ~w(econnrefused econnreset ehostunreach enetunreach nxdomain closed)a ++ @timeouts
+  # Of Mint, and so of Finch and Req; of `:httpc`; and of other breakers.
   @mistakes ~w(invalid_header_name invalid_header_value invalid_request_target
                too_many_concurrent_requests headers_error invalid_uri bad_scheme no_scheme
-               invalid_method bad_body_generator checkout_timeout blown fuse_blown)a
+               invalid_method bad_body_generator blown fuse_blown)a
   # Where a rejection or a response can be in other terms: in which fields, how deep, and among how
   # many entries of each.
   @wrappers [:term, :reason, :error, :errors, :cause, :response, :env]
@@ -51,6 +51,15 @@ defmodule Brama.Failure do
   @doc "Whether the error is a cancellation, the caller's mistake, or a rejection in this VM."
   @spec blameless?(term()) :: boolean()
   def blameless?(error), do: mistake?(error) or rejected_by(error) != nil
+
+  @doc "Whether the wait for a place in a pool of Finch, poolboy or hackney has timed out."
+  @spec pool_timeout?(term()) :: boolean()
+  def pool_timeout?(%RuntimeError{message: "Finch was unable to provide a conn" <> _}), do: true
+  def pool_timeout?({:timeout, {NimblePool, :checkout, _}}), do: true
+  def pool_timeout?({:timeout, {:gen_server, :call, [_poolboy, {:checkout, _, _} | _]}}), do: true
+  def pool_timeout?(%{__exception__: true, term: {:error, reason}}), do: pool_timeout?(reason)
+  def pool_timeout?(%{reason: reason}), do: pool_timeout?(reason)
+  def pool_timeout?(reason), do: reason == :checkout_timeout
 
   @doc "The circuit whose rejection is in the error, as its scope and its identifier."
   @spec rejected_by(term()) :: {term(), term()} | nil
@@ -94,10 +103,10 @@ defmodule Brama.Failure do
   defp without_stacktrace({error, [{_, _, _, _} | _]}), do: error
   defp without_stacktrace(reason), do: reason
 
-  defp mistake?(%{__struct__: GRPC.RPCError, status: 1}), do: true
-  defp mistake?(%RuntimeError{message: "Finch was unable to provide a connection" <> _}), do: true
-  defp mistake?({:timeout, {NimblePool, :checkout, _}}), do: true
-  defp mistake?({:timeout, {:gen_server, :call, [_poolboy, {:checkout, _, _} | _]}}), do: true
+  # `GRPC.Stub` gives this text to a stream that its caller has cancelled.
+  defp mistake?(%{__struct__: GRPC.RPCError, status: 1} = error),
+    do: Map.get(error, :message) == "The operation was cancelled"
+
   defp mistake?(%{__struct__: ExternalService.CircuitBreakerOpen}), do: true
   defp mistake?(%{__exception__: true, term: {:error, reason}}), do: mistake?(reason)
   defp mistake?(%{reason: reason}), do: mistake?(reason)
@@ -109,8 +118,11 @@ defmodule Brama.Failure do
 
   defp rejection(_term), do: nil
 
-  defp http_status(%{status: status}) when status in 100..599, do: status
-  defp http_status(%{status_code: status}) when status in 100..599, do: status
+  defp http_status(%{status: status} = term) when status in 100..599, do: answered(term, status)
+
+  defp http_status(%{status_code: status} = term) when status in 100..599,
+    do: answered(term, status)
+
   defp http_status({{_version, status, _phrase}, _, _body}) when status in 100..599, do: status
   defp http_status({:http_error, status, _response}) when status in 100..599, do: status
   # That of hackney, and those that programs make of a response.
@@ -121,6 +133,12 @@ defmodule Brama.Failure do
     do: if(is_binary(body) or is_list(body) or is_map(body), do: status)
 
   defp http_status(_term), do: nil
+
+  # An exception that an error of the network has caused has no response, so its message can stay.
+  defp answered(term, status) do
+    bare? = is_exception(term) and Map.take(term, [:body, :headers]) == %{}
+    if not (bare? and find(term, &(&1 in @network), @depth) == true), do: status
+  end
 
   # The first result of `fun` for the term or one of its parts.
   defp find(term, fun, 0), do: fun.(term)

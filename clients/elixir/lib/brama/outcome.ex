@@ -7,9 +7,10 @@ defmodule Brama.Outcome do
   The options are those of `Brama.success/2` and `Brama.failure/2`.
 
   Without `:class`, a failure has the class of its reason: `timeout`, an HTTP status, the name of a
-  gRPC code, or an atom. A rule of the circuit for the reason's struct or atom precedes that. The
-  failure is then ignored if the reason is a rejection by a circuit or a local pool, a cancellation,
-  or a mistake of the caller such as an invalid header.
+  gRPC code, or an atom. A rule of the circuit for the reason's struct or atom precedes that, unless
+  the circuit ignores the class. The failure is ignored if the reason is a rejection by a circuit, a
+  cancellation, or a mistake of the caller such as an invalid header. The timeout of a local pool is
+  ignored only if a call of the circuit has succeeded in this VM meanwhile.
   """
   @type verdict ::
           :success
@@ -23,12 +24,19 @@ defmodule Brama.Outcome do
   @type t :: %__MODULE__{}
 
   # `kind` is a field of the protocol's summary, and `details` are fields of its item. `rule` is the
-  # class if it has a count of its own. `picked` calls count as consecutive. `was_slow` marks the
+  # class or range that has its count. `picked` calls count as consecutive. `was_slow` marks the
   # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or
   # else that of `reason`. The term is `hidden` from rejected callers if the program has chosen.
-  # `names` and `rejected_by` are those of `Brama.Failure`.
+  # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Failure`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
-              [count: 1, picked: 0, was_slow: false, hidden: false, names: []] ++
+              [
+                count: 1,
+                picked: 0,
+                was_slow: false,
+                hidden: false,
+                names: [],
+                pool_timeout: false
+              ] ++
               [metadata: %{}, details: %{}]
 
   @max_metadata_bytes 2_048
@@ -72,7 +80,7 @@ defmodule Brama.Outcome do
 
     if Failure.blameless?(error),
       do: ignored(error),
-      else: prepare(%{failure(text, text, class, %{}) | names: Failure.names(error)})
+      else: text |> failure(text, class, %{}) |> with_findings(error) |> prepare()
   end
 
   # The reason of a failure that has no text yet, or `nil`.
@@ -106,16 +114,20 @@ defmodule Brama.Outcome do
       type = if Settings.get().reasons == :type, do: Failure.type(error, class)
       chosen = choose(options, :reason, error) || type
 
-      %__MODULE__{
+      outcome = %__MODULE__{
         kind: :failures,
         reason: reason,
         chosen: chosen || Failure.without_body(error),
         hidden: chosen != nil,
-        class: class,
-        names: if(named, do: [], else: Failure.names(error))
+        class: class
       }
+
+      if named, do: outcome, else: with_findings(outcome, error)
     end
   end
+
+  defp with_findings(outcome, error),
+    do: %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
 
   defp ignored(error), do: %__MODULE__{kind: :ignored, rejected_by: Failure.rejected_by(error)}
 

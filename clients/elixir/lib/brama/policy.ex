@@ -26,6 +26,8 @@ defmodule Brama.Policy do
 
   @off 4_294_967_295
   @max_duration 30 * 86_400_000
+  # The longest opening of an adaptive circuit that decides alone.
+  @adaptive_pause 3_000
   @durations [:initial_expiry, :max_expiry, :probe_timeout]
   @options [
     :max_attempts,
@@ -147,11 +149,26 @@ defmodule Brama.Policy do
     :ok
   end
 
-  # The rate rule of the offline breaker, for a circuit of which the cluster has sent no policy.
+  # Adds the options that need a cluster to the effective `rules` of the offline breaker, for a
+  # circuit of which the cluster has sent no policy. A number is smaller than `nil` and `:never`.
   @doc false
-  @spec rate(t(), map()) :: map()
-  def rate(policy, defaults) do
+  @spec offline(map(), t()) :: map()
+  def offline(rules, policy) do
     wire = to_wire(policy)
+    count = if wire["failure_count_threshold"] in 1..@off, do: wire["failure_count_threshold"]
+    rules = Map.merge(%{rules | max_attempts: min(rules.max_attempts, count)}, rate(wire, rules))
+
+    first =
+      if rules.expiry_strategy == :fixed,
+        do: rules.expiry,
+        else: min(rules.initial_expiry, rules.max_expiry)
+
+    if wire["adaptive"] == true,
+      do: %{rules | expiry_strategy: :fixed, expiry: min(first, @adaptive_pause)},
+      else: rules
+  end
+
+  defp rate(wire, defaults) do
     window = field(wire["window"], :ms)
     rate = wire["failure_rate_threshold"]
 

@@ -11,10 +11,11 @@ defmodule Brama.Status do
   @typedoc """
   Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
   opening. Times are Unix milliseconds. For a rejected call, `retry_after` is the milliseconds after
-  which to try again, if they are known, and a `reason` that is a text has no secrets. While the
-  fleet sheds load, `shedding` has the admitted `share`, `cause`, `reason` and `since`. While it
-  limits the running calls, `limit` has `running` for a client, `total`, `rate` and `share`.
-  Only the status of a rejected call has a `cause`, which `message/1` puts into words.
+  which to try again, if they are known. Its `reason` has no secrets that the client can see, and
+  `reason_text` is that reason as a text, or empty. While the fleet sheds load, `shedding` has the
+  admitted `share`, `cause`, `reason` and `since`. While it limits the running calls, `limit` has
+  `running` for a client, `total`, `rate` and `share`. Only the status of a rejected call has a
+  `cause`, which `message/1` puts into words.
   """
   @type t :: %{
           :identifier => Brama.id(),

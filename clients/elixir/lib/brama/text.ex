@@ -4,6 +4,7 @@ defmodule Brama.Text do
 
   @max_bytes 1_024
   @max_line_bytes 2_048
+  @max_term_bytes 16_384
 
   @doc "Valid UTF-8 of at most `limit` bytes."
   @spec of(term(), pos_integer()) :: String.t()
@@ -64,6 +65,16 @@ defmodule Brama.Text do
     line = for <<char::utf8 <- of(line, @max_line_bytes)>>, into: "", do: printable(char)
     line = if long?, do: whole_words(line), else: line
     line |> Brama.Secrets.remove() |> of() |> String.trim_trailing(" ")
+  end
+
+  @doc "Whether the term is small, and neither it nor its redacted `text` shows a secret."
+  @spec harmless?(term(), String.t()) :: boolean()
+  def harmless?(term, text) do
+    # Without `structs`, this runs none of the program's code.
+    whole = [structs: false, binaries: :as_strings, limit: :infinity, printable_limit: :infinity]
+
+    :erlang.external_size(term) <= @max_term_bytes and not String.contains?(text, "***") and
+      term |> inspect(whole) |> then(&(Brama.Secrets.remove(&1) == &1))
   end
 
   defp skip_blanks(<<byte, rest::binary>>) when byte in ~c" \t\r\n", do: skip_blanks(rest)

@@ -101,12 +101,25 @@ defmodule Brama.Circuit.Gate do
   @doc "False if the epoch of the gate is over."
   @spec count_success(t()) :: boolean()
   def count_success(gate) do
-    :atomics.put(gate.shared, @last_success, :erlang.system_time(:millisecond))
+    note_success(gate)
     count = :atomics.add_get(gate.successes, 1, 1)
     if count == 1, do: Agenda.add(gate.pid)
     if count == :atomics.get(gate.shared, @wake_at), do: send(gate.pid, :collect)
     count > 0
   end
+
+  @spec note_success(t()) :: :ok
+  def note_success(gate),
+    do: :atomics.put(gate.shared, @last_success, :erlang.system_time(:millisecond))
+
+  @doc "Whether a call of this VM has succeeded after the millisecond of this monotonic time."
+  @spec succeeded_since?(t(), integer() | nil) :: boolean()
+  def succeeded_since?(_gate, nil), do: false
+
+  def succeeded_since?(gate, time),
+    do:
+      last_success(gate) >
+        System.convert_time_unit(time + System.time_offset(), :native, :millisecond)
 
   @spec count(t(), :rejected | :ignored) :: :ok
   def count(gate, kind) do

@@ -26,7 +26,7 @@ defmodule Brama.Circuit.Repeats do
          %{gate: %{admit: :all, epoch: epoch} = gate, parked: [], registering_until: nil} =
            circuit,
          %{epoch: epoch, monitor: nil, slow_at: nil, nested: false} = permit,
-         %{kind: :failures, class: class, details: details} = outcome
+         %{kind: :failures, class: class, details: details, pool_timeout: false} = outcome
        )
        when map_size(details) == 0 do
     circuit.status.last_failure_time == :erlang.system_time(:millisecond) and

@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Running do
   # The calls that a circuit monitors, and what the end of each call counts as.
 
   alias Brama.{Call, Clock, Failure, Outcome, Permit, Telemetry}
-  alias Brama.Circuit.{Admission, Load, Reports, State}
+  alias Brama.Circuit.{Admission, Gate, Load, Reports, State}
 
   # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
   # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
@@ -114,7 +114,13 @@ defmodule Brama.Circuit.Running do
 
   defp finish(circuit, permit, outcome) do
     paused? = Permit.paused?(permit)
-    excused? = outcome.class == "timeout" and Permit.delayed?(permit)
+    if outcome.kind == :successes, do: Gate.note_success(circuit.gate)
+
+    # A success meanwhile shows that the places of a pool are held by calls that get answers.
+    excused? =
+      (outcome.class == "timeout" and Permit.delayed?(permit)) or
+        (outcome.pool_timeout and Gate.succeeded_since?(circuit.gate, permit.started))
+
     ignored? = excused? or (paused? and permit.expires != nil)
     outcome = if ignored?, do: %{outcome | kind: :ignored}, else: outcome
     epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch

@@ -224,11 +224,20 @@ defmodule Brama.Circuit.State do
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
+    text = circuit.status.reason
 
     cond do
-      is_atom(own.reason) -> own
-      admit == :none -> %{own | reason: elem(recall(circuit, circuit.status.reason), 2)}
-      true -> %{own | reason: circuit.status.reason}
+      is_atom(own.reason) and admit != :none ->
+        own
+
+      is_atom(own.reason) ->
+        Map.put(own, :reason_text, to_string(own.reason))
+
+      admit == :none ->
+        Map.merge(own, %{reason: elem(recall(circuit, text), 2), reason_text: text || ""})
+
+      true ->
+        %{own | reason: text}
     end
   end
 
@@ -272,22 +281,32 @@ defmodule Brama.Circuit.State do
     %{circuit | reasons: new ++ Enum.take(circuit.reasons, 3)}
   end
 
-  # Programs match on the term of a rejection, and show its text to users.
+  # Programs match on the term of a rejection, and show it to users. So it must have no secrets.
   defp shown(text, term, hidden?) when hidden? or term == text, do: text
-  defp shown(_text, term, _hidden?), do: if(is_binary(term), do: Text.redacted(term), else: term)
+  defp shown(_text, term, _hidden?) when is_binary(term), do: Text.redacted(term)
+  defp shown(text, term, _hidden?), do: if(Text.harmless?(term, text), do: term, else: text)
 
-  @doc "Gives a failure the first of its names that has a rule, and applies that rule."
+  @doc "Applies the rule of a failure. Its names precede its class, unless that class is ignored."
   @spec classify(t(), Outcome.t()) :: Outcome.t()
   def classify(circuit, outcome) do
     with classes when classes != %{} <- classes(circuit),
          names = Enum.map(outcome.names, &if(is_atom(&1), do: inspect(&1), else: &1)),
-         name when name != nil <- Enum.find(names ++ [outcome.class], &classes[&1]) do
-      kind = if classes[name]["ignored"], do: :ignored, else: outcome.kind
-      %{outcome | kind: kind, class: name, rule: name}
+         names = if(classes[rule(classes, outcome.class)]["ignored"], do: [], else: names),
+         class = Enum.find(names, outcome.class, &classes[&1]),
+         rule when rule != nil <- rule(classes, class) do
+      kind = if classes[rule]["ignored"], do: :ignored, else: outcome.kind
+      %{outcome | kind: kind, class: class, rule: rule}
     else
       _ -> outcome
     end
   end
+
+  defp rule(classes, class) when is_map_key(classes, class), do: class
+
+  defp rule(classes, <<a, b, c>>) when a in ~c"45" and b in ?0..?9 and c in ?0..?9,
+    do: if(is_map_key(classes, <<a, "xx">>), do: <<a, "xx">>)
+
+  defp rule(_classes, _class), do: nil
 
   defp classes(%{view: %{admit: :missing}, policy: %{policy: _} = policy} = circuit),
     do: Map.merge(circuit.view.classes, Policy.classes(policy))
@@ -540,8 +559,8 @@ defmodule Brama.Circuit.State do
   end
 
   defp offline_rules(%{view: %{admit: :missing} = view, policy: policy} = circuit) do
-    rate = if Settings.get().standalone, do: %{}, else: Policy.rate(policy, view.offline)
-    view.offline |> Map.merge(policy) |> Map.merge(rate) |> with_classes(circuit)
+    rules = view.offline |> Map.merge(policy) |> with_classes(circuit)
+    if Settings.get().standalone, do: rules, else: Policy.offline(rules, policy)
   end
 
   defp offline_rules(%{view: view, status: status} = circuit),
