@@ -270,7 +270,11 @@ async def the_fallback_of_a_model() -> object:
 
 
 def in_a_block(work: Callable[[], object]) -> None:
-    with circuit()(contextmanager(lambda: (yield)))():
+    @contextmanager
+    def connection() -> Iterator[None]:
+        yield
+
+    with circuit()(connection)():
         work()
 
 
@@ -363,18 +367,18 @@ def pool_of_httpx() -> Callable[[], object]:
 
 
 def pool_of_urllib3() -> Callable[[], object]:
-    pool = urllib3.connection_from_url(world.url, maxsize=1, block=True)
+    pool: Any = urllib3.connection_from_url(world.url, maxsize=1, block=True)
     return lambda: pool.urlopen("GET", "/200", pool_timeout=0.01, preload_content=False)
 
 
 def pool_of_redis() -> Callable[[], object]:
     pool = redis.BlockingConnectionPool(max_connections=1, timeout=0.01)
-    takers = iter([pool.pool.get, pool.get_connection])
+    takers: Iterator[Any] = iter([pool.pool.get, pool.get_connection])
     return lambda: next(takers)()
 
 
 def pool_of_pymongo() -> Callable[[], object]:
-    takers = iter([int, lambda: throw(pymongo.errors.WaitQueueTimeoutError("Timed out"))])
+    takers: Iterator[Any] = iter([int, lambda: throw(pymongo.errors.WaitQueueTimeoutError("Timed out"))])
     return lambda: next(takers)()
 
 
