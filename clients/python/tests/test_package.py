@@ -27,7 +27,29 @@ def test_the_metrics_reach_the_sdk():
         for metric in reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics:
             points[metric.name] = metric.data.data_points[0]
     duration = points["brama.call.duration"]
-    assert (duration.count, duration.attributes) == (1, {"circuit": "measured", "outcome": "success"})
+    assert duration.attributes == {"circuit": "measured", "scope": "", "outcome": "success"}
+    assert (duration.count, duration.explicit_bounds[0], duration.explicit_bounds[-1]) == (1, 0.005, 10)
+
+def test_a_rejection_becomes_a_503(brama_client):
+    import asyncio
+    from opentelemetry.sdk.trace import TracerProvider
+    from starlette.applications import Starlette
+    from starlette.routing import Route
+
+    async def pay(request):
+        return Response(charge(100))
+
+    async def get():
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as browser:
+            return await browser.get("http://shop/")
+
+    app = Starlette(routes=[Route("/", pay)])
+    app.add_exception_handler(brama.Rejected, unavailable)
+    payments.open(expiry=1000.5)
+    with TracerProvider().get_tracer("test").start_as_current_span("request") as span:
+        response = asyncio.run(get())
+    assert (response.status_code, 900 < int(response.headers["Retry-After"]) <= 1001) == (503, True)
+    assert span.attributes == {"brama.circuit": "payments", "brama.rejection.cause": "open"}
 """
 
 
@@ -60,5 +82,5 @@ def test_the_readme_works_after_an_installation(source: str, tmp_path: Path, clu
     until(lambda: cluster.request("GET", "/v1/circuits/payments"), expected)
 
     (tmp_path / "test_readme.py").write_text("\n".join([*EXAMPLES, METRICS]))
-    assert "2 passed" in run(sys.executable, "-m", "pytest", "test_readme.py")
+    assert "3 passed" in run(sys.executable, "-m", "pytest", "test_readme.py")
     assert cluster.request("GET", "/v1/circuits/payments")["circuit"]["state"] == "closed"

@@ -167,7 +167,7 @@ def test_only_a_result_that_no_caller_sees_is_followed(brama_client: Client) -> 
 
 def test_a_call_that_has_waited_counts_its_await(client: Client) -> None:
     circuit = client.circuit("awaited probe")
-    find = circuit(lambda: asyncpg.create_pool(host=__file__, user="test"))  # No socket is there.
+    find: Any = circuit(lambda: asyncpg.create_pool(host=__file__, user="test"))  # No socket is there.
 
     async def main() -> None:
         half_open(circuit)

@@ -20,7 +20,8 @@ def test_a_share_of_the_calls_is_admitted_while_the_client_is_online(brama_clien
     assert 1300 < len(rejections) == circuit.status().rejected < 1700
     assert {(rejected.reason, rejected.retry_after) for rejected in rejections} == {("overloaded", 0.1)}
 
-    gate.set_offline_at(-inf)
+    with gate.shared.lock:
+        gate.set_offline_at(-inf)
     assert [call() for _ in range(100)] == [0] * 100
 
 

@@ -146,6 +146,7 @@ class Attempt(Running):
                 answer = gate.decide(self._patience, self)
         except Rejected:
             self.ended = True
+            gate.shared.log_rejections()
             self._finish("rejected")
             raise
         now = gate.shared.now()

@@ -38,6 +38,11 @@ class Status:
     data: Json = field(repr=False)
 
     @property
+    def condition(self) -> str | None:
+        """One of healthy, failing, limited, down and forced. None with nodes before 0.10.0."""
+        return self.data.get("condition")
+
+    @property
     def shedding(self) -> Json | None:
         """`share`, `cause`, `reason` and `since`, while an adaptive circuit sheds load."""
         return self.data.get("shedding")

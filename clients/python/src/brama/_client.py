@@ -194,7 +194,8 @@ class Client:
         """Calls `callback` in a thread of this process, for each event once and in order.
 
         Without `circuits` and `scope` it gets those of all circuits, and with `events=()` all
-        types. `after` is the cursor of an earlier event. Waits for at most `timeout` for the
+        types. "condition_change" selects those with which the fleet begins and ends to reject
+        calls. `after` is the cursor of an earlier event. Waits for at most `timeout` for the
         cluster, and keeps trying after that. Raises `ClusterError` if the cluster refuses.
         """
         if inspect.iscoroutinefunction(callback):

@@ -34,7 +34,9 @@ def status(runtime: Runtime, gate: Gate) -> Json:
         gate.check(now := runtime.shared.now())
         count = max((run.failures for run in gate.standing.runs.values()), default=0)
         totals = dict(gate.recorder.outcomes.old.summary.counts)
-        return {"state": gate.standing.state(now), "failure_count": count, "totals": totals}
+        state = gate.standing.state(now)
+        condition = "down" if state != "closed" else "failing" if count else "healthy"
+        return {"state": state, "condition": condition, "failure_count": count, "totals": totals}
 
 
 def set_state(runtime: Runtime, gate: Gate, state: str, body: Json) -> None:
@@ -50,6 +52,7 @@ def set_state(runtime: Runtime, gate: Gate, state: str, body: Json) -> None:
             breaker.enter(state, body["reason"], now + expiry)
             standing.runs.clear()
             gate.changed()
+    shared.log_rejections()
 
 
 def _request(runtime: Runtime, gate: Gate, action: str, body: Json | None) -> Json:

@@ -6,6 +6,11 @@ from typing import TypeVar
 log = logging.getLogger("brama")
 
 _NOT_APPLIED = {"NOT_CONNECTED", "NO_LEADER", "NO_ROOM", "OVERLOADED", "STOPPING", "TOO_MANY_SESSIONS"}
+# The log explains these causes, too.
+_STATES = {
+    "open": "its calls have failed, or somebody has opened it",
+    "half_open": "it admits only probes",
+}
 # What the message of a rejection says about its cause.
 _EXPLANATIONS = {
     "forced": "an operator has forced the circuit open",
@@ -27,13 +32,15 @@ class ConfigError(BramaError, ValueError):
 class Rejected(BramaError):
     """The circuit did not admit a call, so it was not made.
 
-    The message names the cause: see docs/operate/rejected.md. `reason` is mostly the last failure.
-    That can come from another program, so the message leaves it out. `retry_after` is in seconds,
-    or None if only an operator ends the rejections.
+    `cause` is one of docs/operate/rejected.md, and the message names it. `reason` is mostly the
+    last failure. That can come from another program, so the message leaves it out. `retry_after`
+    is in seconds, or None if only an operator ends the rejections.
     """
 
     # Empty if the state is the cause.
     _cause = ""
+    # Why the cluster sheds calls. Brama writes this text.
+    _shedding: str | None = None
 
     def __init__(
         self, circuit: str, state: str = "open", reason: str | None = None, retry_after: float | None = None
@@ -41,10 +48,21 @@ class Rejected(BramaError):
         self.args = (circuit, state, reason, retry_after)
         self.circuit, self.state, self.reason, self.retry_after = circuit, state, reason, retry_after
 
+    @property
+    def cause(self) -> str:
+        """One of open, half_open, forced, suspended, shedding, ramp, hold and offline."""
+        return self._cause or self.state
+
     def __str__(self) -> str:
-        text = f"the circuit {self.circuit} ({self._cause or self.state}) rejected the call"
-        why = self.reason if self._cause == "shedding" else _EXPLANATIONS.get(self._cause)
+        text = f"the circuit {self.circuit} ({self.cause}) rejected the call"
+        why = self._shedding or _EXPLANATIONS.get(self._cause)
         return f"{text}: {why}" if why else text
+
+
+def explain(rejected: Rejected) -> tuple[str, str]:
+    """The cause and its explanation for the log, without the reason."""
+    cause = rejected.cause
+    return cause, rejected._shedding or _EXPLANATIONS.get(cause) or _STATES.get(cause, cause)
 
 
 _R = TypeVar("_R", bound=Rejected)
@@ -53,7 +71,7 @@ _R = TypeVar("_R", bound=Rejected)
 def convert_rejection(rejected: Rejected, kind: type[_R]) -> _R:
     """The same rejection as the exception of an adapter."""
     converted = kind(*rejected.args)
-    converted._cause = rejected._cause
+    converted._cause, converted._shedding = rejected._cause, rejected._shedding
     return converted
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from math import inf
 
 from ._breaker import Breaker
-from ._errors import Rejected
+from ._errors import Rejected, explain
 from ._failure import TIMEOUT
 from ._half_open import HalfOpen
 from ._json import Json, key_of
@@ -19,6 +19,7 @@ from ._policy import offline_view
 from ._reason import Failure
 from ._recorder import Recorder
 from ._registration import Registration
+from ._rejection_log import Rejections
 from ._shared import Shared
 from ._standing import Standing
 from ._ticket import UNCOUNTED, Patience, Running, Ticket
@@ -46,6 +47,7 @@ class Gate:
         # The ticket of all calls, if they need no decision.
         self.fast: Ticket | None = None
         self.waiters: set[Callable[[], None]] = set()
+        self._rejections = Rejections(str(self))
 
     def __str__(self) -> str:
         return " / ".join(self.name.values())
@@ -79,11 +81,11 @@ class Gate:
                 return standing.ticket
             if view.limit is not None:
                 if not self.load.admits(now):
-                    raise self._reject(view.state, view.shed_reason, _RETRY_SOON, now, "shedding")
+                    raise self._shed(now)
                 call.cohort = self.load.begin()  # Under the lock, so no other thread takes it.
             elif (share := view.admitted_share(now)) < 1 and shared.random() >= share:
                 if view.shed_share is not None:
-                    raise self._reject(view.state, view.shed_reason, _RETRY_SOON, now, "shedding")
+                    raise self._shed(now)
                 raise self._reject(view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
             return standing.ticket
 
@@ -115,8 +117,7 @@ class Gate:
         shared, standing = self.shared, self.standing
         if max(standing.unanswered_at, self.permits.ask_at) <= now < standing.offline_at:
             shared.agenda.acquire(self.key)  # The call does not wait for the answer.
-        choice = "local" if standing.suspended or shared.alone else shared.settings.on_unreachable
-        if choice == "reject":
+        if (choice := self._offline_choice()) == "reject":
             raise self._reject("open", "the cluster does not decide about this circuit now", 1, now)
         if choice == "allow" or breaker.state_at(now) == "closed":
             return standing.ticket
@@ -129,6 +130,10 @@ class Gate:
         ticket = Ticket(0, "", probe=True)
         breaker.probe, breaker.retry_at = ticket, now + _OFFLINE_PROBE_SECONDS
         return breaker.half_open.begin(ticket, patience, now)
+
+    def _offline_choice(self) -> str:
+        alone = self.standing.suspended or self.shared.alone
+        return "local" if alone else self.shared.settings.on_unreachable
 
     def _without_place(
         self,
@@ -147,6 +152,10 @@ class Gate:
         half_open.on_rejection(patience, now)
         raise self._reject(self.standing.state(now), reason, max(wait, _RETRY_SOON), now)
 
+    def _shed(self, now: float) -> Rejected:
+        view = self.standing.view
+        return self._reject(view.state, view.shed_failure, view.shed_wait or _RETRY_SOON, now, "shedding")
+
     def _reject(self, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
         """`cause` is that of a rejection by the view, unless it is the state."""
         self.recorder.count_rejection(now)
@@ -156,6 +165,11 @@ class Gate:
             cause = "suspended" if self.standing.suspended else "offline"
         rejected = Rejected(str(self), state, reason, max(wait, 0) if wait < inf else None)
         rejected._cause = cause
+        if cause == "shedding":
+            rejected._shedding = self.standing.view.shed_reason
+        elif cause == "ramp":
+            self.shared.agenda.check(self.key, self.standing.view.ramp_until)
+        self.shared.rejection_log.note(self._rejections, explain(rejected), now)
         return rejected
 
     # The end of a call
@@ -173,8 +187,8 @@ class Gate:
                 call.counted = "successes"
                 if timed:
                     self.timers.remove(call)
-            else:
-                self.end(call, "successes", None, draw)
+                return
+        self.end(call, "successes", None, draw)
 
     def fail_quietly(self, ticket: Ticket, began: float, failure: Failure) -> bool:
         """Counts the failure of a call that is not timed, if it changes nothing."""
@@ -220,6 +234,7 @@ class Gate:
                 self.changed()
             if failure and self.fast:
                 self.recorder.begin_streak(call, failure)
+        self.shared.log_rejections()
 
     def check(self, now: float) -> float:
         """Does what has become due without a call. Returns when to check again."""
@@ -242,6 +257,21 @@ class Gate:
             steady = settled and view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
         self.fast = standing.ticket if steady and self.watched else None
         self.recorder.allow_quiet(steady)
+        if self._rejections.cause:
+            self._note_end_of_rejections(breaker, now)
+
+    def _note_end_of_rejections(self, breaker: Breaker | None, now: float) -> None:
+        view = self.standing.view
+        if breaker:
+            choice = self._offline_choice()
+            admits_all = choice == "allow" or (choice == "local" and breaker.state == "closed")
+        else:
+            is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
+            admits_all = view.admit == "all" and not (is_limited or self.standing.hold)
+            if now < view.ramp_until:  # No view announces its end.
+                self.shared.agenda.check(self.key, view.ramp_until)
+        if admits_all:
+            self.shared.rejection_log.note(self._rejections, None, now)
 
     def changed(self) -> None:
         self.refresh(self.shared.now())

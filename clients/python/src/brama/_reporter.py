@@ -58,10 +58,14 @@ class Reporter:
         return self._flushed >= number
 
     def step(self, connection: Connection) -> None:
-        with self._shared.lock:
-            while not self._shared.alone and (wait := self.plan()) > 0:
-                self._agenda.reporter.wait(wait)
-        if not self._shared.alone:
+        shared, wait = self._shared, inf
+        with shared.lock:
+            while not shared.alone and (wait := self.plan()) > 0:
+                if (until_log := shared.rejection_log.due_at - shared.now()) <= 0:
+                    break
+                self._agenda.reporter.wait(min(wait, until_log))
+        shared.log_rejections()
+        if wait <= 0 and not shared.alone:
             self.send(connection)
 
     def plan(self) -> float:

@@ -179,6 +179,7 @@ class Runtime:
             if _process.is_uwsgi_master():
                 self._reporter.ask_for_flush()
             self.inline.work(shared.settings.acquire_timeout)
+            shared.log_rejections()
         elif can_block and self._in_debt_until - began < _REPORT_BUDGET / _REPORT_SHARE:
             self.flush(shared.settings.acquire_timeout, patient=False)
             self._in_debt_until = max(self._in_debt_until, began) + (real_time() - began) / _REPORT_SHARE

@@ -13,6 +13,7 @@ from ._clock import program_time, real_time
 from ._errors import log
 from ._json import Json
 from ._nodes import Nodes, jitter
+from ._rejection_log import RejectionLog
 from ._settings import Settings
 from ._stalls import Ticker
 
@@ -42,6 +43,7 @@ class Shared:
         self.ticker = Ticker()
         self.nodes = Nodes(settings.endpoints, on_down)
         self.agenda = Agenda(self.lock, real_time() + jitter.random() * settings.report_interval)
+        self.rejection_log = RejectionLog(self.agenda.reporter.notify_all)
         self.listeners: set[Listener] = set()
         # The previous session and the current one.
         self.sessions = deque([os.urandom(16).hex()], maxlen=2)
@@ -67,6 +69,13 @@ class Shared:
         """Without a cluster, the transitions of the local breakers are the events."""
         for listener in tuple(self.listeners) if self.alone else ():
             listener._offer(name, previous, state, reason)
+
+    def log_rejections(self) -> None:
+        """Writes the lines that are due. Callers do that too, because a client can lack threads."""
+        if (due_at := self.rejection_log.due_at) < inf and (now := self.now()) >= due_at:
+            with self.lock:
+                self.rejection_log.check(now)
+            self.rejection_log.write()
 
     def warn(self, message: str, *arguments: object, gap: float = _WARNING_GAP) -> None:
         """Logs a message at most once in `gap` seconds. Handlers can block, so hold no lock."""

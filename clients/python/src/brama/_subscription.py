@@ -40,6 +40,11 @@ class Event:
     cursor: str = ""
     data: Json = field(default_factory=dict, repr=False)
 
+    @property
+    def condition(self) -> str | None:
+        """Only for the events of "condition_change": healthy, limited, down or forced."""
+        return self.data.get("condition")
+
 
 def _event(data: Json, cursor: str = "") -> Event:
     name = data.get("name", {})
@@ -90,7 +95,13 @@ class Subscription:
 
     def _offer(self, name: Json, previous: str, state: str, reason: str | None) -> None:
         kind = _TRANSITIONS[state]
-        offered = {"names": [name], "scopes": [name.get("scope", "")], "events": [kind, "state_change"]}
+        types = [kind, "state_change"]
+        condition = (
+            {"condition": "healthy" if state == "closed" else "down"} if "closed" in (previous, state) else {}
+        )
+        if condition:
+            types.append("condition_change")
+        offered = {"names": [name], "scopes": [name.get("scope", "")], "events": types}
         if all(not self._query[key] or any(v in self._query[key] for v in offered[key]) for key in offered):
             data = {
                 "type": kind,
@@ -98,6 +109,7 @@ class Subscription:
                 "previous_state": previous,
                 "new_state": state,
                 "reason": reason,
+                **condition,
             }
             if len(self._local) <= _MAX_LOCAL_EVENTS:
                 self._local.append(_event(data) if len(self._local) < _MAX_LOCAL_EVENTS else Event("gap"))

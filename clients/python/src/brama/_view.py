@@ -59,6 +59,10 @@ class View:
         shedding = view.get("shedding")
         self.shed_share = float(shedding.get("share", 0)) if shedding is not None else None
         self.shed_reason: str | None = (shedding or {}).get("reason")
+        # What a call gets that shedding or the limit rejects. Older nodes do not send it.
+        rejection = view.get("rejection", {})
+        self.shed_failure: str | None = rejection.get("reason", self.shed_reason)
+        self.shed_wait = seconds(rejection, "retry_after_ms")
         self.limit: Json | None = view.get("limit")
         self.slow = seconds(view, "slow_ms")
         self.hold_after = int(view.get("hold_after", 0)) or inf
