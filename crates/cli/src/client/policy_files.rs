@@ -4,6 +4,7 @@ mod changes;
 mod effects;
 mod folders;
 mod input;
+mod pruning;
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -120,7 +121,7 @@ pub(crate) async fn export(args: Export) -> CommandResult {
 }
 
 pub(crate) async fn diff(args: Diff) -> CommandResult {
-    let files = input::read(&args.files.files, args.files.prune, Size::Export)?;
+    let (files, unread) = input::read(&args.files.files, Size::Export)?;
     // An export can be larger than one request. Only `prune` needs all circuits in one.
     match files.check_size() {
         Err(error) if args.files.prune => return Err(CommandError::usage(error.to_string())),
@@ -156,6 +157,7 @@ pub(crate) async fn diff(args: Diff) -> CommandResult {
             (all, _) => *all = None,
         }
     }
+    pruning::check(&all.entries, &unread)?;
     let has_manual = all
         .effects
         .as_ref()
@@ -173,7 +175,7 @@ pub(crate) async fn diff(args: Diff) -> CommandResult {
 }
 
 pub(crate) async fn apply(args: Apply) -> CommandResult {
-    let files = input::read(&args.files.files, args.files.prune, Size::OneRequest)?;
+    let (files, unread) = input::read(&args.files.files, Size::OneRequest)?;
     files
         .check()
         .map_err(|error| CommandError::usage(error.to_string()))?;
@@ -184,6 +186,16 @@ pub(crate) async fn apply(args: Apply) -> CommandResult {
     };
     if args.check {
         return print_checked(&request, args.connection.json);
+    }
+    if request.prune && !unread.is_empty() {
+        match args
+            .connection
+            .call(policy_file::diff_request(request.clone()))
+            .await
+        {
+            Ok(differences) => pruning::check(&differences.entries, &unread)?,
+            Err(error) => return Err(located(error, &files, 0, &args.connection).await),
+        }
     }
     match args.connection.call(request).await {
         Ok(response) if args.connection.json => print_json(&response),

@@ -117,7 +117,7 @@ fn heading(entry: &v1::EntryChange) -> String {
     format!("{sign} {} ({owner}{note})", subject(entry))
 }
 
-fn subject(entry: &v1::EntryChange) -> String {
+pub(super) fn subject(entry: &v1::EntryChange) -> String {
     match (&entry.circuit, &entry.profile) {
         (Some(name), _) => format!("circuit {}", circuit_name(Some(name))),
         (None, Some(profile)) => format!("profile {}", escape_name(profile)),

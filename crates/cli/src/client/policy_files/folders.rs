@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::exit::{CommandError, CommandResult, eprint_line};
+use crate::exit::eprint_line;
 
 /// What is directly in a folder, by name.
 pub(super) struct Folder {
@@ -34,62 +34,45 @@ impl Folder {
     }
 }
 
-/// Names each subfolder that is skipped. `files`: those that the command reads.
-///
-/// # Errors
-/// With `prune`, if one can have policy files: their entries would be removed.
-pub(super) fn check_skipped(subfolders: &[PathBuf], files: &[PathBuf], prune: bool) -> CommandResult {
-    let read = files.iter().filter_map(|file| file.canonicalize().ok()).collect();
-    let mut lacks_files = false;
+/// Names each subfolder that is skipped, and returns the files `*.toml` that the command does not
+/// read. `files`: those that it reads.
+pub(super) fn skipped_files(subfolders: &[PathBuf], files: &[PathBuf]) -> Vec<PathBuf> {
+    let read: BTreeSet<_> = files.iter().filter_map(|file| file.canonicalize().ok()).collect();
+    let mut unread = Vec::new();
     for folder in subfolders {
         let skipped = format!("the folder {} is skipped", folder.display());
-        let problem = match search(folder, &read) {
-            Ok(Found::OnlyRead) => continue,
-            Ok(Found::Nothing) => {
-                eprint_line(&format!("note: {skipped}; it has no file *.toml"));
-                continue;
+        let mut found = Vec::new();
+        let searched = search(folder, &mut found);
+        let is_empty = found.is_empty();
+        found.retain(|file| !file.canonicalize().is_ok_and(|file| read.contains(&file)));
+        match (searched, found.first()) {
+            (Err(error), _) => eprint_line(&format!("warning: {skipped}; cannot look into it: {error}")),
+            (Ok(()), Some(file)) => {
+                eprint_line(&format!(
+                    "warning: {skipped}; name {} to read its files",
+                    parent(file)
+                ));
             }
-            Ok(Found::Unread(file)) => format!("name {} to read its files", parent(&file)),
-            Err(error) => format!("cannot look into it: {error}"),
-        };
-        eprint_line(&format!("warning: {skipped}; {problem}"));
-        lacks_files = true;
+            (Ok(()), None) if is_empty => eprint_line(&format!("note: {skipped}; it has no file *.toml")),
+            (Ok(()), None) => {}
+        }
+        unread.append(&mut found);
     }
-    if lacks_files && prune {
-        let error =
-            CommandError::usage("--prune would remove the entries of skipped files; nothing was changed");
-        return Err(
-            error.with_hint("name those folders, too. To leave them out, name only files: FOLDER/*.toml")
-        );
-    }
-    Ok(())
+    unread
 }
 
-/// The policy files in a folder and below it.
-enum Found {
-    Nothing,
-    /// The command reads all of them, because other arguments name them.
-    OnlyRead,
-    Unread(PathBuf),
-}
-
-fn search(folder: &Path, read: &BTreeSet<PathBuf>) -> io::Result<Found> {
-    let (mut pending, mut seen, mut found) = (vec![folder.to_owned()], BTreeSet::new(), Found::Nothing);
+/// Adds the files `*.toml` in a folder and below it.
+fn search(folder: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
+    let (mut pending, mut seen) = (vec![folder.to_owned()], BTreeSet::new());
     while let Some(path) = pending.pop() {
         // Symbolic links can form a cycle.
-        if !seen.insert(path.canonicalize()?) {
-            continue;
+        if seen.insert(path.canonicalize()?) {
+            let Folder { files, subfolders } = Folder::read(&path)?;
+            found.extend(files);
+            pending.extend(subfolders);
         }
-        let Folder { files, subfolders } = Folder::read(&path)?;
-        for file in files {
-            if !read.contains(&file.canonicalize()?) {
-                return Ok(Found::Unread(file));
-            }
-            found = Found::OnlyRead;
-        }
-        pending.extend(subfolders);
     }
-    Ok(found)
+    Ok(())
 }
 
 fn parent(file: &Path) -> std::path::Display<'_> {

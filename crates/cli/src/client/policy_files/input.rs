@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use brama_node::policy_file::PolicyFiles;
 
-use super::folders::{Folder, check_skipped};
+use super::folders::{Folder, skipped_files};
 use crate::client::format::count;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
@@ -28,10 +28,13 @@ pub(super) enum Size {
     Export,
 }
 
-/// Reads files, folders and standard input. Prints all errors in the files.
-pub(super) fn read(arguments: &[PathBuf], prune: bool, size: Size) -> Result<PolicyFiles, CommandError> {
+/// Reads files, folders and standard input. Prints all errors in the files. Also returns the files
+/// in the subfolders that it skips.
+pub(super) fn read(arguments: &[PathBuf], size: Size) -> Result<(PolicyFiles, Vec<PathBuf>), CommandError> {
+    let (paths, subfolders) = files_of(arguments)?;
+    let skipped = skipped_files(&subfolders, &paths);
     let (mut contents, mut room) = (Vec::new(), MAX_BYTES);
-    for path in files_of(arguments, prune)? {
+    for path in paths {
         let (name, bytes) = match path.as_os_str() == STANDARD_INPUT {
             true => ("stdin".to_owned(), read_up_to(io::stdin(), room)),
             false => (
@@ -53,20 +56,33 @@ pub(super) fn read(arguments: &[PathBuf], prune: bool, size: Size) -> Result<Pol
     let files = contents
         .iter()
         .map(|(name, bytes)| (name.as_str(), bytes.as_slice()));
-    PolicyFiles::read(files).map_err(|found| {
-        for error in &found.errors {
-            eprint_line(&format!("error: {error}"));
-        }
-        let more = if found.has_more { "more than " } else { "" };
-        CommandError::silent(ExitCode::Usage).with_hint(format!(
-            "{more}{}; nothing was changed. docs/operate/policy-files.md describes the format",
-            count(found.errors.len() as u64, "error")
-        ))
-    })
+    PolicyFiles::read(files)
+        .map(|files| (files, skipped))
+        .map_err(|found| {
+            for error in &found.errors {
+                eprint_line(&format!("error: {error}"));
+            }
+            let more = if found.has_more { "more than " } else { "" };
+            CommandError::silent(ExitCode::Usage).with_hint(format!(
+                "{more}{}; nothing was changed. docs/operate/policy-files.md describes the format",
+                count(found.errors.len() as u64, "error")
+            ))
+        })
+}
+
+/// The content of a skipped file. `None`: the command could not read it either.
+pub(super) fn read_skipped(path: &Path) -> Option<Vec<u8>> {
+    // Opening a named pipe would wait for its writer.
+    let file = path.is_file().then(|| File::open(path))?.ok()?;
+    let bytes = read_up_to(file, MAX_BYTES).ok()?;
+    check_separators("", &bytes, Size::Export)
+        .is_ok()
+        .then_some(bytes)
 }
 
 /// The files that the arguments name: the path itself, or the policy files directly in a folder.
-fn files_of(arguments: &[PathBuf], prune: bool) -> Result<Vec<PathBuf>, CommandError> {
+/// Also returns the subfolders of those folders.
+fn files_of(arguments: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<PathBuf>), CommandError> {
     let (mut files, mut subfolders) = (Vec::new(), Vec::new());
     for path in arguments {
         if path.as_os_str() == STANDARD_INPUT || !path.is_dir() {
@@ -84,8 +100,7 @@ fn files_of(arguments: &[PathBuf], prune: bool) -> Result<Vec<PathBuf>, CommandE
         files.extend(folder.files);
         subfolders.extend(folder.subfolders);
     }
-    check_skipped(&subfolders, &files, prune)?;
-    Ok(files)
+    Ok((files, subfolders))
 }
 
 /// Refuses a file for which the parser would need too much memory.

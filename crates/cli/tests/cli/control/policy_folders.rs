@@ -44,6 +44,35 @@ fn a_skipped_folder_is_named_and_stops_pruning() {
 }
 
 #[test]
+fn a_skipped_file_stops_pruning_only_for_its_own_entries() {
+    let (cluster, folder) = (OneNode::start(""), tempfile::tempdir().unwrap());
+    let top = folder.path().to_str().unwrap();
+    let prune = |code| {
+        for command in [&["apply", "--check"][..], &["apply"], &["diff"]] {
+            let code = if command.len() == 2 { 0 } else { code };
+            cluster.run(&[command, &["--prune", top]].concat()).expect(code);
+        }
+    };
+    write(folder.path(), "pay.toml", "pay");
+    write(folder.path(), "mail.toml", "mail");
+    write(folder.path(), "retired/fax.toml", "fax");
+    let other = folder.path().join("retired/other.toml");
+    prune(0);
+
+    fs::remove_file(folder.path().join("mail.toml")).unwrap();
+    fs::write(
+        &other,
+        "owner = 'shop'\n[[circuit]]\nname = 'mail'\nmax_atempts = 3",
+    )
+    .unwrap();
+    prune(2);
+    fs::write(&other, "owner = 'staging'\n[[circuit]]\nname = 'mail'").unwrap();
+    fs::write(folder.path().join("retired/ruff.toml"), "line-length = 100").unwrap();
+    prune(0);
+    assert!(!cluster.run(&["export"]).expect(0).out.contains("mail"));
+}
+
+#[test]
 #[cfg(unix)]
 fn a_mounted_config_map_is_read_once() {
     let folder = tempfile::tempdir().unwrap();
