@@ -73,8 +73,8 @@ pub struct HttpStatusBy<F>(F);
 /// For services with [`tonic::Status`] as error.
 ///
 /// `UNAVAILABLE`, `DEADLINE_EXCEEDED`, `INTERNAL`, `UNKNOWN`, `DATA_LOSS`, `RESOURCE_EXHAUSTED` and
-/// `UNIMPLEMENTED` are failures. `CANCELLED` is ignored, unless tonic has made it for the timeout
-/// of a request. With any other code, the dependency works.
+/// `UNIMPLEMENTED` are failures. So is `CANCELLED`, unless the program itself has made that status:
+/// then it is ignored. With any other code, the dependency works.
 ///
 /// The class of a failure is its code, or `timeout` for `DEADLINE_EXCEEDED`. The `RetryInfo` in its
 /// details applies if the policy has `honor_retry_after`.
@@ -184,7 +184,7 @@ impl GrpcStatus {
     pub fn of(status: &tonic::Status) -> Classified {
         use tonic::Code;
         match status.code() {
-            Code::Cancelled if status.message() != class::TONIC_TIMEOUT => Classified::Ignore,
+            Code::Cancelled if is_made_by_program(status) => Classified::Ignore,
             Code::Cancelled
             | Code::Unavailable
             | Code::DeadlineExceeded
@@ -199,6 +199,11 @@ impl GrpcStatus {
             _ => Classified::Success,
         }
     }
+}
+
+/// The status of a server has the headers of its response, and that of a connection has a cause.
+fn is_made_by_program(status: &tonic::Status) -> bool {
+    status.metadata().is_empty() && status.source().is_none() && status.message() != class::TONIC_TIMEOUT
 }
 
 impl<R, E, F> Classify<R, E> for F
@@ -402,6 +407,13 @@ mod tests {
         let grpc = |code| GrpcStatus::of(&tonic::Status::new(code, "why"));
         assert_eq!(grpc(tonic::Code::NotFound), Classified::Success);
         assert_eq!(grpc(tonic::Code::Cancelled), Classified::Ignore);
+        let response = tonic::Status::cancelled("by a proxy").into_http::<()>();
+        let received = tonic::Status::from_header_map(response.headers()).unwrap();
+        let reset = tonic::Status::from_error(Box::new(h2::Error::from(h2::Reason::CANCEL)));
+        for status in [received, reset] {
+            assert_eq!(status.code(), tonic::Code::Cancelled);
+            assert!(matches!(GrpcStatus::of(&status), Classified::Failure(_)));
+        }
         let expired = tonic::Status::from_error(Box::new(tonic::TimeoutExpired(())));
         assert!(matches!(GrpcStatus::of(&expired), Classified::Failure(_)));
         assert_eq!(

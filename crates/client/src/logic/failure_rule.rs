@@ -16,7 +16,7 @@ use super::view::Rules;
 pub(super) enum FailureRule {
     /// `max_attempts` of the policy, and the rules for the window.
     General,
-    /// `max_attempts` of this class.
+    /// `max_attempts` of the class or the range of statuses with this name.
     Class(Name),
     /// The failure is an ignored outcome.
     Ignored,
@@ -30,13 +30,13 @@ impl FailureRule {
         if outcomes.summary.failures == 0 {
             return None;
         }
-        Some(match (rules.class(outcomes.class.as_ref()), &outcomes.class) {
-            (Some(rule), _) if rule.ignored => Self::Ignored,
+        let class = outcomes.class.as_ref();
+        Some(match rules.class(class) {
+            Some(rule) if rule.ignored => Self::Ignored,
             _ if reporting.retry_after && outcomes.retry_after_ms.is_some_and(|ms| ms > 0) => {
                 Self::RetryAfter
             }
-            (Some(_), Some(class)) => Self::Class(class.clone()),
-            _ => Self::General,
+            _ => rules.rule_name(class).map_or(Self::General, Self::Class),
         })
     }
 

@@ -40,7 +40,7 @@ pub(super) struct Hold {
 
 impl Holds {
     /// Counts a failure. Removes and returns its run when that has `limit` failures, unless the
-    /// limit is 0. `class`: set if it has a rule of its own.
+    /// limit is 0. `class`: the name of its rule, unless that is the general one.
     pub(super) fn count_failure(
         &mut self,
         class: Option<Name>,

@@ -1,5 +1,6 @@
 //! The policy of the [local breaker](super::local_breaker).
 
+use brama_core::FeatureLevel;
 use brama_core::limits::MAX_EXPIRY_MS;
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, Policy, built_in};
 
@@ -15,15 +16,27 @@ pub(super) fn for_one_reporter(policy: &Policy) -> Policy {
 pub(super) fn without_inheritance(policy: &EffectivePolicy) -> Policy {
     // At feature level 1, a cluster accepts an `initial_expiry` above `max_expiry`.
     let max = policy.max_expiry_ms.unwrap_or(u64::MAX);
-    let mut own = Policy {
+    let own = Policy {
         initial_expiry_ms: policy.initial_expiry_ms.map(|initial| initial.min(max)),
         ..policy.all_values()
     };
-    if policy.adaptive {
-        own.expiry = policy.own_pause_ms().map(Expiry::Ms);
+    for_one_reporter(&with_own_pause(own, policy))
+}
+
+/// The policy of the program, with the open period that a node would send for it.
+pub(super) fn as_declared(own: &Policy, defaults: Option<&EffectivePolicy>) -> Policy {
+    let defaults = defaults.map(as_defaults).unwrap_or_default();
+    let effective = EffectivePolicy::resolve_values(FeatureLevel::NEWEST, &[own, &defaults]);
+    with_own_pause(own.clone(), &effective)
+}
+
+/// An adaptive circuit has short, fixed open periods in a client that decides alone.
+fn with_own_pause(mut own: Policy, effective: &EffectivePolicy) -> Policy {
+    if effective.adaptive {
+        own.expiry = effective.own_pause_ms().map(Expiry::Ms);
         own.expiry_strategy = Some(ExpiryStrategy::Fixed);
     }
-    for_one_reporter(&own)
+    own
 }
 
 /// The cluster's defaults, without the range of the progressive strategy if it follows from

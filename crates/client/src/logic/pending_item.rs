@@ -3,7 +3,7 @@
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
 use brama_core::report::{CallResults, Order, ReportDetails, Summary};
-use brama_core::{CircuitName, Metadata};
+use brama_core::{CircuitName, Metadata, Name};
 
 use super::outcomes::Outcomes;
 use crate::outcome::secrets::Reason;
@@ -76,6 +76,12 @@ impl PendingItem {
             let counts = [sum.failures, sum.successes, sum.ignored, sum.rejected, sum.slow];
             counts.into_iter().all(|count| count <= MAX_OUTCOMES)
         })
+    }
+
+    /// Whether the item can name the class of another failure.
+    pub(super) fn can_name(&self, class: Option<&Name>) -> bool {
+        let classes = &self.results.classes;
+        classes.len() < MAX_CLASSES || classes.iter().any(|(known, _)| Some(known) == class)
     }
 
     pub(super) fn has_sample(&self) -> bool {

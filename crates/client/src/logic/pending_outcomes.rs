@@ -61,8 +61,11 @@ impl PendingOutcomes {
         rule: Option<FailureRule>,
         effects: &mut Effects,
     ) {
+        // A range has more statuses than an item can name, and its rule needs their names.
+        let loses_rule = matches!(rule, Some(FailureRule::Class(_) | FailureRule::Ignored))
+            && (self.items.back()).is_some_and(|last| !last.can_name(outcomes.class.as_ref()));
         let is_separate = match (&self.last_rule, &rule) {
-            (Some(last), Some(next)) => !last.allows(next) && self.items.len() < MAX_SEPARATE,
+            (Some(last), Some(next)) => (!last.allows(next) || loses_rule) && self.items.len() < MAX_SEPARATE,
             _ => false,
         };
         if !is_separate
@@ -244,6 +247,23 @@ mod tests {
             named(["timeout"], 1),
         ];
         assert_eq!(test.items(), expected);
+    }
+
+    #[test]
+    fn the_statuses_of_a_range_share_items_and_keep_their_names() {
+        let mut test = Test::new();
+        test.policy
+            .classes
+            .insert("5xx".into(), ClassRule::MaxAttempts(3));
+        ["502", "503", "400"]
+            .into_iter()
+            .for_each(|class| test.fail(class));
+        assert_eq!(test.items(), [named(["502", "503"], 2), named(["400"], 1)]);
+        (500..550).for_each(|status| test.fail(&status.to_string()));
+        assert_eq!(
+            test.items().iter().map(|(names, _)| names.len()).sum::<usize>(),
+            50
+        );
     }
 
     #[test]

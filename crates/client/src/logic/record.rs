@@ -320,11 +320,14 @@ impl CircuitLogic {
     /// Counts a failure of the current generation that is in an item, and may begin a
     /// [hold](super::hold).
     fn count_own_failure(&mut self, failure: Outcomes, is_unpicked: bool, now: Instant) {
-        let (class, limit) = match self.view.rules.class(failure.class.as_ref()) {
-            Some(rule) => (failure.class, rule.hold_after),
-            None => (None, self.view.rules.hold_after),
-        };
-        let Some(run) = self.holds.count_failure(class, is_unpicked, limit, now) else {
+        let (rules, class) = (&self.view.rules, failure.class.as_ref());
+        let limit = rules
+            .class(class)
+            .map_or(rules.hold_after, |rule| rule.hold_after);
+        let Some(run) = self
+            .holds
+            .count_failure(rules.rule_name(class), is_unpicked, limit, now)
+        else {
             return;
         };
         let burst_ms = u128::from(self.reporting.burst_ms) * u128::from(limit);

@@ -15,6 +15,7 @@ use rand::Rng;
 
 use super::circuit::{CircuitLogic, Phase};
 use super::local_breaker::LocalBreaker;
+use super::local_policy::as_declared;
 use super::own_breaker::OwnBreaker;
 use super::registration::Registration;
 use super::view::{CachedView, View, after_ms};
@@ -152,13 +153,24 @@ impl CircuitLogic {
     ) -> T {
         let result = change(&mut self.registration);
         self.effects.registers |= self.registration.unanswered().is_some();
-        if let Some(breaker) = self.offline.breaker(now)
-            && let Some(policy) = self.registration.local_policy(self.view.state.is_some())
+        if self.offline.has_breaker()
+            && let Some(policy) = self.declared_policy()
+            && let Some(breaker) = self.offline.breaker(now)
         {
-            breaker.set_policy(policy);
+            breaker.set_policy(&policy);
             self.watched_calls.set_limit(breaker.slow_call_duration(), now);
         }
         result
+    }
+
+    /// The policy for the local breaker. `None`: that of the cluster applies.
+    fn declared_policy(&self) -> Option<Policy> {
+        let own = self.registration.local_policy(self.view.state.is_some())?;
+        Some(match self.settings.is_standalone {
+            // It ignores `adaptive`.
+            true => own.clone(),
+            false => as_declared(own, self.defaults.as_deref()),
+        })
     }
 
     /// The status of the circuit in the local breaker, for a client without a cluster.
@@ -177,9 +189,9 @@ impl CircuitLogic {
     /// Creates the local breaker with the last known state. `opening`: its end and its reason, if
     /// the breaker begins open.
     pub(super) fn start_local_breaker(&mut self, opening: Option<(Option<Instant>, Arc<str>)>, now: Instant) {
-        let own = self.registration.local_policy(self.view.state.is_some());
+        let own = self.declared_policy();
         let (defaults, seed) = (self.defaults.as_deref(), self.random.random());
-        let mut breaker = LocalBreaker::new(&self.name, &self.view, own, defaults, seed, now);
+        let mut breaker = LocalBreaker::new(&self.name, &self.view, own.as_ref(), defaults, seed, now);
         if let Some((ends_at, reason)) = opening {
             breaker.suspend(ends_at, reason);
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
 use brama_core::mode::Mode;
-use brama_core::policy::EffectivePolicy;
+use brama_core::policy::{EffectivePolicy, class_entry};
 use brama_core::query::CircuitStatus;
 use brama_core::reply::Admission;
 use brama_core::{ClusterTime, Name, ramp};
@@ -164,7 +164,18 @@ impl Rules {
 
     /// The rule of a class of failures, if it has one of its own.
     pub(super) fn class(&self, class: Option<&Name>) -> Option<v1::ViewClass> {
-        self.classes.get(class?.as_str()).copied()
+        class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
+    }
+
+    /// The name of that rule. All statuses of a range share it, and so have one count.
+    pub(super) fn rule_name(&self, class: Option<&Name>) -> Option<Name> {
+        let class = class?;
+        let (name, _) = class_entry(&self.classes, class, true)?;
+        Some(if name == class.as_str() {
+            class.clone()
+        } else {
+            Name::new(name)
+        })
     }
 }
 

@@ -7,10 +7,13 @@
 
 use std::cell::Cell;
 
+use crate::outcome::class;
 use crate::outcome::search::causes;
 
 /// How the errors of reqwest, http and hyper describe a request that the caller has made wrong.
 /// The last one is that of a semaphore of tokio, with which a process limits its own calls.
+///
+/// reqwest's `builder error for url (..)` is none of them: a redirect can cause it.
 pub(super) const MISTAKES: [&str; 5] = [
     "builder error",
     "failed to parse header value",
@@ -33,7 +36,9 @@ pub(crate) fn on_not_made_displayed(is_half_open: bool) {
 pub(crate) fn text_if_blamed(display: impl FnOnce() -> String) -> Option<String> {
     NOT_MADE.set(None);
     let text = display();
-    (NOT_MADE.get().is_none() && !causes(&text).any(is_by_caller)).then_some(text)
+    // After a status or a timeout, such a text can be the dependency's own.
+    let is_mistake = causes(&text).any(is_by_caller) && class::of_reason(&text).is_none();
+    (NOT_MADE.get().is_none() && !is_mistake).then_some(text)
 }
 
 /// Whether the error that this thread has just classified is the rejection by a half-open circuit.
@@ -43,11 +48,9 @@ pub(crate) fn take_half_open_rejection() -> bool {
 
 /// `part`: the text of one error in a chain of causes.
 fn is_by_caller(part: &str) -> bool {
-    let mut rests = MISTAKES.iter().filter_map(|mistake| part.strip_prefix(mistake));
     // The `JoinError` of a task that was aborted.
     let task = part
         .strip_prefix("task ")
         .and_then(|rest| rest.strip_suffix(" was cancelled"));
-    rests.any(|rest| rest.is_empty() || rest.starts_with(" for url ("))
-        || task.is_some_and(|id| id.parse::<u64>().is_ok())
+    MISTAKES.contains(&part) || task.is_some_and(|id| id.parse::<u64>().is_ok())
 }

@@ -184,10 +184,10 @@ mod tests {
             prop_assert_eq!(may_be_timeout(&text), is_possible);
             let is_by_caller = text.split(": ").any(|part| {
                 let id = part.strip_prefix("task ").and_then(|id| id.strip_suffix(" was cancelled"));
-                blame::MISTAKES.contains(&part.split(" for url (").next().unwrap())
+                blame::MISTAKES.contains(&part)
                     || id.is_some_and(|id| id.parse::<u64>().is_ok())
             });
-            prop_assert_eq!(blame::text_if_blamed(|| text.clone()).is_none(), is_by_caller);
+            prop_assert_eq!(blame::text_if_blamed(|| text.clone()).is_none(), is_by_caller && class.is_none());
         }
     }
 

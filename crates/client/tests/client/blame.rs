@@ -113,6 +113,31 @@ async fn mistakes_of_the_caller_and_rejections_by_other_circuits_are_ignored() {
     assert_eq!(outcomes.take(), [Failure; 3]);
 }
 
+#[tokio::test]
+async fn an_answer_that_looks_like_a_mistake_of_the_caller_counts() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let (_cluster, _client, circuit, outcomes) = start(crate::support::patient()).await;
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", server.local_addr().unwrap());
+    let redirect = async {
+        let (mut stream, _) = server.accept().await.unwrap();
+        assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+        let response = b"HTTP/1.1 302 Found\r\nlocation: htp://127.0.0.1/\r\ncontent-length: 0\r\n\r\n";
+        stream.write_all(response).await.unwrap();
+    };
+    let web = reqwest::Client::builder().no_proxy().build().unwrap();
+    let (called, ()) = tokio::join!(circuit.call(web.get(url).send()), redirect);
+    assert!(
+        matches!(&called, Err(CallError::Inner(error)) if error.is_builder()),
+        "{called:?}"
+    );
+
+    let status = tonic::Status::internal("cannot answer: no permits available: try later");
+    circuit.call(async { Err::<(), _>(status) }).await.unwrap_err();
+    assert_eq!(outcomes.take(), [Failure; 2]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_limiters_of_the_process_do_not_count() {
     let (_cluster, _client, circuit, outcomes) = start(Client::builder()).await;

@@ -64,6 +64,7 @@ struct Options {
     initial_expiry_ms: Option<u64>,
     max_expiry_ms: Option<u64>,
     half_open_successes: Option<u32>,
+    adaptive: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -154,6 +155,7 @@ impl Driver {
             initial_expiry_ms: options.initial_expiry_ms,
             max_expiry_ms: options.max_expiry_ms,
             half_open_successes: options.half_open_successes,
+            adaptive: options.adaptive,
             ..Policy::default()
         };
         let mut circuit = self.client()?.with_timeout(Duration::from_secs(3)).named(name);
