@@ -17,7 +17,7 @@ _DEFAULTS = {"running": 1000.0, "rate": 0.0, "share": 1.0, "max_call_ms": 600_00
 _SHARE, _RAMP_MS, _REASON = 1e-9, 10**12, "limited"
 # The numbers of fleet.proto: in SyncResponse, in CircuitView, and in Reporting.
 _HAS_QUORUM, _VIEWS = 2, 4
-_ADMIT, _RAMP, _REPORT, _SHEDDING, _LIMIT = 4, 10, 15, 20, 21
+_ADMIT, _RAMP, _REPORT, _SHEDDING, _LIMIT, _REJECTION = 4, 10, 15, 20, 21, 22
 _LOAD = 12
 _VARINT, _DOUBLE, _BYTES = 0, 1, 2
 
@@ -93,6 +93,9 @@ def _limited_view(view: bytes, limit: Json) -> bytes:
     share = limit.get("only_shedding", _SHARE)
     shedding = _doubles(share) + _field(2, _BYTES, b"overload") + _field(3, _BYTES, _REASON.encode())
     view += _field(_SHEDDING, _BYTES, shedding)
+    if rejection := limit.get("rejection"):
+        retry = _field(2, _VARINT, _varint(rejection["retry_after_ms"]))
+        view += _field(_REJECTION, _BYTES, retry + _field(3, _BYTES, rejection["reason"].encode()))
     numbers = _doubles(limit["running"], limit["rate"], limit["share"])
     numbers += _field(4, _VARINT, _varint(limit["max_call_ms"]))
     return view if "only_shedding" in limit else view + _field(_LIMIT, _BYTES, numbers)
