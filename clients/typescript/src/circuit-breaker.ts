@@ -111,15 +111,17 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
   }
 
   get closed(): boolean {
-    return this.circuit.state === "closed";
+    return this.circuit.state === "closed" && !this.circuit.gate.state.stop;
   }
 
+  /** Also while an adaptive circuit has stopped its fleet, unless the breaker is `halfOpen`. */
   get opened(): boolean {
-    return this.circuit.state === "open";
+    return this.#state() === "open";
   }
 
+  /** During a stop: the next call is one of the trickle, or no call has come for a while. */
   get halfOpen(): boolean {
-    return this.circuit.state === "half_open";
+    return this.#state() === "half_open";
   }
 
   /**
@@ -164,6 +166,14 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
   /** @internal */
   override [captureRejectionSymbol](...[error]: unknown[]): void {
     this.circuit.client.runtime.context.log.warn("a listener of a breaker failed", messageOf(error));
+  }
+
+  #state(): State {
+    const { state, gate } = this.circuit;
+    const { stop, silentAt } = gate.state;
+    if (!stop) return state;
+    const now = gate.context.clock.now();
+    return now >= silentAt || gate.recorder.load.wouldAdmit(now, stop.share) ? "half_open" : "open";
   }
 
   /** A breaker with listeners for the state follows the circuit, also without calls. */

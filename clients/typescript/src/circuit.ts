@@ -2,7 +2,14 @@
 
 import { Call } from "./call.js";
 import type { Client } from "./client.js";
-import { ClusterError, messageOf, refuseUnknown, RejectedError, type State } from "./errors.js";
+import {
+  ClusterError,
+  type Condition,
+  messageOf,
+  refuseUnknown,
+  RejectedError,
+  type State,
+} from "./errors.js";
 import type { Gate } from "./gate/gate.js";
 import type { Declaration } from "./gate/registration.js";
 import { guard, type Plan } from "./guard.js";
@@ -33,6 +40,8 @@ export interface CircuitOptions<Args extends unknown[] = []> extends FailureOpti
 /** A circuit with the totals of the whole fleet. */
 export interface Status {
   readonly state: State;
+  /** Nodes before 0.10.0 do not send it. */
+  readonly condition?: Condition | undefined;
   /** Consecutive failures. */
   readonly failureCount: number;
   readonly successes: number;
@@ -92,7 +101,7 @@ export class Circuit {
     this.#timeouts = timeoutsOf(options.timeout ?? false);
   }
 
-  /** What this process knows, without a request. */
+  /** What this process knows, without a request. A stop of an adaptive circuit is `closed`. */
   get state(): State {
     const { gate } = this;
     const time = gate.context.clock.now();
@@ -148,6 +157,7 @@ export class Circuit {
     const data: wire.Status = gate.context.alone
       ? {
           state: this.state,
+          condition: this.state !== "closed" ? "down" : gate.state.failureCount > 0 ? "failing" : "healthy",
           failure_count: gate.state.failureCount,
           totals: gate.recorder.outcomes.counts,
         }
@@ -155,8 +165,13 @@ export class Circuit {
     const { successes = 0, failures = 0, ignored = 0, rejected = 0 } = data.totals ?? {};
     const failureCount = data.failure_count ?? 0;
     const status = { state: data.state, failureCount, successes, failures, ignored, rejected, data };
-    const { shedding, limit } = data;
-    return { ...status, ...(shedding && { shedding }), ...(limit && { limit }) };
+    const { condition, shedding, limit } = data;
+    return {
+      ...status,
+      ...(condition && { condition }),
+      ...(shedding && { shedding }),
+      ...(limit && { limit }),
+    };
   }
 
   /**

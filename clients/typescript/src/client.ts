@@ -24,7 +24,10 @@ export interface SubscribeOptions {
   /** Default: all circuits. */
   circuits?: readonly Circuit[] | undefined;
   scope?: string | undefined;
-  /** The types of events, or `[]` for all. Default: `["state_change"]`. */
+  /**
+   * The types of events, or `[]` for all. Default: `["state_change"]`. `condition_change` selects
+   * the events with which the fleet begins and ends to reject calls, with any policy.
+   */
   events?: readonly string[] | undefined;
   /** The cursor of an earlier event. Default: from now on. */
   after?: string | undefined;

@@ -6,6 +6,7 @@ import { Clock } from "./clock.js";
 import type { ClusterError } from "./errors.js";
 import type { Log } from "./log.js";
 import { Nodes } from "./nodes.js";
+import { RejectionLog } from "./rejection-log.js";
 import type { Settings } from "./settings.js";
 
 const ATTEMPT_TIMEOUT = 2000;
@@ -17,6 +18,7 @@ export function randomId(): string {
 
 export class Context {
   readonly log: Log;
+  readonly rejectionLog: RejectionLog;
   readonly clock: Clock;
   readonly nodes: Nodes;
   readonly standalone: boolean;
@@ -43,6 +45,7 @@ export class Context {
     alone: boolean,
   ) {
     this.log = settings.log;
+    this.rejectionLog = new RejectionLog(this.log);
     this.nodes = new Nodes(settings.endpoints);
     this.standalone = this.alone = alone || this.nodes.count === 0;
     this.clock = new Clock(this.standalone);

@@ -22,10 +22,16 @@ export class ConfigError extends BramaError {
   readonly code = "ECONFIG";
 }
 
-/** What has stopped a call, unless that is the state: see docs/operate/rejected.md. */
-export type RejectionCause = "forced" | "suspended" | "shedding" | "ramp" | "hold" | "offline";
+/** How a circuit is doing, whatever its policy is. Open, half-open and stopped are all `down`. */
+export type Condition = "healthy" | "failing" | "limited" | "down" | "forced";
+
+/** What has stopped a call: see docs/operate/rejected.md. */
+export type RejectionCause =
+  "open" | "half_open" | "forced" | "suspended" | "shedding" | "ramp" | "hold" | "offline";
 
 const EXPLANATIONS = {
+  open: "its calls have failed, or somebody has opened it",
+  half_open: "it admits only probes",
   forced: "an operator has forced the circuit open",
   suspended: "the cluster has suspended this client, because its calls fail",
   ramp: "the circuit has just closed, and allows only a part of the calls",
@@ -37,6 +43,7 @@ const EXPLANATIONS = {
 export class RejectedError extends BramaError {
   override readonly name = "RejectedError";
   readonly code = "EOPENBREAKER";
+  readonly rejectionCause: RejectionCause;
 
   constructor(
     readonly circuit: string,
@@ -47,11 +54,18 @@ export class RejectedError extends BramaError {
     readonly retryAfter?: number,
     /** The message names it in the place of the state. */
     cause?: RejectionCause,
+    /** What the message says about shedding. */
+    shedding = reason,
   ) {
-    // Brama writes the reason of shedding.
-    const why = cause === "shedding" ? reason : cause && EXPLANATIONS[cause];
+    const why = cause && explain(cause, shedding);
     super(`the circuit ${circuit} (${cause ?? state}) rejected the call${why ? `: ${why}` : ""}`);
+    this.rejectionCause = cause ?? (state === "half_open" ? state : "open");
   }
+}
+
+/** @internal Brama writes the reason of shedding, so that has nothing private. */
+export function explain(cause: RejectionCause, shedding: string | undefined): string | undefined {
+  return cause === "shedding" ? shedding : EXPLANATIONS[cause];
 }
 
 /** A call has passed the `timeout` of its breaker or circuit, in milliseconds. */

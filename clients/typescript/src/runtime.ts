@@ -170,6 +170,7 @@ export class Runtime {
     if (!this.context.alone) this.reporter.giveUp("the cluster has not taken them before the close");
     this.context.alone = true;
     this.context.clock.stop();
+    this.context.rejectionLog.stop();
     running.delete(this);
     if (running.size === 0) process.off("beforeExit", reportBeforeExit).off("exit", giveUpAtExit);
     for (const part of [...this.subscriptions, ...this.context.connections]) part.close();

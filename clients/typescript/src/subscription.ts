@@ -2,7 +2,7 @@
 
 import { Connection } from "./connection.js";
 import type { Context } from "./context.js";
-import { asClusterError, ClusterError, messageOf, type State } from "./errors.js";
+import { asClusterError, ClusterError, type Condition, messageOf, type State } from "./errors.js";
 import { awaited, detached, Signal } from "./time.js";
 import * as wire from "./wire.js";
 
@@ -13,6 +13,8 @@ export interface CircuitEvent {
   readonly scope: string | undefined;
   readonly previousState: State | undefined;
   readonly newState: State | undefined;
+  /** The condition after an event that `condition_change` selects. */
+  readonly condition?: Condition | undefined;
   readonly reason: string | undefined;
   /** For the option `after` of `subscribe`. */
   readonly cursor: string;
@@ -86,9 +88,12 @@ export class Subscription {
     const type = TRANSITIONS[state];
     if (names.length > 0 && !names.some((wanted) => wire.keyOf(wanted) === wire.keyOf(name))) return;
     if (scopes.length > 0 && !scopes.includes(name.scope ?? "")) return;
-    if (events.length > 0 && !events.includes(type) && !events.includes("state_change")) return;
+    const condition = state === "closed" ? "healthy" : previous === "closed" ? "down" : undefined;
+    const selectors = [type, "state_change", condition && "condition_change"];
+    if (events.length > 0 && !events.some((wanted) => selectors.includes(wanted))) return;
     if (this.#local.length > MAX_LOCAL_EVENTS) return;
-    const event = { type, name, previous_state: previous, new_state: state, reason };
+    const event: wire.Event = { type, name, previous_state: previous, new_state: state, reason };
+    if (condition) event.condition = condition;
     this.#local.push(this.#local.length < MAX_LOCAL_EVENTS ? event : { type: "gap" });
     this.#changes.notify();
   }
@@ -145,8 +150,8 @@ export class Subscription {
   }
 
   async #deliver(data: wire.Event, cursor = ""): Promise<void> {
-    const { type, name, previous_state: previousState, new_state: newState, reason } = data;
-    const names = { circuit: name?.identifier, scope: name?.scope };
+    const { type, name, previous_state: previousState, new_state: newState, condition, reason } = data;
+    const names = { circuit: name?.identifier, scope: name?.scope, ...(condition && { condition }) };
     try {
       await this.#callback({ type, ...names, previousState, newState, reason, cursor, data });
     } catch (error) {

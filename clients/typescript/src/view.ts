@@ -6,6 +6,20 @@ import * as wire from "./wire.js";
 /** The longest opening of an adaptive circuit that decides alone. */
 const ADAPTIVE_PAUSE = 3000;
 
+/** A rejected call that has no better hint can be tried again after this time. */
+export const RETRY_SOON = 100;
+
+export interface Shedding {
+  /** The share of calls that an adaptive circuit admits. */
+  readonly share: number;
+  readonly explanation: string | undefined;
+  /** The fleet is stopped, and only a trickle of calls passes. */
+  readonly isDown: boolean;
+  /** These two are for the rejections. */
+  readonly retryAfter: number;
+  readonly reason: string | undefined;
+}
+
 export class Reporting {
   readonly failures: boolean;
   readonly nextSuccess: boolean;
@@ -82,8 +96,7 @@ export class View {
   /** 0 without a mode. */
   readonly modeUntil: number;
   readonly rampUntil: number;
-  /** The share of calls that an adaptive circuit admits. */
-  readonly shedding: { readonly share: number; readonly reason: string | undefined } | undefined;
+  readonly shedding: Shedding | undefined;
   readonly slow: number;
   readonly holdAfter: number;
   readonly classes = new ClassRules();
@@ -104,7 +117,13 @@ export class View {
     this.rampFrom = now - (view.ramp?.elapsed_ms ?? 0);
     this.rampUntil = this.rampFrom + (view.ramp?.total_ms ?? 0);
     this.rampMin = view.ramp?.min ?? 0;
-    this.shedding = view.shedding && { share: view.shedding.share ?? 0, reason: view.shedding.reason };
+    this.shedding = view.shedding && {
+      share: view.shedding.share ?? 0,
+      explanation: view.shedding.reason,
+      isDown: this.admit === "all" && !!view.rejection?.down,
+      retryAfter: view.rejection?.retry_after_ms ?? RETRY_SOON,
+      reason: view.rejection?.reason ?? view.shedding.reason,
+    };
     this.slow = view.slow_ms ?? 0;
     this.holdAfter = wire.limit(view.hold_after);
     for (const [name, rule] of Object.entries(view.classes ?? {})) {

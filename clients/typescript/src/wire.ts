@@ -1,6 +1,6 @@
 /** The JSON of the nodes. fleet.proto documents the fields. */
 
-import type { State } from "./errors.js";
+import type { Condition, State } from "./errors.js";
 
 export interface Name {
   scope?: string;
@@ -103,6 +103,7 @@ export interface View {
   mode?: { remaining_ms?: number };
   ramp?: { elapsed_ms?: number; total_ms?: number; min?: number };
   shedding?: { share?: number; reason?: string };
+  rejection?: { down?: boolean; retry_after_ms?: number; reason?: string };
   limit?: Limit;
   suspension?: Suspension;
   hold_after?: number;
@@ -171,6 +172,7 @@ export interface SyncResponse {
 export interface Status {
   [field: string]: unknown;
   state: State;
+  condition?: Condition;
   generation?: number;
   failure_count?: number;
   totals?: Counts;
@@ -184,6 +186,7 @@ export interface Event {
   name?: Name;
   previous_state?: State;
   new_state?: State;
+  condition?: Condition;
   reason?: string | undefined;
 }
 

@@ -4,6 +4,7 @@ import type { Context } from "../context.js";
 import { RejectedError, type RejectionCause, type State } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { awaited } from "../time.js";
+import { RETRY_SOON } from "../view.js";
 import type { LocalBreaker } from "./local-breaker.js";
 import { Nesting } from "./nesting.js";
 import type { Permits } from "./permits.js";
@@ -13,7 +14,6 @@ import type { Registration } from "./registration.js";
 import type { CircuitState } from "./state.js";
 import { Ticket } from "./ticket.js";
 
-const RETRY_SOON = 100;
 /** The deadline of a signal cannot be read, so the client assumes this one. */
 const SIGNAL_DEADLINE = 500;
 /** The parts of its deadline for which a call waits at most. */
@@ -131,9 +131,10 @@ export class Admission {
     }
     if (view.admit === "ask") return this.decideProbe(now, caller);
     if (view.shedding) {
-      const { load } = this.recorder;
-      if (!caller.isInner && (load.limit ? !load.admits(now) : Math.random() >= view.shedding.share))
-        return this.reject(now, view.state, view.shedding.reason, RETRY_SOON, "shedding");
+      const { share, reason, retryAfter, isDown } = view.shedding;
+      if (isDown) state.endSilence(now);
+      if (!caller.isInner && !this.recorder.load.admits(now, share))
+        return this.reject(now, view.state, reason, retryAfter, "shedding");
     } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
       return this.reject(now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
     }
@@ -172,7 +173,7 @@ export class Admission {
     const { view, cluster, suspended, unansweredAt } = this.state;
     // The call does not wait for the answer.
     if (now >= Math.max(unansweredAt, this.permits.askAt) && !this.state.isOffline(now)) this.permits.ask();
-    const choice = suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
+    const choice = this.state.localChoice();
     if (choice === "reject") {
       return this.reject(now, "open", "the cluster does not decide about this circuit now", 1000, "offline");
     }
@@ -220,8 +221,10 @@ export class Admission {
     // In an outage each call is rejected, and a stack trace would be most of the cost.
     const { stackTraceLimit } = Error;
     Reflect.set(Error, "stackTraceLimit", 0);
-    const error = new RejectedError(this.label, state, reason, retryAfter, cause);
+    const shedding = this.state.view.shedding?.explanation ?? "";
+    const error = new RejectedError(this.label, state, reason, retryAfter, cause, shedding);
     Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+    this.state.onRejection(error.rejectionCause);
     return error;
   }
 }

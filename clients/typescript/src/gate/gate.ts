@@ -43,7 +43,9 @@ export class Gate {
       context.clock.now(),
     );
     this.name = declaration.name;
-    this.state = new CircuitState(context, view, (...change) => tasks.announce(this, ...change));
+    this.state = new CircuitState(context, wire.labelOf(this.name), view, (...change) =>
+      tasks.announce(this, ...change),
+    );
     this.registration = new Registration(declaration, context.settings.firstViewTimeout, () => {
       tasks.register(this);
     });

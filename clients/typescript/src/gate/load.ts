@@ -1,6 +1,7 @@
 /** Counts and limits the running calls of one circuit: "Limit" in docs/internals/protocol.md. */
 
 import type { Failure } from "../failure.js";
+import { soon } from "../time.js";
 import type * as wire from "../wire.js";
 import { SHARED_PLACE, type Ticket } from "./ticket.js";
 
@@ -18,6 +19,8 @@ export class Load {
   private turnedAt = 0;
   /** Decides whether the fraction of the limit is a place. */
   private rounding = Math.random();
+  /** The draw of `wouldAdmit`, which the next call takes in place of its own. */
+  private drawn: boolean | undefined;
   private tokens = 1;
   private filledAt = 0;
   private success = 0;
@@ -33,13 +36,24 @@ export class Load {
     this.turnedAt = Math.max(this.turnedAt, now - this.turn);
   }
 
-  /** Takes a token if the call passes. */
-  admits(now: number): boolean {
-    const { share = 0, running = 0 } = this.limit ?? {};
-    const places = Math.max(1, Math.floor(running + this.rounding));
-    if (Math.random() >= share || this.advance(now) >= places || this.tokens < 1) return false;
-    this.tokens--;
-    return true;
+  /** Takes a token if the call passes. `share` is that of the shedding, which a limit replaces. */
+  admits(now: number, share: number): boolean {
+    const passes = (this.drawn ?? this.draw(share)) && this.hasRoom(now);
+    this.drawn = undefined;
+    if (passes && this.limit) this.tokens--;
+    return passes;
+  }
+
+  /**
+   * Whether a call would pass now. A question has the chance of a call. A yes stays until the next
+   * call. A no stays until the program awaits something, so that a second question gains nothing.
+   */
+  wouldAdmit(now: number, share: number): boolean {
+    if (this.drawn === undefined) {
+      this.drawn = this.draw(share);
+      if (!this.drawn) soon(() => (this.drawn = this.drawn === true ? true : undefined));
+    }
+    return this.drawn && this.hasRoom(now);
   }
 
   begin(ticket: Ticket, isInner: boolean): void {
@@ -68,6 +82,16 @@ export class Load {
       timeout_ms: Math.min(Math.ceil(this.timeout || this.timedOut), LARGEST),
       share,
     };
+  }
+
+  private draw(share: number): boolean {
+    return Math.random() < (this.limit ? (this.limit.share ?? 0) : share);
+  }
+
+  private hasRoom(now: number): boolean {
+    if (!this.limit) return true;
+    const places = Math.max(1, Math.floor((this.limit.running ?? 0) + this.rounding));
+    return this.advance(now) < places && this.tokens >= 1;
   }
 
   /** Lets the time pass, and returns the running calls. */

@@ -1,9 +1,10 @@
 /** The state of one circuit in one process, and whether the view or the local breaker has it. */
 
 import type { Context } from "../context.js";
-import type { State } from "../errors.js";
+import { explain, type RejectionCause, type State } from "../errors.js";
+import { Rejections } from "../rejection-log.js";
 import { Signal } from "../time.js";
-import { Reporting, type View } from "../view.js";
+import { Reporting, type Shedding, type View } from "../view.js";
 import type * as wire from "../wire.js";
 import { LocalBreaker } from "./local-breaker.js";
 import { OwnBreaker } from "./own-breaker.js";
@@ -45,14 +46,32 @@ export class CircuitState {
   /** Wakes the calls that wait. */
   readonly changes = new Signal();
   private lastSuspension = 0;
+  /** What the observers were told. For them, a stop is open, and half-open after silence. */
   private announced: State = "closed";
+  /** During a stop: its start, or the last call that was admitted or rejected since then. */
+  private silentSince: number | undefined;
+  private readonly rejections: Rejections;
   private cancelExpiry: (() => void) | undefined;
 
   constructor(
     private readonly context: Context,
+    label: string,
     public view: View,
     private readonly announce: (previous: State, state: State, reason: string | undefined) => void,
-  ) {}
+  ) {
+    this.rejections = new Rejections(label);
+  }
+
+  /** The shedding of an adaptive circuit that has stopped its fleet, while the view decides. */
+  get stop(): Shedding | undefined {
+    const { shedding } = this.view;
+    return shedding?.isDown && !this.breaker ? shedding : undefined;
+  }
+
+  /** From this time on, a program that asks before it calls must be told to try. */
+  get silentAt(): number {
+    return (this.silentSince ?? Infinity) + (this.stop?.retryAfter ?? Infinity);
+  }
 
   get failureCount(): number {
     return Math.max(0, ...Array.from(this.runs.values(), (run) => run.failures));
@@ -88,12 +107,33 @@ export class CircuitState {
   at(now: number): State {
     const breaker = this.localBreaker(now);
     const state = breaker ? breaker.stateAt(now) : this.view.state;
-    if (state !== this.announced) {
-      this.announce(this.announced, state, (breaker ?? this.view).reason);
-      this.announced = state;
+    const { stop, rejections } = this;
+    this.silentSince = stop && (this.silentSince ?? now);
+    const shown = stop ? (now < this.silentAt ? "open" : "half_open") : state;
+    if (shown !== this.announced) {
+      this.announce(this.announced, shown, (breaker ?? this.view).reason);
+      this.announced = shown;
       this.awaitExpiry(now);
     }
+    if (rejections.why && this.admitsAll(state, now)) this.context.rejectionLog.note(rejections, undefined);
     return state;
+  }
+
+  /** A call asks for admission during a stop. */
+  endSilence(now: number): void {
+    this.silentSince = now;
+    if (this.announced !== "open") this.at(now);
+  }
+
+  onRejection(cause: RejectionCause): void {
+    if (this.rejections.why) return;
+    const why = explain(cause, this.view.shedding?.explanation);
+    this.context.rejectionLog.note(this.rejections, why ? `(${cause}): ${why}` : `(${cause})`);
+  }
+
+  /** How calls are decided while the local breaker has the state. */
+  localChoice(): Context["settings"]["onUnreachable"] {
+    return this.suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
   }
 
   /** Tells the observers and the waiting calls. */
@@ -139,11 +179,22 @@ export class CircuitState {
     this.view.revision = this.lastSuspension = 0;
   }
 
-  /** Lets observers learn that the local breaker is half-open, also without calls. */
+  private admitsAll(state: State, now: number): boolean {
+    const { view } = this;
+    if (!this.breaker) return view.admit === "all" && !this.hold && !view.shedding && now >= view.rampUntil;
+    const choice = this.localChoice();
+    return choice === "allow" || (choice === "local" && state === "closed");
+  }
+
+  /** Lets observers and the log learn what time alone changes, also without calls. */
   private awaitExpiry(now: number): void {
     this.cancelExpiry?.();
     this.cancelExpiry = undefined;
-    if (this.breaker?.state !== "open") return;
-    this.cancelExpiry = this.context.clock.after(this.breaker.retryAt - now, () => this.changed());
+    const { breaker, view } = this;
+    let at = Infinity;
+    if (breaker) at = breaker.state === "open" ? breaker.retryAt : Infinity;
+    else if (view.shedding) at = this.announced === "open" ? this.silentAt : Infinity;
+    else if (now < view.rampUntil) at = view.rampUntil;
+    if (at < Infinity) this.cancelExpiry = this.context.clock.after(at - now, () => this.changed());
   }
 }
