@@ -104,7 +104,7 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 			return g.start(ctx, t, granted, outer, timeout), nil
 		} else if waitUntil == 0 {
 			g.rejections.Add(1)
-			if cause := g.rejection.cause; cause != causeForced && cause != causeRamp && cause != causeShedding {
+			if cause := g.rejection.Cause; cause != CauseForced && cause != CauseRamp && cause != CauseShedding {
 				g.own.add(1, false, &g.view.offline, now)
 			}
 			return ticket{}, g.rejection

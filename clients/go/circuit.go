@@ -137,7 +137,7 @@ func (c *Circuit) Name() string { return c.gate.name.Identifier }
 func (c *Circuit) Scope() string { return c.gate.name.Scope }
 
 // State is the state by which this process decides now. It needs no request. It is closed until
-// the cluster has answered.
+// the cluster has answered, and while an adaptive circuit has stopped its fleet.
 func (c *Circuit) State() State { return c.gate.currentState() }
 
 func (g *gate) declare(settings *Settings) error {

@@ -16,12 +16,13 @@ type Client struct {
 	info   clientInfo
 	stalls stallMeter
 
-	network    *network
-	reporter   *reporter
-	registrar  *registrar
-	timekeeper *timekeeper
-	callbacks  *mailbox[func()]
-	logs       *mailbox[func()]
+	network      *network
+	reporter     *reporter
+	registrar    *registrar
+	timekeeper   *timekeeper
+	callbacks    *mailbox[func()]
+	logs         *mailbox[func()]
+	rejectionLog *rejectionLog
 	// These limit the concurrent requests for permits, and those of the program.
 	acquiring, requesting chan struct{}
 
@@ -96,6 +97,7 @@ func NewClient(config Config) (*Client, error) {
 	}
 	c.network = &network{client: c, idle: map[node][]*connection{}}
 	c.reporter = newReporter(c)
+	c.rejectionLog = &rejectionLog{client: c, waiting: map[*loggedCircuit]bool{}}
 	c.registrar = &registrar{client: c, wake: newSignal(), queued: map[*gate]bool{}}
 	c.ctx, c.stop = context.WithCancelCause(context.Background())
 	c.cluster.Store(new(string))

@@ -8,6 +8,18 @@ import (
 	"time"
 )
 
+// A Condition says how a circuit is doing, whatever its policy is.
+type Condition string
+
+// The conditions of a circuit.
+const (
+	ConditionHealthy Condition = "healthy"
+	ConditionFailing Condition = "failing" // All calls pass, but some fail.
+	ConditionLimited Condition = "limited" // Only a part of the calls passes.
+	ConditionDown    Condition = "down"    // It is open or half-open, or has stopped its fleet.
+	ConditionForced  Condition = "forced"  // An operator's mode decides.
+)
+
 // Status is a circuit as the cluster has it.
 type Status struct {
 	State State `json:"state"`
@@ -18,6 +30,8 @@ type Status struct {
 	Shedding *Shedding `json:"shedding"`
 	// Data has all fields of the message Circuit in types.proto. It is nil without a cluster.
 	Data json.RawMessage `json:"-"`
+	// Condition is empty with nodes before 0.10.0.
+	Condition Condition `json:"condition"`
 }
 
 // Shedding says that a closed circuit admits only a part of the calls.
@@ -165,6 +179,11 @@ func (g *gate) localStatus() (status Status) {
 		status = Status{State: g.state, Totals: Totals{all.Successes, all.Failures, all.Ignored, all.Rejected}}
 		for _, r := range g.runs {
 			status.FailureCount = max(status.FailureCount, uint32(r.failures))
+		}
+		if status.Condition = ConditionHealthy; status.State != StateClosed {
+			status.Condition = ConditionDown
+		} else if status.FailureCount > 0 {
+			status.Condition = ConditionFailing
 		}
 	})
 	return status

@@ -31,30 +31,39 @@ type RejectedError struct {
 	State   State
 	// Reason is mostly the last failure. It can come from another program, so Error leaves it out.
 	Reason string
+	Cause  Cause
 
 	retry retryHint
-	cause rejectionCause
+	// What Brama says about its shedding.
+	shedding string
 }
 
-// A rejectionCause says what has stopped a call: see docs/operate/rejected.md.
-type rejectionCause string
+// A Cause says what has stopped a call: see docs/operate/rejected.md.
+type Cause string
 
+// The causes of a [RejectedError].
 const (
-	causeState     rejectionCause = "" // The circuit is open or half-open.
-	causeForced    rejectionCause = "forced"
-	causeSuspended rejectionCause = "suspended"
-	causeShedding  rejectionCause = "shedding"
-	causeRamp      rejectionCause = "ramp"
-	causeHold      rejectionCause = "hold"
-	causeOffline   rejectionCause = "offline"
+	CauseOpen      Cause = "open"
+	CauseHalfOpen  Cause = "half_open"
+	CauseForced    Cause = "forced"
+	CauseSuspended Cause = "suspended"
+	CauseShedding  Cause = "shedding"
+	CauseRamp      Cause = "ramp"
+	CauseHold      Cause = "hold"
+	CauseOffline   Cause = "offline"
+
+	// The gate replaces it with CauseOpen or CauseHalfOpen.
+	causeState Cause = ""
 )
 
-var explanations = map[rejectionCause]string{
-	causeForced:    "an operator has forced the circuit open",
-	causeSuspended: "the cluster has suspended this client, because its calls fail",
-	causeRamp:      "the circuit has just closed, and allows only a part of the calls",
-	causeHold:      "the calls of this client have failed, and the cluster has not answered yet",
-	causeOffline:   "this client decides without the cluster",
+var explanations = map[Cause]string{
+	CauseOpen:      "its calls have failed, or somebody has opened it",
+	CauseHalfOpen:  "it admits only probes",
+	CauseForced:    "an operator has forced the circuit open",
+	CauseSuspended: "the cluster has suspended this client, because its calls fail",
+	CauseRamp:      "the circuit has just closed, and allows only a part of the calls",
+	CauseHold:      "the calls of this client have failed, and the cluster has not answered yet",
+	CauseOffline:   "this client decides without the cluster",
 }
 
 // A retryHint is a point in time, or a pause from each rejection on.
@@ -64,14 +73,20 @@ type retryHint struct {
 }
 
 func (e *RejectedError) Error() string {
-	cause, why := cmp.Or(string(e.cause), string(e.State)), explanations[e.cause]
-	if e.cause == causeShedding {
-		why = e.Reason // Brama writes this one.
+	why := ""
+	if e.Cause != CauseOpen && e.Cause != CauseHalfOpen {
+		why = e.explanation()
 	}
-	if why != "" {
-		why = ": " + why
-	}
+	cause := cmp.Or(e.Cause, Cause(e.State))
 	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call%s", name{e.Scope, e.Circuit}, cause, why)
+}
+
+// explanation begins with a colon, or is empty. It has nothing private.
+func (e *RejectedError) explanation() string {
+	if why := cmp.Or(e.shedding, explanations[e.Cause]); why != "" {
+		return ": " + why
+	}
+	return ""
 }
 
 // Is matches [ErrRejected], and either [ErrOpenState] or [ErrTooManyRequests].

@@ -99,6 +99,9 @@ type gate struct {
 	state     State
 	listeners []listener
 	rejection *RejectedError
+	// A call was rejected since the circuit last admitted all.
+	rejecting bool
+	logged    loggedCircuit
 }
 
 // A grant says under which terms calls were admitted. They never change. Each probe has its own.
@@ -121,7 +124,7 @@ func newProbe(generation int64, epoch uint64, permit string) *grant {
 
 func newGate(client *Client, circuit name, declared registration) *gate {
 	return &gate{
-		client: client, name: circuit, registration: declared,
+		client: client, name: circuit, registration: declared, logged: loggedCircuit{name: circuit},
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, client.config.Standalone, 0),
 		probes: &ownProbes{}, holdUntil: never, unansweredAt: never,
 		state: StateClosed, settledPause: client.stalls.lastPause.Load(),
@@ -154,11 +157,11 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 	case g.holdUntil != never && now < call.hold:
 		return nil, min(call.hold, g.holdUntil)
 	case g.holdUntil != never:
-		return g.reject(causeHold, g.holdReason, retryHint{pause: retrySoon})
+		return g.reject(CauseHold, g.holdReason, retryHint{pause: retrySoon})
 	case v.admit == admitNone:
 		cause, fastUntil := causeState, g.own.probeAt
 		if v.modeUntil != 0 {
-			cause, fastUntil = causeForced, never
+			cause, fastUntil = CauseForced, never
 		}
 		if g.reject(cause, v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
 			g.fastRejectionUntil.Store(int64(fastUntil))
@@ -170,9 +173,9 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 	case v.shedding != nil && call.outer.isRunning():
 		return g.current, 0
 	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
-		return g.reject(causeShedding, v.shedding.Reason, retryHint{pause: retrySoon})
+		return g.reject(CauseShedding, v.rejection.Reason, retryHint{pause: v.rejection.RetryAfter.duration()})
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
-		return g.reject(causeRamp, "the circuit has just closed", retryHint{pause: retrySoon})
+		return g.reject(CauseRamp, "the circuit has just closed", retryHint{pause: retrySoon})
 	}
 	return g.current, 0
 }
@@ -212,7 +215,7 @@ func (g *gate) decideLocally(now instant, call *caller) (*grant, instant) {
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == UnreachableReject:
 		// A call that cannot wait for the first view is rejected before the state is known.
-		return g.rejectIn(StateOpen, causeOffline, "the cluster does not decide about this circuit now", retryHint{pause: time.Second})
+		return g.rejectIn(StateOpen, CauseOffline, "the cluster does not decide about this circuit now", retryHint{pause: time.Second})
 	case choice == UnreachableAllow || b.state == StateClosed:
 		return g.current, 0
 	case b.state == StateOpen:
@@ -236,26 +239,49 @@ func (g *gate) localChoice() Unreachable {
 	return g.client.config.OnUnreachable
 }
 
-func (g *gate) localCause() rejectionCause {
+func (g *gate) localCause() Cause {
 	switch {
 	case g.suspended:
-		return causeSuspended
+		return CauseSuspended
 	case g.client.config.Standalone:
 		return causeState
 	}
-	return causeOffline
+	return CauseOffline
 }
 
-func (g *gate) reject(cause rejectionCause, reason string, retry retryHint) (*grant, instant) {
+func (g *gate) reject(cause Cause, reason string, retry retryHint) (*grant, instant) {
 	return g.rejectIn(g.state, cause, reason, retry)
 }
 
 // rejectIn allocates only if the error differs from the last one.
-func (g *gate) rejectIn(state State, cause rejectionCause, reason string, retry retryHint) (*grant, instant) {
-	if last := g.rejection; last == nil || last.State != state || last.Reason != reason || last.retry != retry || last.cause != cause {
-		g.rejection = &RejectedError{g.name.Identifier, g.name.Scope, state, reason, retry, cause}
+func (g *gate) rejectIn(state State, cause Cause, reason string, retry retryHint) (*grant, instant) {
+	next := RejectedError{g.name.Identifier, g.name.Scope, state, reason, cause, retry, ""}
+	switch {
+	case cause == CauseShedding:
+		next.shedding = g.view.shedding.Reason
+	case cause == causeState && state == StateHalfOpen:
+		next.Cause = CauseHalfOpen
+	case cause == causeState:
+		next.Cause = CauseOpen
+	}
+	if g.rejection == nil || *g.rejection != next {
+		g.rejection = new(RejectedError)
+		*g.rejection = next
+	}
+	if !g.rejecting {
+		now := clock()
+		g.rejecting = true
+		g.client.rejectionLog.note(&g.logged, g.rejection, now)
+		g.awaitRampEnd(now)
 	}
 	return nil, 0
+}
+
+// awaitRampEnd causes a refresh at the end of a ramp, so that the log learns of it without a call.
+func (g *gate) awaitRampEnd(now instant) {
+	if now < g.view.rampUntil {
+		g.checkSlowCallsAt(g.view.rampUntil)
+	}
 }
 
 // refresh derives from the other fields and the time: the breaker, the state and the fast paths.
@@ -263,8 +289,8 @@ func (g *gate) refresh(now instant) {
 	g.refreshBreaker(now)
 	v, b := &g.view, g.breaker
 	state, reason := v.state, v.reason
-	steady := v.admit == admitAll && g.offlineAt == never && g.holdUntil == never &&
-		now >= max(v.rampUntil, g.staleUntil) && v.shedding == nil
+	admitsAll := v.admit == admitAll && g.holdUntil == never && now >= v.rampUntil && v.shedding == nil
+	steady := admitsAll && g.offlineAt == never && now >= g.staleUntil
 	if b != nil {
 		switch g.localChoice() {
 		case UnreachableLocal:
@@ -274,7 +300,14 @@ func (g *gate) refresh(now instant) {
 		case UnreachableReject:
 			state = StateOpen
 		}
-		steady = state == StateClosed && now >= g.offlineAt
+		admitsAll = state == StateClosed
+		steady = admitsAll && now >= g.offlineAt
+	}
+	if g.rejecting && admitsAll {
+		g.rejecting = false
+		g.client.rejectionLog.note(&g.logged, nil, now)
+	} else if g.rejecting {
+		g.awaitRampEnd(now)
 	}
 	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
 	if state != g.state && (!v.missing() || g.decidesWithoutView(now) || b.state != StateClosed) {

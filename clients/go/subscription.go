@@ -32,6 +32,8 @@ type Event struct {
 	Cursor string
 	// Data has all fields of the message Event in events.proto. It is nil without a cluster.
 	Data json.RawMessage
+	// Condition is that after an event which "condition_change" selects. Other events have none.
+	Condition Condition
 }
 
 // A Filter chooses events. The zero value chooses the changes of state of all circuits from now on.
@@ -40,7 +42,9 @@ type Filter struct {
 	// without a scope.
 	Circuits []*Circuit
 	Scopes   []string
-	// Types has types of events, or the group "state_change", which is the default.
+	// Types has types of events, or the group "state_change", which is the default. The group
+	// "condition_change" has the events with which the fleet begins and ends to reject calls, with
+	// any policy.
 	Types []string
 	// AllTypes takes the place of Types.
 	AllTypes bool
@@ -211,6 +215,7 @@ func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
 		var fields struct {
 			Type, Reason  string
 			Name          name
+			Condition     Condition
 			PreviousState State `json:"previous_state"`
 			NewState      State `json:"new_state"`
 		}
@@ -229,7 +234,7 @@ func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
 		if fields.Type != "" && (!s.filtersItself || s.chooses(fields.Name)) {
 			s.deliver(Event{
 				fields.Type, fields.Name.Identifier, fields.Name.Scope, fields.PreviousState, fields.NewState,
-				fields.Reason, message.Cursor, message.Event,
+				fields.Reason, message.Cursor, message.Event, fields.Condition,
 			})
 		}
 	}
@@ -246,11 +251,19 @@ var transitions = map[State]string{
 
 // offer takes a change of a standalone client's circuit.
 func (s *Subscription) offer(circuit name, from, to State, reason string) {
-	if types := s.query["events"]; s.chooses(circuit) &&
-		(len(types) == 0 || slices.Contains(types, "state_change") || slices.Contains(types, transitions[to])) {
+	var condition Condition
+	if to == StateClosed {
+		condition = ConditionHealthy
+	} else if from == StateClosed {
+		condition = ConditionDown
+	}
+	selects := func(wanted string) bool {
+		return wanted == "state_change" || wanted == transitions[to] || (wanted == "condition_change" && condition != "")
+	}
+	if types := s.query["events"]; s.chooses(circuit) && (len(types) == 0 || slices.ContainsFunc(types, selects)) {
 		s.local.put(Event{
 			Type: transitions[to], Circuit: circuit.Identifier, Scope: circuit.Scope,
-			PreviousState: from, NewState: to, Reason: reason,
+			PreviousState: from, NewState: to, Reason: reason, Condition: condition,
 		})
 	}
 }

@@ -1,6 +1,7 @@
 package brama
 
 import (
+	"cmp"
 	"math"
 	"strings"
 	"time"
@@ -30,6 +31,7 @@ type view struct {
 	rampTotal  time.Duration
 	rampMin    float64
 	shedding   *shedding
+	rejection  viewRejection // What a call gets that shedding or the limit rejects.
 	limit      *viewLimit
 	holdAfter  int
 	slow       time.Duration
@@ -75,6 +77,8 @@ func newView(message *circuitView, own *Policy, standalone bool, now instant) vi
 	// With shedding, the ramp is only for clients that do not know it.
 	if v.admit == admitAll && message.Shedding != nil {
 		v.shedding, v.limit = message.Shedding, message.Limit
+		v.rejection.RetryAfter = cmp.Or(message.Rejection.RetryAfter, millis(retrySoon.Milliseconds()))
+		v.rejection.Reason = cmp.Or(message.Rejection.Reason, message.Shedding.Reason)
 	} else if ramp.Elapsed < ramp.Total {
 		v.rampUntil = now.add((ramp.Total - ramp.Elapsed).duration())
 	}

@@ -195,6 +195,7 @@ type circuitView struct {
 		Min     float64 `json:"min"`
 	} `json:"ramp"`
 	Shedding   *shedding            `json:"shedding"`
+	Rejection  viewRejection        `json:"rejection"`
 	Limit      *viewLimit           `json:"limit"`
 	Suspension *suspension          `json:"suspension"`
 	HoldAfter  uint32               `json:"hold_after"`
@@ -215,6 +216,11 @@ type circuitView struct {
 type shedding struct {
 	Share  float64 `json:"share"`
 	Reason string  `json:"reason"`
+}
+
+type viewRejection struct {
+	RetryAfter millis `json:"retry_after_ms"`
+	Reason     string `json:"reason"`
 }
 
 type viewLimit struct {

@@ -5,15 +5,33 @@ package integration
 import (
 	"context"
 	"errors"
+	"math"
+	"net/http"
+	"strconv"
 	"time"
 
 	brama "brama.example/brama.git/clients/go"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 )
 
 // These are the recipes of the README.
+
+func unavailable(w http.ResponseWriter, request *http.Request, err error) bool {
+	var rejected *brama.RejectedError
+	if !errors.As(err, &rejected) {
+		return false
+	}
+	trace.SpanFromContext(request.Context()).SetAttributes(
+		attribute.String("brama.circuit", rejected.Circuit), attribute.String("brama.rejection.cause", string(rejected.Cause)))
+	if wait, ok := rejected.RetryAfter(); ok {
+		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))
+	}
+	w.WriteHeader(http.StatusServiceUnavailable)
+	return true
+}
 
 func guard(circuit *brama.Circuit) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, request, reply any,
@@ -26,11 +44,11 @@ func guard(circuit *brama.Circuit) grpc.UnaryClientInterceptor {
 
 func withMetrics(config brama.Config, meter metric.Meter) (brama.Config, error) {
 	calls, err1 := meter.Float64Histogram("brama.call.duration", metric.WithUnit("s"),
-		metric.WithExplicitBucketBoundaries(0.005, 0.025, 0.1, 0.5, 2.5, 10))
+		metric.WithExplicitBucketBoundaries(0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10))
 	connected, err2 := meter.Int64Gauge("brama.online")
 	config.OnCall = func(circuit *brama.Circuit, outcome brama.Outcome, duration time.Duration) {
-		calls.Record(context.Background(), duration.Seconds(), metric.WithAttributes(
-			attribute.String("circuit", circuit.Name()), attribute.String("outcome", string(outcome))))
+		calls.Record(context.Background(), duration.Seconds(), metric.WithAttributes(attribute.String("circuit", circuit.Name()),
+			attribute.String("scope", circuit.Scope()), attribute.String("outcome", string(outcome))))
 	}
 	config.OnConnectivity = func(online bool) {
 		connected.Record(context.Background(), map[bool]int64{true: 1}[online])

@@ -8,8 +8,10 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/http/httptest"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,8 +19,10 @@ import (
 
 	brama "brama.example/brama.git/clients/go"
 	"brama.example/brama.git/clients/go/bramatest"
+	"go.opentelemetry.io/otel/attribute"
 	sdk "go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+	tracing "go.opentelemetry.io/otel/sdk/trace"
 	"google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -48,7 +52,7 @@ func TestTheReadmeHasTheseRecipes(t *testing.T) {
 			t.Errorf("the README lacks:\n%s", recipe)
 		}
 	}
-	if len(recipes) != 2 {
+	if len(recipes) != 3 {
 		t.Fatal(recipes)
 	}
 }
@@ -170,6 +174,23 @@ func TestOpenTelemetryGetsTheCallsAndTheConnectivity(t *testing.T) {
 	}
 }
 
+func TestARejectionBecomesA503AndMarksItsSpan(t *testing.T) {
+	circuit := opensAtOnce(t, nil)
+	must(t, circuit.Open(background, "test", 10*time.Minute))
+	ctx, span := tracing.NewTracerProvider().Tracer("test").Start(background, "request")
+	request, answer := httptest.NewRequestWithContext(ctx, "GET", "/", nil), httptest.NewRecorder()
+	if unavailable(answer, request, errors.New("boom")) || !unavailable(answer, request, circuit.Do(ctx, nil)) {
+		t.Fatal("only a rejection is answered")
+	}
+	if wait, _ := strconv.Atoi(answer.Header().Get("Retry-After")); answer.Code != 503 || wait < 500 || wait > 600 {
+		t.Fatal(answer)
+	}
+	expected := []attribute.KeyValue{attribute.String("brama.circuit", "pay"), attribute.String("brama.rejection.cause", "open")}
+	if found := span.(tracing.ReadOnlySpan).Attributes(); !slices.Equal(found, expected) {
+		t.Fatal(found)
+	}
+}
+
 func collect(t *testing.T, reader sdk.Reader) map[string]int64 {
 	var collected metricdata.ResourceMetrics
 	must(t, reader.Collect(background, &collected))
@@ -180,6 +201,9 @@ func collect(t *testing.T, reader sdk.Reader) map[string]int64 {
 			found[metric.Name] = data.DataPoints[0].Value
 		case metricdata.Histogram[float64]:
 			for _, point := range data.DataPoints {
+				if !point.Attributes.HasValue("scope") || len(point.Bounds) != 11 || metric.Unit != "s" {
+					t.Fatal(metric)
+				}
 				circuit, _ := point.Attributes.Value("circuit")
 				outcome, _ := point.Attributes.Value("outcome")
 				found[circuit.AsString()+" "+outcome.AsString()] = int64(point.Count)

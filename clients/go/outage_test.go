@@ -1,0 +1,108 @@
+package brama
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+)
+
+func loggingTo(log *lockedBuffer, config Config) Config {
+	config.Logger = slog.New(slog.NewTextHandler(log, nil))
+	return config
+}
+
+// endPeriod lets the log of rejections find that its period has passed.
+func endPeriod(circuit *Circuit) {
+	l := circuit.gate.client.rejectionLog
+	l.mu.Lock()
+	l.periodUntil, circuit.gate.logged.quietUntil = 0, 0
+	l.timer.Reset(0)
+	l.mu.Unlock()
+}
+
+func TestAStatusASubscriptionAndTheLogTellTheStopOfAnAdaptiveCircuit(t *testing.T) {
+	var log lockedBuffer
+	circuit := connectedWith(t, loggingTo(&log, clusterConfig(t)), Settings{Policy: Policy{Adaptive: On, MaxAttempts: Off}})
+	conditions := make(chan Condition, 100)
+	filter := Filter{Circuits: []*Circuit{circuit}, Types: []string{"condition_change"}}
+	_, err := circuit.gate.client.Subscribe(background, filter, func(event Event) { conditions <- event.Condition })
+	must(t, err)
+	callUntil := func(work func(context.Context) error, condition Condition) {
+		eventually(t, string(condition), func() bool {
+			circuit.Do(background, work)
+			return len(conditions) > 0 && <-conditions == condition
+		})
+	}
+	callUntil(fail, ConditionDown)
+	eventually(t, "a rejection", func() bool {
+		rejected, ok := circuit.Do(background, fail).(*RejectedError)
+		return ok && rejected.Cause == CauseShedding && rejected.Reason == errBoom.Error()
+	})
+	equal(t, status(t, circuit).Condition, ConditionDown)
+	equal(t, circuit.State(), StateClosed)
+	callUntil(succeed, ConditionHealthy)
+	eventually(t, "the end", func() bool { return strings.Contains(log.String(), "admits calls again") })
+	equal(t, strings.Contains(log.String(), "rejects calls (shedding): the dependency"), true)
+	equal(t, strings.Contains(log.String(), errBoom.Error()), false)
+}
+
+func TestAStandaloneClientHasConditionsAndCauses(t *testing.T) {
+	circuit, conditions := standalone(t, Settings{}), make(chan Condition, 10)
+	_, err := circuit.gate.client.Subscribe(background, Filter{Types: []string{"condition_change"}}, func(event Event) {
+		conditions <- event.Condition
+	})
+	must(t, err)
+	must(t, circuit.Open(background, "test", time.Millisecond))
+	eventually(t, "the expiry", func() bool { return circuit.State() == StateHalfOpen })
+	probe, err := circuit.Allow(background)
+	must(t, err)
+	equal(t, circuit.Do(background, succeed).(*RejectedError).Cause, CauseHalfOpen)
+	equal(t, status(t, circuit).Condition, ConditionDown)
+	probe.Done(nil)
+	equal(t, [2]Condition{receive(t, conditions), receive(t, conditions)}, [2]Condition{ConditionDown, ConditionHealthy})
+}
+
+func TestTheLogLearnsTheEndOfARampWithoutACall(t *testing.T) {
+	var log lockedBuffer
+	circuit := connectedWith(t, loggingTo(&log, clusterConfig(t)), Settings{})
+	view := circuitView{Admit: admitNone, State: StateOpen, Revision: 1 << 40}
+	circuit.gate.onView(&view, true)
+	matches(t, circuit.Do(background, succeed), ErrOpenState)
+	view.Admit, view.State, view.Ramp.Total = admitAll, StateClosed, 50
+	circuit.gate.onView(&view, true)
+	eventually(t, "the end", func() bool { return strings.Contains(log.String(), "admits calls again") })
+}
+
+func TestTheLogOfRejectionsIsBoundedAndComesToBeTrue(t *testing.T) {
+	var log lockedBuffer
+	client := newClient(t, loggingTo(&log, Config{Standalone: true}))
+	awaitLines := func(part string, count int) {
+		t.Helper()
+		eventually(t, part, func() bool { return strings.Count(log.String(), part) >= count })
+		equal(t, strings.Count(log.String(), part), count)
+	}
+	reject := func(circuit *Circuit) {
+		must(t, circuit.Open(background, "private", Never))
+		matches(t, circuit.Do(background, succeed), ErrRejected)
+	}
+	flapping := client.MustCircuit(Settings{Name: "flapping"})
+	for range 5 {
+		reject(flapping)
+		must(t, flapping.Reset(background, ""))
+	}
+	reject(flapping)
+	for index := range 100 {
+		reject(client.MustCircuit(Settings{Name: fmt.Sprint(index)}))
+	}
+	must(t, client.MustCircuit(Settings{Name: "0"}).Reset(background, ""))
+	awaitLines("\n", maxRejectionLines)
+
+	endPeriod(flapping)
+	awaitLines("82 more circuits reject calls", 1)
+	awaitLines("the circuit 0 admits calls again", 1)
+	awaitLines("the circuit flapping rejects calls (open): ", 2)
+	awaitLines("private", 0)
+}

@@ -1,0 +1,132 @@
+package brama
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+const (
+	// A circuit has one pair of lines in this time, and the client has maxRejectionLines.
+	rejectionPeriod   = 10 * time.Second
+	maxRejectionLines = 20
+)
+
+// A rejectionLog says when this process begins and ends to reject the calls of a circuit.
+type rejectionLog struct {
+	client *Client
+
+	mu          sync.Mutex
+	room        int
+	periodUntil instant
+	// The changes of this period that had no room for a line.
+	begun, ended int
+	// The circuits of which the log is out of date.
+	waiting map[*loggedCircuit]bool
+	timer   *time.Timer
+	// A handler is code of the program, so a goroutine writes these. It ends when there are none.
+	lines []logLine
+}
+
+type logLine struct {
+	level slog.Level
+	text  string
+}
+
+// A loggedCircuit needs the lock of the rejectionLog.
+type loggedCircuit struct {
+	name name
+	// The first of the current rejections, or nil while all calls are admitted.
+	rejection *RejectedError
+	// Whether the log says that calls are rejected, and whether it names the circuit or counts it.
+	logged, named bool
+	quietUntil    instant
+}
+
+// note runs no code of the program, so the lock of a gate may be held.
+func (l *rejectionLog) note(circuit *loggedCircuit, rejection *RejectedError, now instant) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	circuit.rejection = rejection
+	l.update(circuit, now)
+	l.plan(now)
+}
+
+func (l *rejectionLog) check() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := clock()
+	l.timer = nil
+	l.beginPeriod(now)
+	for circuit := range l.waiting {
+		l.update(circuit, now)
+	}
+	l.plan(now)
+}
+
+func (l *rejectionLog) update(c *loggedCircuit, now instant) {
+	l.beginPeriod(now)
+	rejects := c.rejection != nil
+	// The end of a named circuit is never only counted, so its last line comes to be true.
+	if rejects != c.logged && ((rejects && now < c.quietUntil) || (!rejects && c.named && l.room == 0)) {
+		l.waiting[c] = true
+		return
+	}
+	if delete(l.waiting, c); rejects == c.logged {
+		return
+	}
+	if c.logged = rejects; rejects {
+		c.named, c.quietUntil = l.room > 0, now.add(rejectionPeriod)
+	}
+	switch {
+	case rejects && c.named:
+		l.room--
+		l.add(slog.LevelWarn, "the circuit %s rejects calls (%s)%s", c.name, c.rejection.Cause, c.rejection.explanation())
+	case c.named:
+		l.room--
+		l.add(slog.LevelInfo, "the circuit %s admits calls again", c.name)
+	case rejects:
+		l.begun++
+	default:
+		l.ended++
+	}
+}
+
+func (l *rejectionLog) beginPeriod(now instant) {
+	if now < l.periodUntil {
+		return
+	}
+	if l.begun > 0 {
+		l.add(slog.LevelWarn, "%d more circuits reject calls", l.begun)
+	}
+	if l.ended > 0 {
+		l.add(slog.LevelInfo, "%d more circuits admit calls again", l.ended)
+	}
+	l.room, l.periodUntil, l.begun, l.ended = maxRejectionLines, now.add(rejectionPeriod), 0, 0
+}
+
+func (l *rejectionLog) plan(now instant) {
+	if l.timer == nil && len(l.waiting)+l.begun+l.ended > 0 && l.client.ctx.Err() == nil {
+		l.timer = time.AfterFunc(l.periodUntil.since(now), l.check)
+	}
+}
+
+func (l *rejectionLog) add(level slog.Level, format string, arguments ...any) {
+	if len(l.lines) < mailboxSize && (len(l.lines) > 0 || l.client.spawn(l.write)) {
+		l.lines = append(l.lines, logLine{level, "brama: " + fmt.Sprintf(format, arguments...)})
+	}
+}
+
+// write removes a line only when it is written, so that add starts no second goroutine.
+func (l *rejectionLog) write(context.Context) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for ; len(l.lines) > 0; l.lines = l.lines[1:] {
+		line := l.lines[0]
+		l.mu.Unlock()
+		l.client.protect(func() { l.client.logger().Log(context.Background(), line.level, line.text) })
+		l.mu.Lock()
+	}
+}
