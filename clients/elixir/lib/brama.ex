@@ -89,6 +89,7 @@ defmodule Brama do
   In a half-open circuit, `true` takes a probe. The process has it until it reports or exits, or
   until `probe_timeout`. To look at a circuit without making a call, use `status/2`.
   In an adaptive circuit, it counts as a running call until the process reports, asks or exits.
+  While that circuit has stopped its fleet, it is `true` only for a call of the trickle.
   """
   @spec available?(id(), keyword()) :: boolean()
   def available?(identifier, opts \\ []), do: Call.available?(Name.new(identifier, opts))
@@ -144,6 +145,9 @@ defmodule Brama do
   @doc """
   Sends `{:brama_event, event}` to the calling process, for each `t:Brama.EventDispatcher.event/0`
   that matches all of `:events`, `:connection`, `:scope` and the function `:filter`.
+
+  `events: [:condition_change]` selects the events with which the fleet begins and ends to reject
+  calls, with any policy.
 
   With `:connection` or `:scope`, this includes circuits that this VM has not registered.
   """

@@ -348,14 +348,19 @@ defmodule Brama.ClusterTest do
     refute Brama.available?(id)
   end
 
-  defp limit(id, limit) do
+  test "`available?` and the call after it need one draw of the trickle", %{id: id} do
+    show(id, %{"shedding" => %{"share" => 0.3}})
+    results = for _ <- 1..200, Brama.available?(id), do: Brama.call(id, fn -> :ok end)
+    assert length(results) in 20..110 and Enum.uniq(results) == [:ok]
+  end
+
+  defp limit(id, limit), do: show(id, %{"shedding" => %{}, "limit" => Map.put(limit, "share", 1)})
+
+  defp show(id, fields) do
     Brama.register(id)
     Brama.close(30_000)
-    view = %{"admit" => "all", "generation" => 9, "revision" => 2 ** 40, "shedding" => %{}}
-
-    view =
-      Map.merge(view, %{"limit" => Map.put(limit, "share", 1), "report" => %{"load" => true}})
-
+    view = %{"admit" => "all", "generation" => 9, "revision" => 2 ** 40}
+    view = view |> Map.put("report", %{"load" => true}) |> Map.merge(fields)
     circuit = Brama.ConnectionManager.whereis({nil, id})
     Brama.Cluster.set_offline(false)
     send(circuit, {:view, Brama.Cluster.get(:id), view, :watch})

@@ -44,6 +44,21 @@ defmodule Brama.ReadmeTest do
     assert {:ok, %{failure_count: 1, max_attempts: 3}} = Brama.status("search")
   end
 
+  test "the handler of a rejection gives whole seconds, rounded up" do
+    restart_client(:standalone)
+    # The checks have no Plug, so the compiler warns of its functions.
+    {[{handler, _}], _warnings} =
+      Code.with_diagnostics(fn ->
+        Code.compile_string(Enum.find(examples(), &(&1 =~ "send_resp")))
+      end)
+
+    Brama.register("pay")
+    Brama.open_circuit!("pay", expiry: :never)
+    assert Brama.call("pay", &flunk/0, fallback: &handler.headers/1) == []
+    {:error, status} = Brama.call("pay", &flunk/0)
+    assert handler.headers(%{status | retry_after: 2_001}) == [{"retry-after", "3"}]
+  end
+
   defp examples,
     do: for([_, code] <- Regex.scan(~r/```elixir\n(.*?)```/s, File.read!("README.md")), do: code)
 

@@ -26,6 +26,7 @@ defmodule Brama.Application do
       Stalls,
       Telemetry,
       Callers,
+      Brama.RejectionLog,
       group(:subscriptions, [registry, {DynamicSupervisor, name: Brama.Subscriptions}]),
       group(:circuits, [{DynamicSupervisor, name: Brama.Circuits}, Brama.ConnectionManager])
     ]

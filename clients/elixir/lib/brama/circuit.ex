@@ -7,7 +7,7 @@ defmodule Brama.Circuit do
   # gate. So a caller's outcomes stay in order, and its next call sees their effect.
   use GenServer, restart: :temporary
 
-  alias Brama.{Clock, Cluster, EventDispatcher, Outcome, Settings, Status}
+  alias Brama.{Clock, Cluster, EventDispatcher, Outcome, RejectionLog, Settings, Status}
   alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Repeats, Reports, Running}
   alias Brama.Circuit.{Agenda, State}
 
@@ -134,11 +134,18 @@ defmodule Brama.Circuit do
 
   defp request(:registered, from, %{refusal: nil} = circuit), do: request(:status, from, circuit)
   defp request(:registered, _, circuit), do: {:reply, {:error, circuit.refusal}, circuit}
-  defp request(:status, _, circuit), do: {:reply, {:ok, State.status(circuit)}, circuit}
 
-  defp request({:status, wire}, _, circuit),
-    do:
-      {:reply, {:ok, circuit.status |> Status.merge(wire) |> State.own_reason(circuit)}, circuit}
+  defp request(:status, _, circuit) do
+    status = State.status(circuit)
+
+    {:reply, {:ok, if(circuit.breaker, do: Status.local_condition(status), else: status)},
+     circuit}
+  end
+
+  defp request({:status, wire}, _, circuit) do
+    status = circuit.status |> Status.merge(wire) |> Status.condition(wire)
+    {:reply, {:ok, State.own_reason(status, circuit)}, circuit}
+  end
 
   defp request(:shared?, _, circuit),
     do: {:reply, circuit.seen > 0 and circuit.refused_until == nil, circuit}
@@ -196,6 +203,13 @@ defmodule Brama.Circuit do
   defp info({:DOWN, monitor, :process, _, reason}, circuit),
     do: Running.down(circuit, monitor, reason)
 
+  defp info({:rejected, cause}, %{status: status} = circuit) do
+    why = Status.explanation(cause, circuit.view.shedding[:explanation])
+    RejectionLog.rejects(Status.label(status), "(#{cause})#{if why, do: ": #{why}"}")
+    Gate.begin_rejections(circuit.gate)
+    circuit
+  end
+
   defp info({:event, type, wire}, circuit) do
     status = circuit.status |> Status.after_event(wire) |> State.own_reason(circuit)
     EventDispatcher.announce(type, status, Status.state(wire["previous_state"]))
@@ -221,6 +235,7 @@ defmodule Brama.Circuit do
   defp settle(circuit) do
     circuit = circuit |> State.advance() |> Reports.publish() |> Admission.serve()
     circuit = if circuit.running.probes == [], do: circuit, else: Reports.publish(circuit)
+    if Gate.end_rejections(circuit.gate), do: RejectionLog.admits()
     Gate.put_activity(circuit.gate, Reports.waiting?(circuit), removable_after(circuit))
     {done, parked} = Enum.split_with(circuit.parked, &(met?(&1, circuit) or in_vain?(&1)))
 

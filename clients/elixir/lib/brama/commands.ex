@@ -90,7 +90,10 @@ defmodule Brama.Commands do
     case Cluster.request("GET", Name.path(name), nil, until) do
       {:ok, %{"circuit" => wire} = response} ->
         if behind?(Gate.lookup(name), wire), do: catch_up(name, pid, response, until)
-        foreign = Status.merge(Status.new(identifier, scope, %{}, %{}), wire)
+
+        foreign =
+          Status.new(identifier, scope, %{}, %{}) |> Status.merge(wire) |> Status.condition(wire)
+
         Circuit.call(pid, {:status, wire}, {:ok, foreign})
 
       {:error, %Error{reason: "CIRCUIT_NOT_FOUND"}} ->

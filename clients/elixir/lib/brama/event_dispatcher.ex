@@ -90,9 +90,10 @@ defmodule Brama.EventDispatcher do
 
   defp notify(type, %{data: data} = about) do
     Subscription.notify(type, about, :own)
-    changed? = type != :state_change and data[:previous_state] != data[:new_state]
+    state = if data[:previous_state] != data[:new_state], do: [:state_change], else: []
+    condition = if data[:condition], do: [:condition_change], else: []
 
-    for type <- if(changed?, do: [type, :state_change], else: [type]),
+    for type <- [type | (state ++ condition) -- [type]],
         do: {[:brama, :connection, type], %{system_time: System.system_time()}, about}
   end
 end

@@ -5,6 +5,9 @@ defmodule Brama.Status do
 
   @type state :: :closed | :open | :half_open
 
+  @typedoc "How a circuit is doing, with any policy. Open, half-open and stopped are `:down`."
+  @type condition :: :healthy | :failing | :limited | :down | :forced
+
   @typedoc "What has stopped a call."
   @type cause :: :open | :half_open | :forced | :suspended | :shedding | :ramp | :hold | :offline
 
@@ -15,7 +18,8 @@ defmodule Brama.Status do
   `reason_text` is that reason as a text, or empty. While the fleet sheds load, `shedding` has the
   admitted `share`, `cause`, `reason` and `since`. While it limits the running calls, `limit` has
   `running` for a client, `total`, `rate` and `share`. Only the status of a rejected call has a
-  `cause`, which `message/1` puts into words.
+  `cause`, which `message/1` puts into words. `Brama.status/2` and the events of `:condition_change`
+  have a `condition`, except for a status from a node before 0.10.0.
   """
   @type t :: %{
           :identifier => Brama.id(),
@@ -32,7 +36,11 @@ defmodule Brama.Status do
 
   @unset Map.from_keys([:opened_at, :last_success_time, :last_failure_time, :reason], nil)
 
+  @conditions Map.new(~w(healthy failing limited down forced)a, &{Atom.to_string(&1), &1})
+
   @explanations %{
+    open: "its calls have failed, or somebody has opened it",
+    half_open: "it admits only probes",
     forced: "an operator has forced the circuit open",
     suspended: "the cluster has suspended this client, because its calls fail",
     ramp: "the circuit has just closed, and allows only a part of the calls",
@@ -41,15 +49,51 @@ defmodule Brama.Status do
   }
 
   @doc """
-  The text of a rejection, for logs and users. It has only the reason of shedding, because the other
-  reasons can come from other programs.
+  The text of a rejection, for logs and users. It lacks the `reason`, because that can come from
+  other programs.
   """
   @spec message(t()) :: String.t()
   def message(%{cause: cause} = status) do
+    shedding = Map.get(status, :explanation, status[:reason])
+    why = if cause not in [:open, :half_open], do: explanation(cause, shedding)
+    "the circuit #{label(status)} (#{cause}) rejected the call#{if why, do: ": #{why}"}"
+  end
+
+  @doc false
+  @spec explanation(cause(), String.t() | nil) :: String.t() | nil
+  def explanation(:shedding, shedding), do: shedding
+  def explanation(cause, _shedding), do: @explanations[cause]
+
+  @doc false
+  @spec label(t()) :: String.t()
+  def label(status) do
     {scope, identifier} = Name.new(status.identifier, scope: status.scope)
-    name = if scope, do: "#{scope} / #{identifier}", else: identifier
-    why = if cause == :shedding, do: status.reason, else: @explanations[cause]
-    "the circuit #{name} (#{cause}) rejected the call#{if why, do: ": #{why}"}"
+    if scope, do: "#{scope} / #{identifier}", else: identifier
+  end
+
+  # Takes the condition of a status or an event of the cluster, if that has one.
+  @doc false
+  @spec condition(map(), map()) :: map()
+  def condition(status, wire) do
+    condition = @conditions[wire["condition"]]
+    if condition, do: Map.put(status, :condition, condition), else: status
+  end
+
+  # For a circuit about which the local breaker decides.
+  @doc false
+  @spec local_condition(t()) :: t()
+  def local_condition(%{state: :closed} = status),
+    do: Map.put(status, :condition, if(status.failure_count > 0, do: :failing, else: :healthy))
+
+  def local_condition(status), do: Map.put(status, :condition, :down)
+
+  # For a transition of which no node has given the condition.
+  @doc false
+  @spec after_transition(map(), state()) :: map()
+  def after_transition(%{state: state} = status, previous) do
+    if state == :closed == (previous == :closed),
+      do: status,
+      else: Map.put(status, :condition, if(state == :closed, do: :healthy, else: :down))
   end
 
   @doc false
@@ -87,7 +131,11 @@ defmodule Brama.Status do
     state = state(event["new_state"] || event["previous_state"])
     fields = %{state: state, failure_count: event["failure_count"], reason: event["reason"]}
     opened_at = if state == :open, do: time(event["time"])
-    status |> Map.merge(fields) |> opening(opened_at, time(event["expires_at"]))
+    status = status |> Map.merge(fields) |> opening(opened_at, time(event["expires_at"]))
+
+    if event[:derives_condition],
+      do: after_transition(status, state(event["previous_state"])),
+      else: condition(status, event)
   end
 
   @doc false

@@ -104,12 +104,15 @@ defmodule Brama.Subscription do
         do: Registry.unregister(Brama.Subscribers, key)
   end
 
-  # An event has the name by which the subscriber has asked for it.
+  # An event has the name by which the subscriber has asked for it. Only those that ask get the
+  # changes of a condition that are no transition.
+  defp name(:condition_change, _data, nil), do: nil
   defp name(type, _data, nil), do: type
 
   defp name(type, data, wanted) do
     change = if data[:previous_state] != data[:new_state], do: :state_change
-    Enum.find([type, @aliases[type], change], &(&1 in List.wrap(wanted)))
+    condition = if data[:condition], do: :condition_change
+    Enum.find([type, @aliases[type], change, condition], &(&1 in List.wrap(wanted)))
   end
 
   defp passes?(filter, event) do

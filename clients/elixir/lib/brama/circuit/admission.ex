@@ -161,13 +161,16 @@ defmodule Brama.Circuit.Admission do
 
   defp decide(%{view: view} = circuit, :share, caller) do
     {passes?, circuit} =
-      if view.limit,
-        do: get_and_update_in(circuit.reports.load, &Load.admit(&1, caller.permit.paid)),
-        else: {:rand.uniform() < View.admitted_share(view), circuit}
+      cond do
+        view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, caller.permit.paid))
+        # `Brama.available?/2` has drawn for this call.
+        view.shedding && caller.permit.paid -> {true, circuit}
+        true -> {:rand.uniform() < View.admitted_share(view), circuit}
+      end
 
     cond do
       passes? -> admit(circuit, caller, [])
-      view.shedding -> reject(circuit, caller, @retry_soon, %{reason: view.shedding.reason})
+      view.shedding -> shed(circuit, caller, view.shedding)
       true -> reject(circuit, caller, @retry_soon)
     end
   end
@@ -342,6 +345,11 @@ defmodule Brama.Circuit.Admission do
 
   defp pause(circuit, epoch, duration),
     do: put_in(circuit.admission.pause, {epoch, Clock.deadline(duration)})
+
+  defp shed(circuit, caller, %{reason: reason} = shedding) do
+    changes = %{reason: reason, reason_text: reason || "", explanation: shedding.explanation}
+    reject(circuit, caller, shedding.retry_after || @retry_soon, changes)
+  end
 
   defp reject(circuit, caller, retry_after, changes \\ %{}) do
     gate = %{circuit.gate | status: State.public_status(circuit, :none)}

@@ -10,6 +10,8 @@ defmodule Brama.Circuit.Gate do
   #
   # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker.
   #
+  # The first rejected call tells the circuit, which tells the log. `@rejecting` follows that.
+  #
   # Cleanups read the gate too, so they wake no idle circuit.
 
   alias Brama.{Clock, Name, Status}
@@ -26,11 +28,14 @@ defmodule Brama.Circuit.Gate do
   @wake_at 4
   @waiting 5
   @idle_since 6
+  @rejecting 7
+  @told_circuit 1
+  @told_log 2
   @never 2 ** 62
 
   @spec new() :: t()
   def new,
-    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(6, [])}
+    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(7, [])}
 
   @spec create_table() :: :ets.table()
   def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
@@ -130,8 +135,24 @@ defmodule Brama.Circuit.Gate do
   @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
   def reject(gate, retry_after) do
     count(gate, :rejected)
+
+    if :atomics.get(gate.shared, @rejecting) == 0 and
+         :atomics.compare_exchange(gate.shared, @rejecting, 0, @told_circuit) == :ok,
+       do: send(gate.pid, {:rejected, gate.cause})
+
     {:error, Map.merge(gate.status, %{retry_after: retry_after, cause: gate.cause})}
   end
+
+  @doc "Notes that the log knows of the rejections."
+  @spec begin_rejections(t()) :: :ok
+  def begin_rejections(gate), do: :atomics.put(gate.shared, @rejecting, @told_log)
+
+  @doc "Whether the log knows of rejections that are over now. Each end is true only once."
+  @spec end_rejections(t()) :: boolean()
+  def end_rejections(gate),
+    do:
+      gate.admit == :all and
+        :atomics.compare_exchange(gate.shared, @rejecting, @told_log, 0) == :ok
 
   @spec has_successes?(t()) :: boolean()
   def has_successes?(gate), do: :atomics.get(gate.successes, 1) != 0

@@ -370,7 +370,8 @@ defmodule Brama.Circuit.State do
       circuit.stale_until,
       circuit.registering_until,
       circuit.reports.hold[:until],
-      circuit.admission.unanswered_at
+      circuit.admission.unanswered_at,
+      if(circuit.gate.cause == :ramp, do: circuit.view.ramp[:until])
     ]
 
   def deadlines(%{view: %{mode: mode}} = circuit),
@@ -489,7 +490,7 @@ defmodule Brama.Circuit.State do
       do:
         EventDispatcher.announce(
           EventDispatcher.transition(state),
-          own_reason(status, circuit),
+          status |> own_reason(circuit) |> Status.after_transition(previous),
           previous
         )
   end
@@ -605,7 +606,8 @@ defmodule Brama.Circuit.State do
       {:standalone, state} ->
         event = event || EventDispatcher.transition(state)
         circuit = Reports.publish(circuit)
-        EventDispatcher.announce(event, status(circuit), previous.state)
+        status = Status.after_transition(status(circuit), previous.state)
+        EventDispatcher.announce(event, status, previous.state)
         circuit
 
       {:suspended, :closed} ->

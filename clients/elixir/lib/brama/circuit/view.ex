@@ -23,7 +23,7 @@ defmodule Brama.Circuit.View do
       retry_at: Clock.deadline(wire["retry_after_ms"]),
       mode: mode(wire["mode"], wire["status"]["mode"]["underlying_state"]),
       ramp: ramp(wire["ramp"]),
-      shedding: shedding(wire["shedding"]),
+      shedding: shedding(wire["shedding"], wire["rejection"]),
       limit: wire["shedding"] && wire["limit"],
       hold_after: positive(wire["hold_after"]),
       slow_ms: positive(wire["slow_ms"]),
@@ -54,8 +54,16 @@ defmodule Brama.Circuit.View do
 
   defp ramp(_), do: nil
 
-  defp shedding(nil), do: nil
-  defp shedding(wire), do: %{share: wire["share"] || 0, reason: wire["reason"]}
+  defp shedding(nil, _rejection), do: nil
+
+  defp shedding(wire, rejection) do
+    %{
+      share: wire["share"] || 0,
+      explanation: wire["reason"],
+      reason: rejection["reason"] || wire["reason"],
+      retry_after: rejection["retry_after_ms"]
+    }
+  end
 
   defp offline(nil), do: %{}
 

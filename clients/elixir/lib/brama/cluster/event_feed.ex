@@ -1,7 +1,10 @@
 defmodule Brama.Cluster.EventFeed do
   @moduledoc false
-  # Follows the cluster's transitions and removals, and resumes after its cursor on any node.
-  # Views cannot replace this: they skip states.
+  # Follows the cluster's transitions, conditions and removals, and resumes after its cursor on any
+  # node. Views cannot replace this: they skip states.
+  #
+  # A node before 0.10.0 refuses the name `condition_change`. With an `old_node`, the conditions
+  # follow from the transitions.
   use Task, restart: :permanent
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Settings, Status}
@@ -18,7 +21,10 @@ defmodule Brama.Cluster.EventFeed do
   @spec start_link(term()) :: {:ok, pid()}
   def start_link(_) do
     Cluster.put(feed_by: Clock.deadline(Settings.get().acquire_timeout))
-    Task.start_link(__MODULE__, :run, [%{from: [], node: 0, failures: 0, until: nil}])
+
+    Task.start_link(__MODULE__, :run, [
+      %{from: [], node: 0, failures: 0, until: nil, old_node: false}
+    ])
   end
 
   @doc "Waits for the first cursor, but only in the first `acquire_timeout` of the application."
@@ -34,8 +40,8 @@ defmodule Brama.Cluster.EventFeed do
 
   @spec run(map()) :: no_return()
   def run(state) do
-    query =
-      URI.encode_query(state.from ++ for(type <- [:state_change | @types], do: {:events, type}))
+    groups = if state.old_node, do: [:state_change], else: [:state_change, :condition_change]
+    query = URI.encode_query(state.from ++ for(type <- groups ++ @types, do: {:events, type}))
 
     state = %{state | until: Clock.deadline(@first_message)}
 
@@ -50,12 +56,17 @@ defmodule Brama.Cluster.EventFeed do
 
     Cluster.put(feed_live: false)
 
-    if error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] do
-      Log.warning("subscribers may have missed events: #{error.message}")
-      run(%{state | from: [from: "oldest"]})
-    else
-      Cluster.back_off(error, state.failures + 1)
-      run(%{state | node: state.node + 1, failures: state.failures + 1})
+    cond do
+      error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] ->
+        Log.warning("subscribers may have missed events: #{error.message}")
+        run(%{state | from: [from: "oldest"]})
+
+      error.status == 400 and not state.old_node ->
+        run(%{state | old_node: true})
+
+      true ->
+        Cluster.back_off(error, state.failures + 1)
+        run(%{state | node: state.node + 1, failures: state.failures + 1, old_node: false})
     end
   end
 
@@ -63,7 +74,10 @@ defmodule Brama.Cluster.EventFeed do
 
   defp handle(%{"cursor" => cursor} = message, state) do
     Cluster.put(feed_by: nil, feed_live: true)
-    if message["event"]["name"], do: forward(message["event"])
+
+    if message["event"]["name"],
+      do: forward(Map.put(message["event"], :derives_condition, state.old_node))
+
     failures = if state.from == [from: "after:" <> cursor], do: state.failures, else: 0
 
     %{
@@ -79,7 +93,15 @@ defmodule Brama.Cluster.EventFeed do
   # A mode that changes what clients obey has the event of that transition.
   defp forward(event) do
     {scope, identifier} = name = Name.from_wire(event["name"])
-    type = @by_name[event["type"]] || EventDispatcher.transition(Status.state(event["new_state"]))
+    {previous, new} = {event["previous_state"], event["new_state"]}
+    changed? = previous != nil and new not in [nil, previous]
+
+    other =
+      if changed?, do: EventDispatcher.transition(Status.state(new)), else: :condition_change
+
+    type = @by_name[event["type"]] || other
+    previous = if type == :condition_change, do: new || previous, else: previous
+    event = Map.put(event, "previous_state", previous)
 
     if gate = Gate.lookup(name) do
       send(gate.pid, {:event, type, event})
@@ -90,7 +112,7 @@ defmodule Brama.Cluster.EventFeed do
           event
         )
 
-      EventDispatcher.announce_foreign(type, status, Status.state(event["previous_state"]))
+      EventDispatcher.announce_foreign(type, status, Status.state(previous))
     end
   end
 end
