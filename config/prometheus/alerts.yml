@@ -1,7 +1,7 @@
 # Alerts for Prometheus, with the two jobs of prometheus.yml. Several clusters must differ in one of
 # the labels `job`, `cluster` and `namespace`. Give the last two to both jobs of a cluster.
 # docs/reference/metrics.md explains the metrics, docs/operate/operations.md what to do. `critical`
-# is for a pager.
+# is for a pager. The intervals of scrapes and of evaluations may be up to a minute.
 groups:
   # Your dependencies. The labels `scope` and `circuit` name the circuit.
   - name: brama-circuits
@@ -54,14 +54,18 @@ groups:
         expr: >-
           max by (job, cluster, namespace, scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[5m])))
           / (max by (job, cluster, namespace, scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total[5m]))) >= 20)
-      # The failures are too few for the policy, some replicas have stopped calling, or a mode lets
+      # The failures are too few for the policy, some replicas are suspended, or a mode lets
       # calls pass. Begins above 10 % and ends below 5 %. After an incident it waits, because
       # BramaCircuitOpen may follow. The calls of a circuit that is forced open do not count.
+      # With one scrape a minute, only `irate` has the two samples that it needs.
       - alert: BramaCircuitFailing
         expr: >-
           (
             circuit:brama_circuit_unsuccessful_calls:ratio_rate5m > 0.1
-            and on (job, cluster, namespace, scope, circuit) increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[1m]) > 0
+            and on (job, cluster, namespace, scope, circuit) (
+              increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[1m]) > 0
+              or irate(brama_circuit_calls_total{outcome=~"failure|rejected"}[3m]) > 0
+            )
             unless last_over_time(circuit:brama_circuit_incident_start_timestamp_seconds:min[3m])
           or
             circuit:brama_circuit_unsuccessful_calls:ratio_rate5m > 0.05

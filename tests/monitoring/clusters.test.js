@@ -1,12 +1,9 @@
 // `promtool test rules` with two clusters in one Prometheus, and with a node that is out of date.
 
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
+
+import { testRules } from "./promtool.js";
 
 /**
  * The series of a cluster. A key is a node's number and a metric. A value is a constant, or a row
@@ -97,22 +94,11 @@ function expectOne(name, series, expr) {
   return { name, interval: "1m", input_series: series, promql_expr_test: [check] };
 }
 
-/** @param {import("node:test").TestContext} t @param {object[]} tests */
-async function run(t, tests) {
-  const folder = await mkdtemp(join(tmpdir(), "brama-clusters-"));
-  t.after(() => rm(folder, { recursive: true }));
-  const rules = fileURLToPath(new URL("../../config/prometheus/alerts.yml", import.meta.url));
-  // JSON is YAML.
-  await writeFile(join(folder, "tests.yml"), JSON.stringify({ rule_files: [rules], evaluation_interval: "1m", tests }));
-  const { status, stdout, stderr } = spawnSync("promtool", ["test", "rules", join(folder, "tests.yml")], { encoding: "utf8" });
-  assert.equal(status, 0, stdout + stderr);
-}
-
 /** @param {string} matchers */
 const firing = (matchers) => `ALERTS{alertstate="firing",${matchers}}`;
 
 for (const label of ["job", "cluster", "namespace"]) {
-  test(`each cluster has its own alerts if they differ in the label ${label}`, (t) => run(t, CAUSES.map(([alert, cause, other = {}], i) => {
+  test(`each cluster has its own alerts if they differ in the label ${label}`, (t) => testRules(t, CAUSES.map(([alert, cause, other = {}], i) => {
     const series = [...seriesOf(label, "production", cause), ...seriesOf(label, "staging", other)];
     const [own, others] = ["=~", "!~"].map((operator) => firing(`alertname="${alert}",${label}${operator}".*production"`));
     return expectOne(`${i}: ${alert}`, series, `${own} unless on () ${others}`);
@@ -122,7 +108,7 @@ for (const label of ["job", "cluster", "namespace"]) {
 test("a cluster whose targets vanish has no leader, unlike one that gets another label", (t) => {
   const [staging, gone] = [seriesOf("cluster", "staging", {}), ending(/./)];
   const later = Object.fromEntries(Object.entries(HEALTHY).map(([key, value]) => [key, `_x31 ${value}x40`]));
-  return run(t, [
+  return testRules(t, [
     expectOne("vanished", [...staging, ...seriesOf("job", "production", gone)], firing('alertname="BramaNoLeader"')),
     expectOne("nothing", [], firing('alertname="BramaNoLeader"')),
     expectOne("renamed", [...seriesOf("cluster", "old", gone), ...seriesOf("cluster", "new", later)], "absent(ALERTS)"),
@@ -144,7 +130,7 @@ test("a node that is out of date neither hides an alert nor causes one", (t) => 
   const reasons = [{ "2 brama_raft_has_quorum": 0 }, { "2 brama_raft_is_behind": 1 }];
   /** @type {[string, Series][]} */
   const causes = [["BramaCircuitOpen", { [`1 ${INCIDENT}`]: 0 }], ["BramaCircuitFailing", { [`1 ${FAILURES}`]: `0+30x${TIME}` }]];
-  return run(t, reasons.flatMap((reason) => causes.map(([alert, cause]) => {
+  return testRules(t, reasons.flatMap((reason) => causes.map(([alert, cause]) => {
     const series = seriesOf("cluster", "production", { ...old, ...reason, ...cause });
     return expectOne(`${Object.keys(reason)}: ${alert}`, series, `${firing(`alertname="${alert}"`)} unless on () ALERTS{alertname!="${alert}"}`);
   })));

@@ -1,13 +1,9 @@
 // `promtool test rules` with circuits that open and close in many rhythms. Each gets at most one
 // alert, which begins once and ends once.
 
-import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
+
+import { testRules } from "./promtool.js";
 
 /** All times are seconds. The trouble lasts from `BEGIN` to `END`, and no alert is left at `LAST`. */
 const [STEP, BEGIN, END, LAST] = [15, 300, 2_100, 2_490];
@@ -37,8 +33,11 @@ const CIRCUITS = {
   "opens once for a moment": { open: 20, closed: END, failing: () => 0 },
 };
 
-/** @param {[string, Rhythm]} circuit */
-function seriesOf([name, { open, closed, failing = () => 0.5 }]) {
+/**
+ * @param {[string, Rhythm]} circuit
+ * @param {(step: number) => boolean} [isScraped]
+ */
+function seriesOf([name, { open, closed, failing = () => 0.5 }], isScraped = () => true) {
   const totals = { success: 0, failure: 0, rejected: 0 };
   /** @type {{ start: number | "stale", success: number, failure: number, rejected: number }[]} */
   const scrapes = [];
@@ -51,50 +50,59 @@ function seriesOf([name, { open, closed, failing = () => 0.5 }]) {
     else [totals.failure, totals.success] = [totals.failure + failed, totals.success + CALLS_PER_SECOND - failed];
     if (time % STEP === 0) scrapes.push({ start: isOpen ? time - phase : "stale", ...totals });
   }
-  const values = (/** @type {string} */ key) => scrapes.map((scrape) => Reflect.get(scrape, key)).join(" ");
+  const values = (/** @type {string} */ key) => scrapes.map((scrape, step) => (isScraped(step) ? Reflect.get(scrape, key) : "_")).join(" ");
   return [
     { series: `brama_circuit_incident_start_timestamp_seconds{circuit="${name}"}`, values: values("start") },
     ...Object.keys(totals).map((outcome) => ({ series: `brama_circuit_calls_total{circuit="${name}",outcome="${outcome}"}`, values: values(outcome) })),
   ];
 }
 
-/** @param {[string, Rhythm]} circuit */
-function checksOf([name, { alert, within = 0 }]) {
+/**
+ * @param {[string, Rhythm]} circuit
+ * @param {number} [last] No alert is left then.
+ */
+function checksOf([name, { alert, within = 0 }], last = LAST) {
   const firing = `ALERTS{circuit="${name}",alertstate="firing"}`;
   /** @param {string} expr @param {number} time @param {number} [value] */
   const is = (expr, time, value) => ({ expr, eval_time: `${time}s`, exp_samples: value === undefined ? [] : [{ labels: `{alertname="${alert}"}`, value }] });
   const ever = `group by (alertname) (count_over_time(${firing}[1h]))`;
-  if (!alert) return [is(ever, LAST)];
-  const changes = `changes((count(${firing}) or vector(0))[${LAST}s:${STEP}s])`;
+  if (!alert) return [is(ever, last)];
+  const changes = `changes((count(${firing}) or vector(0))[${last}s:${STEP}s])`;
   return [
-    is(ever, LAST, 1),
+    is(ever, last, 1),
     is(`count by (alertname) (${firing})`, BEGIN + within, 1),
     is(`count by (alertname) (${firing})`, END - 120, 1),
-    { expr: `${changes} != 2 or ${firing}`, eval_time: `${LAST}s`, exp_samples: [] },
+    { expr: `${changes} != 2 or ${firing}`, eval_time: `${last}s`, exp_samples: [] },
   ];
 }
 
 test("a circuit that flaps has one alert, which does not flap", async (t) => {
-  const folder = await mkdtemp(join(tmpdir(), "brama-flapping-"));
-  t.after(() => rm(folder, { recursive: true }));
   const circuits = Object.entries(CIRCUITS);
   /** @param {string} circuit @param {string} text */
   const open = (circuit, text) => ({ exp_labels: { severity: "critical", circuit }, exp_annotations: { summary: `Circuit ${circuit} ${text}` } });
   const summaries = {
     interval: `${STEP}s`,
-    input_series: circuits.filter(([name]) => ["flaps", "stays open"].includes(name)).flatMap(seriesOf),
+    input_series: circuits.filter(([name]) => ["flaps", "stays open"].includes(name)).flatMap((circuit) => seriesOf(circuit)),
     alert_rule_test: [
       { alertname: "BramaCircuitOpen", eval_time: "600s", exp_alerts: [open("flaps", "opens again and again"), open("stays open", "has been open for 4m 59s")] },
       { alertname: "BramaCircuitOpen", eval_time: `${END + 60}s`, exp_alerts: [open("flaps", "opens again and again"), open("stays open", "was open within the last 5 minutes")] },
     ],
   };
-  const rules = {
-    rule_files: [fileURLToPath(new URL("../../config/prometheus/alerts.yml", import.meta.url))],
-    evaluation_interval: `${STEP}s`,
-    tests: [{ interval: `${STEP}s`, input_series: circuits.flatMap(seriesOf), promql_expr_test: circuits.flatMap(checksOf) }, summaries],
-  };
-  // JSON is YAML.
-  await writeFile(join(folder, "tests.yml"), JSON.stringify(rules));
-  const { status, stdout, stderr } = spawnSync("promtool", ["test", "rules", join(folder, "tests.yml")], { encoding: "utf8" });
-  assert.equal(status, 0, stdout + stderr);
+  const all = { interval: `${STEP}s`, input_series: circuits.flatMap((circuit) => seriesOf(circuit)), promql_expr_test: circuits.flatMap((circuit) => checksOf(circuit)) };
+  await testRules(t, [all, summaries], `${STEP}s`);
+});
+
+test("the alerts of circuits work with Prometheus' default interval of a minute", async (t) => {
+  /** @type {[string, Rhythm][]} */
+  const circuits = Object.entries({
+    "flaps": { ...CIRCUITS.flaps, within: 300 },
+    "has long incidents": { ...CIRCUITS["has long incidents"], within: 120 },
+    "stays open": { ...CIRCUITS["stays open"], within: 120 },
+    "fails a third of its calls": { open: 0, closed: END, failing: () => 0.33, alert: "BramaCircuitFailing", within: 300 },
+    "fails for a moment": { open: 0, closed: END, failing: (/** @type {number} */ time) => (time < BEGIN + 40 ? 1 : 0) },
+    "opens once for a moment": CIRCUITS["opens once for a moment"],
+  });
+  // A real scrape is never at the instant of an evaluation, so a range of a minute has one sample.
+  const series = circuits.flatMap((circuit) => seriesOf(circuit, (step) => step % 4 === 1));
+  await testRules(t, [{ interval: `${STEP}s`, input_series: series, promql_expr_test: circuits.flatMap((circuit) => checksOf(circuit, LAST + 90)) }], "1m");
 });

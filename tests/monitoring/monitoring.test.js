@@ -82,7 +82,7 @@ test("each query of the dashboard returns data", async () => {
   })();
   for (const expression of expressions) {
     const current = expression.replaceAll("$job", "brama").replaceAll("$circuits_job", "brama-circuits")
-      .replaceAll(/\$(scope|circuit)\b/g, ".*").replaceAll("$__rate_interval", "10s");
+      .replaceAll(/\$(scope|circuit|condition)\b/g, ".*").replaceAll("$__rate_interval", "10s");
     await until(current, async () => (await query(current)).length > 0);
   }
   use.abort();
