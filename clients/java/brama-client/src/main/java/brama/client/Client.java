@@ -80,6 +80,7 @@ final class Client implements BramaClient {
     context.feeds.forEach(feed -> feed.tick(now));
     context.gates.values().forEach(gate -> gate.tick(now));
     context.gates.forgetUnused();
+    context.rejections.tick(now);
     // Between the loss of a node and `unreachableAfter`, the client is neither.
     boolean connected = isConnected();
     if ((connected || context.feeds.stream().anyMatch(feed -> now >= feed.offlineAt))

@@ -75,8 +75,20 @@ final class Commands {
   private static Status ownStatus(Gate gate) {
     Snapshot own = gate.snapshot(Clock.read());
     Tally sum = gate.recorder.outcomes.sumOfOld();
+    String condition = conditionOf(own);
+    boolean fails = condition.equals("healthy") && own.failureCount() > 0;
     return new Status(
-        own.state(), own.failureCount(), sum.successes, sum.failures, sum.rejected, Map.of());
+        own.state(),
+        own.failureCount(),
+        sum.successes,
+        sum.failures,
+        sum.rejected,
+        Map.of("condition", fails ? "failing" : condition));
+  }
+
+  /** Returns the condition of a standalone circuit, without regard to its recent failures. */
+  static String conditionOf(Snapshot own) {
+    return own.mode() != Mode.NORMAL ? "forced" : own.state() == State.CLOSED ? "healthy" : "down";
   }
 
   private static Status statusOf(Json answer) {

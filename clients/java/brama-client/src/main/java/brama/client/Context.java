@@ -20,6 +20,7 @@ final class Context {
   final boolean standalone;
   final Threads threads = new Threads();
   final Log log = new Log(threads);
+  final RejectionLog rejections = new RejectionLog(log);
   final Clock clock = new Clock(this::onResume);
   final Gates gates = new Gates(this);
   final List<Feed> feeds = new CopyOnWriteArrayList<>();

@@ -43,8 +43,9 @@ final class Decider {
 
     boolean waitsForProbe;
 
-    /** Of its rejection. Null if the state is the cause. */
-    @Nullable RejectionCause cause;
+    // Those of its rejection.
+    private RejectionCause cause = RejectionCause.OPEN;
+    private String explanation = "";
 
     Ask(Judge judge, long askedAt, long deadline, long timeout, boolean isInner) {
       this.isInner = isInner;
@@ -53,6 +54,12 @@ final class Decider {
       this.judge = judge;
       this.askedAt = askedAt;
       this.deadline = deadline;
+    }
+
+    RejectedException exception(Rejection rejection) {
+      return cause.isState()
+          ? new RejectedException(rejection)
+          : new RejectedException(rejection, cause, explanation);
     }
   }
 
@@ -106,7 +113,9 @@ final class Decider {
         ? !gate.load.admits(now)
         : ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
       String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
-      return reject(ask, view.state, reason, now + RETRY_SOON, now);
+      Json rejection = view.json.object("rejection"); // Older nodes do not send it.
+      long retryAt = now + Clock.millis(rejection, "retry_after_ms", RETRY_SOON);
+      return reject(ask, view.state, rejection.text("reason", reason), retryAt, now);
     }
     return start(ask, gate.origin(), now);
   }
@@ -189,8 +198,7 @@ final class Decider {
     if (now >= Math.max(gate.unansweredAt, askAt) && !gate.isOffline(now)) {
       context.requester.acquire(gate); // The call does not wait for the answer.
     }
-    Unreachable choice =
-        gate.suspended || context.isAlone() ? Unreachable.LOCAL : context.settings.onUnreachable;
+    Unreachable choice = offlineChoice();
     if (choice == Unreachable.REJECT) {
       return reject(
           ask, State.OPEN, "the cluster does not decide about this circuit now", now + SECOND, now);
@@ -218,22 +226,56 @@ final class Decider {
     return ticket;
   }
 
-  private @Nullable RejectionCause cause(State state) {
+  private Unreachable offlineChoice() {
+    Context context = gate.context;
+    return gate.suspended || context.isAlone() ? Unreachable.LOCAL : context.settings.onUnreachable;
+  }
+
+  boolean admitsAll(long now) {
+    OfflineBreaker breaker = gate.breaker;
+    View view = gate.view;
+    if (breaker != null) {
+      Unreachable choice = offlineChoice();
+      return choice == Unreachable.ALLOW
+          || (choice == Unreachable.LOCAL && breaker.state == State.CLOSED);
+    }
+    return gate.hold == null
+        && view.admit == Admit.ALL
+        && !view.limited
+        && !view.json.has("shedding")
+        && view.admittedShare(now) >= 1;
+  }
+
+  /** Counts a call that an adapter has rejected. The log follows only the circuit's own state. */
+  void countOutsideRejection() {
+    long now = Clock.read();
+    gate.recorder.countRejection();
+    if (!admitsAll(now)) {
+      RejectionCause cause = cause(gate.breaker == null ? gate.view.state : gate.breaker.state);
+      gate.context.rejections.note(gate.rejections, cause, cause.explain(gate.view), now);
+    }
+  }
+
+  private RejectionCause cause(State state) {
+    RejectionCause ofState =
+        state == State.HALF_OPEN ? RejectionCause.HALF_OPEN : RejectionCause.OPEN;
     if (gate.breaker != null) {
       if (gate.context.standalone) {
-        return null;
+        return ofState;
       }
       return gate.suspended ? RejectionCause.SUSPENDED : RejectionCause.OFFLINE;
     } else if (gate.hold != null) {
       return RejectionCause.HOLD;
     } else if (state != State.CLOSED) {
-      return gate.view.mode == Mode.FORCED_OPEN ? RejectionCause.FORCED : null;
+      return gate.view.mode == Mode.FORCED_OPEN ? RejectionCause.FORCED : ofState;
     }
     return gate.view.json.has("shedding") ? RejectionCause.SHEDDING : RejectionCause.RAMP;
   }
 
   private Rejection reject(Ask ask, State state, @Nullable String reason, long retryAt, long now) {
     ask.cause = cause(state);
+    ask.explanation = ask.cause.explain(gate.view);
+    gate.context.rejections.note(gate.rejections, ask.cause, ask.explanation, now);
     gate.recorder.countRejection();
     if (ask.cause != RejectionCause.FORCED
         && ask.cause != RejectionCause.RAMP

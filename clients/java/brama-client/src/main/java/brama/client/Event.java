@@ -12,4 +12,12 @@ import org.jspecify.annotations.Nullable;
  * @param data all fields of events.proto, as maps, lists, texts and numbers
  */
 public record Event(
-    String type, @Nullable CircuitName circuit, String cursor, Map<String, Object> data) {}
+    String type, @Nullable CircuitName circuit, String cursor, Map<String, Object> data) {
+  /**
+   * Returns the condition after an event that {@code condition_change} selects: {@code healthy},
+   * {@code limited}, {@code down} or {@code forced}. Null for other events.
+   */
+  public @Nullable String condition() {
+    return data.get("condition") instanceof String condition ? condition : null;
+  }
+}

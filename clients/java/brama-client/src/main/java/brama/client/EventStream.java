@@ -63,12 +63,17 @@ final class EventStream implements Subscription {
           case HALF_OPEN -> "circuit_half_opened";
           case CLOSED -> "circuit_closed";
         };
+    String condition = Commands.conditionOf(after);
+    boolean changes = !condition.equals(Commands.conditionOf(before));
     if (chooses(filter.scopes(), name.scope())
-        && (chooses(filter.types(), type) || filter.types().contains("state_change"))) {
+        && (chooses(filter.types(), type)
+            || filter.types().contains("state_change")
+            || (changes && filter.types().contains("condition_change")))) {
       Json event = Json.of("type", type, "name", Json.of(name), "reason", after.reason());
       event
           .put("previous_state", Json.nameOf(before.state()))
-          .put("new_state", Json.nameOf(after.state()));
+          .put("new_state", Json.nameOf(after.state()))
+          .put("condition", changes ? condition : null);
       context.threads.tell(() -> deliver(event, ""));
     }
   }

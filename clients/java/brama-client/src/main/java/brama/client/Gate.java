@@ -38,6 +38,7 @@ final class Gate {
 
   final CircuitName name;
   final Context context;
+  final RejectionLog.Entry rejections;
   final Lane lane = new Lane(this::refresh);
   final RunningCalls running = new RunningCalls();
   final Load load = new Load();
@@ -70,7 +71,7 @@ final class Gate {
 
   @Nullable Hold hold;
 
-  /** The cluster has stopped this client alone. */
+  /** The cluster has suspended this client. */
   boolean suspended;
 
   /** When this circuit alone goes offline, because its requests for permits get no answer. */
@@ -90,6 +91,7 @@ final class Gate {
   Gate(Context context, CircuitName name) {
     this.context = context;
     this.name = name;
+    rejections = new RejectionLog.Entry(name);
   }
 
   /** Runs {@code action} with the lock, between bringing the gate up to date and publishing it. */
@@ -323,6 +325,11 @@ final class Gate {
       next = Math.min(next, local.retryAt);
     } else if (hold != null) {
       next = Math.min(next, hold.until);
+    }
+    if (rejections.rejects() && decider.admitsAll(now)) {
+      context.rejections.note(rejections, null, "", now);
+    } else if (rejections.rejects() && view.rampUntil() > now) {
+      next = Math.min(next, view.rampUntil()); // No view announces its end.
     }
     next = view.modeUntil > now ? Math.min(next, view.modeUntil) : next;
     next = unansweredAt > now ? Math.min(next, unansweredAt) : next;

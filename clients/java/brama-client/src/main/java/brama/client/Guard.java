@@ -94,7 +94,7 @@ final class Guard implements Circuit {
         admitted,
         (admission, error) -> {
           if (admission instanceof Rejection rejection) {
-            result.completeExceptionally(new RejectedException(rejection, ask.cause));
+            result.completeExceptionally(ask.exception(rejection));
           } else if (admission instanceof Ticket ticket) {
             start(ticket, work, result);
           }
@@ -191,7 +191,7 @@ final class Guard implements Circuit {
       if (rejection.state() == State.HALF_OPEN) {
         gate.change(gate.probes::onThrown);
       }
-      throw new RejectedException(rejection, ask.cause);
+      throw ask.exception(rejection);
     }
     ticket = (Ticket) admission;
     if (ticket.probe) {
@@ -317,7 +317,7 @@ final class Guard implements Circuit {
 
   @Override
   public void countRejected() {
-    gate.change(gate.recorder::countRejection);
+    gate.change(gate.decider::countOutsideRejection);
     judge.tell(Outcome.REJECTED, 0);
   }
 

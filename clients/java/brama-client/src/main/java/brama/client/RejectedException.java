@@ -11,17 +11,22 @@ public final class RejectedException extends RuntimeException {
   private final State state;
   private final @Nullable String reason;
   private final @Nullable Duration retryAfter;
+
+  // Both are null if the state is the cause.
   private final @Nullable RejectionCause rejectionCause;
+  private final @Nullable String explanation;
 
   /** The message leaves the reason out, since that can come from another program. */
   public RejectedException(Rejection rejection) {
-    this(rejection, null);
+    this(rejection, null, null);
   }
 
   /** The cause is no component of the record, because that would break programs' patterns. */
-  RejectedException(Rejection rejection, @Nullable RejectionCause rejectionCause) {
+  RejectedException(
+      Rejection rejection, @Nullable RejectionCause rejectionCause, @Nullable String explanation) {
     super(null, null, true, false);
     this.rejectionCause = rejectionCause;
+    this.explanation = explanation;
     circuit = rejection.circuit();
     state = rejection.state();
     reason = rejection.reason();
@@ -33,11 +38,17 @@ public final class RejectedException extends RuntimeException {
     return new Rejection(circuit, state, reason, retryAfter);
   }
 
+  /**
+   * Returns what has stopped the call: {@code open}, {@code half_open}, {@code forced}, {@code
+   * suspended}, {@code shedding}, {@code ramp}, {@code hold} or {@code offline}.
+   */
+  public String rejectionCause() {
+    return Json.nameOf(rejectionCause == null ? state : rejectionCause);
+  }
+
   @Override
   public String getMessage() {
-    String name = Json.nameOf(rejectionCause == null ? state : rejectionCause);
-    String text = "the circuit " + circuit + " (" + name + ") rejected the call";
-    String why = rejectionCause == null ? "" : rejectionCause.explain(reason);
-    return why.isEmpty() ? text : text + ": " + why;
+    String text = "the circuit " + circuit + " (" + rejectionCause() + ") rejected the call";
+    return explanation == null ? text : text + ": " + explanation;
   }
 }

@@ -1,15 +1,15 @@
 package brama.client;
 
-import org.jspecify.annotations.Nullable;
-
-/** What has stopped a call, unless that is the state: see docs/operate/rejected.md. */
+/** What has stopped a call: see docs/operate/rejected.md. */
 enum RejectionCause {
+  OPEN("its calls have failed, or somebody has opened it"),
+  HALF_OPEN("it admits only probes"),
   FORCED("an operator has forced the circuit open"),
   SUSPENDED("the cluster has suspended this client, because its calls fail"),
   RAMP("the circuit has just closed, and allows only a part of the calls"),
   HOLD("the calls of this client have failed, and the cluster has not answered yet"),
   OFFLINE("this client decides without the cluster"),
-  SHEDDING("");
+  SHEDDING("the cluster admits only a part of the calls");
 
   private final String explanation;
 
@@ -17,8 +17,14 @@ enum RejectionCause {
     this.explanation = explanation;
   }
 
-  /** Uses only the reason of shedding, which Brama writes. Returns "" if there is none. */
-  String explain(@Nullable String reason) {
-    return this == SHEDDING && reason != null ? reason : explanation;
+  boolean isState() {
+    return this == OPEN || this == HALF_OPEN;
+  }
+
+  /** Never has a failure, which can be private. Brama itself writes the reason of shedding. */
+  String explain(View view) {
+    return this == SHEDDING
+        ? view.json.object("shedding").text("reason", explanation)
+        : explanation;
   }
 }

@@ -1,6 +1,7 @@
 package brama.client;
 
 import java.util.Map;
+import org.jspecify.annotations.Nullable;
 
 /**
  * A circuit in the cluster. A standalone client has the figures of its own calls.
@@ -18,4 +19,12 @@ public record Status(
     long successes,
     long failures,
     long rejected,
-    Map<String, Object> data) {}
+    Map<String, Object> data) {
+  /**
+   * Returns {@code healthy}, {@code failing}, {@code limited}, {@code down} or {@code forced}. Null
+   * with nodes before 0.10.0.
+   */
+  public @Nullable String condition() {
+    return data.get("condition") instanceof String condition ? condition : null;
+  }
+}

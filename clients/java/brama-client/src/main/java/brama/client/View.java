@@ -133,12 +133,16 @@ final class View {
     return rule != null && rule.ignored();
   }
 
+  long rampUntil() {
+    return rampFrom + rampTime;
+  }
+
   /** Returns the share of calls that shedding or a ramp admits. */
   double admittedShare(long now) {
     if (shedShare >= 0) {
       return shedShare;
     }
-    return now >= rampFrom + rampTime || rampTime == 0
+    return now >= rampUntil() || rampTime == 0
         ? 1
         : Math.max(
             json.object("ramp").number("min", 0), (double) (now - rampFrom) / (double) rampTime);

@@ -496,6 +496,37 @@ final class ClusterTest {
   }
 
   @Test
+  void anAdaptiveOutageIsDown() throws Exception {
+    try (BramaClient client = patient().build()) {
+      Circuit circuit = client.circuitBuilder("dead").policy(Policy.empty().adaptive(true)).build();
+      circuit.register().join();
+      IntStream.range(0, 300).forEach(call -> circuit.run(() -> {}));
+      assertTrue(client.flush());
+      var conditions = new CopyOnWriteArrayList<String>();
+      client.subscribe(
+          new EventFilter(Set.of(circuit.name()), Set.of(), Set.of("condition_change"), null),
+          event -> conditions.add(event.condition()));
+      Waiting.until(
+          () -> {
+            try {
+              for (int call = 0; call < 200; call++) {
+                circuit.acquire().fail(Failure.of("PRIVATE"));
+              }
+              return false;
+            } catch (RejectedException rejected) {
+              assertFalse(rejected.getMessage().contains("PRIVATE"));
+              return rejected.rejectionCause().equals("shedding")
+                  && "PRIVATE".equals(rejected.rejection().reason())
+                  && "down".equals(circuit.status().join().condition());
+            }
+          });
+      circuit.reset().join();
+      Waiting.until(() -> conditions.contains("healthy"));
+      assertTrue(Set.of("limited", "down").contains(conditions.get(0)));
+    }
+  }
+
+  @Test
   void aSubscriptionTakesAThousandCircuits() throws Exception {
     try (BramaClient client = patient().build()) {
       var names =

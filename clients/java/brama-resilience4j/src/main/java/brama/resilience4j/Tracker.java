@@ -225,7 +225,7 @@ final class Tracker {
     return new Phase(state, meter, standIn);
   }
 
-  /** A connected client that decides alone is stopped by the cluster, and must make its probes. */
+  /** A connected client that decides alone is suspended, and must make its probes. */
   private boolean isOffline(Snapshot snapshot) {
     return standsInOffline
         && !snapshot.shared()

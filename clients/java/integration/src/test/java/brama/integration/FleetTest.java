@@ -235,6 +235,28 @@ class FleetTest {
     assertTrue(Cluster.policy(SCOPE, "alone").contains("NOT_FOUND"));
   }
 
+  /** The pom says why no request to Netty may follow another on one connection. */
+  @Test
+  void nettyKeepsNoConnection() throws Exception {
+    var headers = Http.response(webFlux.port(), "/thread").headers();
+    assertEquals(List.of("close"), headers.allValues("Connection"));
+  }
+
+  @Test
+  void theHandlerOfTheReadmeAnswersARejection() throws Exception {
+    String source =
+        Files.readString(Path.of("../src/test/java/brama/integration/Unavailable.java"));
+    String handler = source.substring(source.indexOf("@RestControllerAdvice"));
+    assertTrue(Files.readString(Path.of("../../README.md")).contains(handler));
+    Cluster.circuit("", "direct").open(null, Duration.ofHours(1)).get();
+    for (Instance instance : List.of(mvc, webFlux)) {
+      await(503, () -> Http.response(instance.port(), "/direct").statusCode());
+      var headers = Http.response(instance.port(), "/direct").headers();
+      long wait = headers.firstValueAsLong("Retry-After").orElseThrow();
+      assertTrue(3000 < wait && wait <= 3600, "seconds: " + wait);
+    }
+  }
+
   @Test
   void onePropertyChoosesThePolicy() throws Exception {
     for (String name : List.of("search", "managed", "plain")) {

@@ -16,7 +16,11 @@ final class Http {
   private Http() {}
 
   static String get(int port, String path) throws Exception {
-    return CLIENT.send(request(port, path).build(), BodyHandlers.ofString()).body();
+    return response(port, path).body();
+  }
+
+  static HttpResponse<String> response(int port, String path) throws Exception {
+    return CLIENT.send(request(port, path).build(), BodyHandlers.ofString());
   }
 
   static CompletableFuture<String> getAsync(int port, String path) {

@@ -1,5 +1,6 @@
 package brama.integration;
 
+import brama.client.BramaClient;
 import io.github.resilience4j.circuitbreaker.CallNotPermittedException;
 import io.github.resilience4j.circuitbreaker.annotation.CircuitBreaker;
 import io.github.resilience4j.timelimiter.annotation.TimeLimiter;
@@ -21,13 +22,13 @@ import reactor.core.publisher.Flux;
 import reactor.core.publisher.Mono;
 
 /**
- * An application that knows nothing of Brama. {@code /STYLE/BREAKER/RESULT} makes a guarded call,
- * and answers "ok", "failed" or "rejected".
+ * An application in which only {@code /direct} knows of Brama. {@code /STYLE/BREAKER/RESULT} makes
+ * a guarded call, and answers "ok", "failed" or "rejected".
  */
 @Configuration(proxyBeanMethods = false)
 @EnableAutoConfiguration
 @EnableFeignClients(clients = Shop.Stock.class)
-@Import({Shop.Guarded.class, Shop.Pages.class})
+@Import({Shop.Guarded.class, Shop.Pages.class, Shop.Direct.class, Unavailable.class})
 class Shop {
   @FeignClient(name = "stock", url = "${stock.url}")
   interface Stock {
@@ -143,6 +144,23 @@ class Shop {
     Mono<Boolean> sameThread(@PathVariable String breaker) {
       String caller = thread();
       return guarded.mono(breaker, "ok").map(result -> caller.equals(thread()));
+    }
+  }
+
+  @RestController
+  static class Direct {
+    private final ObjectProvider<BramaClient> client;
+
+    Direct(ObjectProvider<BramaClient> client) {
+      this.client = client;
+    }
+
+    @GetMapping("/direct")
+    CompletableFuture<String> direct() {
+      return client
+          .getObject()
+          .circuit("direct")
+          .callAsync(() -> CompletableFuture.completedFuture("ok"));
     }
   }
 

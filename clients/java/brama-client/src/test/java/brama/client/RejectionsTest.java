@@ -1,0 +1,156 @@
+package brama.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import brama.client.junit.BramaExtension;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.logging.Handler;
+import java.util.logging.LogRecord;
+import java.util.logging.Logger;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.ExtendWith;
+
+/** What rejections, statuses, events and the log say about an outage. */
+@Timeout(120)
+@ExtendWith(BramaExtension.class)
+final class RejectionsTest {
+  private static final Logger LOGGER = Logger.getLogger("brama");
+  private static final String OPEN = "(open): its calls have failed, or somebody has opened it";
+
+  private final List<String> lines = new CopyOnWriteArrayList<>();
+  private final Handler handler =
+      new Handler() {
+        @Override
+        public void publish(LogRecord record) {
+          // The clients of other tests can still be writing.
+          if (record.getMessage().matches("the circuit logged.*|\\d+ more circuits.*")) {
+            lines.add(record.getLevel() + " " + record.getMessage());
+          }
+        }
+
+        @Override
+        public void flush() {}
+
+        @Override
+        public void close() {}
+      };
+
+  @BeforeEach
+  void listen() {
+    LOGGER.addHandler(handler);
+    LOGGER.setUseParentHandlers(false);
+  }
+
+  @AfterEach
+  void stopListening() {
+    LOGGER.removeHandler(handler);
+    LOGGER.setUseParentHandlers(true);
+  }
+
+  private static RejectedException rejection(Circuit circuit) {
+    return assertThrows(RejectedException.class, circuit::acquire);
+  }
+
+  private void awaitLines(List<String> expected) throws InterruptedException {
+    Waiting.until(() -> lines.size() >= expected.size());
+    assertEquals(expected, lines);
+    lines.clear();
+  }
+
+  @Test
+  void anOutageWithProbesHasOnePairOfLinesAndEvents(BramaClient client) throws Exception {
+    Policy policy = Policy.empty().maxAttempts(2).expiry(Duration.ofHours(1));
+    Circuit circuit = client.circuitBuilder("logged").policy(policy).build();
+    var events = new LinkedBlockingQueue<Event>();
+    client.subscribe(
+        new EventFilter(Set.of(), Set.of(), Set.of("condition_change"), null), events::add);
+    for (String condition : List.of("healthy", "failing")) {
+      assertEquals(condition, circuit.status().join().condition());
+      circuit.acquire().fail(Failure.of("PRIVATE"));
+    }
+    for (int round = 0; round < 3; round++) {
+      assertEquals("open", rejection(circuit).rejectionCause());
+      assertEquals("down", circuit.status().join().condition());
+      circuit.open(null, Duration.ofMillis(1)).join();
+      Waiting.until(() -> circuit.snapshot().state() == State.HALF_OPEN);
+      Call probe = circuit.acquire();
+      assertEquals("half_open", rejection(circuit).rejectionCause());
+      if (round < 2) {
+        probe.fail(Failure.of("PRIVATE"));
+      } else {
+        probe.succeed();
+      }
+    }
+    awaitLines(
+        List.of(
+            "WARNING the circuit logged rejects calls " + OPEN,
+            "INFO the circuit logged admits calls again"));
+    assertEquals("down", events.take().condition());
+    assertEquals("healthy", events.take().condition());
+  }
+
+  @Test
+  void theEndOfARampIsLoggedWithoutACall(BramaClient client) throws Exception {
+    Circuit circuit = client.circuit("logged");
+    Gate gate = ((Client) client).context.gates.get(circuit.name());
+    circuit.open(null, Duration.ofHours(1)).join();
+    rejection(circuit);
+    Json view = Json.of("admit", "all", "generation", 1, "ramp", Json.of("total_ms", 300));
+    // The mode keeps the offline breaker of a standalone client from deciding.
+    view.put("mode", Json.of("mode", "normal"));
+    gate.change(() -> gate.setView(view, Clock.read()));
+    awaitLines(
+        List.of(
+            "WARNING the circuit logged rejects calls " + OPEN,
+            "INFO the circuit logged admits calls again"));
+  }
+
+  @Test
+  void aFlappingCircuitEndsWithATrueLine() throws Exception {
+    var log = new RejectionLog(new Log(new Threads()));
+    var entry = new RejectionLog.Entry(new CircuitName("", "logged"));
+    for (long now = 0; now < 100; now++) {
+      log.note(entry, null, "", now);
+      log.note(entry, RejectionCause.RAMP, "why " + now, now);
+      log.tick(now);
+    }
+    log.tick(RejectionLog.PERIOD + 1);
+    awaitLines(
+        List.of(
+            "WARNING the circuit logged rejects calls (ramp): why 0",
+            "INFO the circuit logged admits calls again",
+            "WARNING the circuit logged rejects calls (ramp): why 99"));
+  }
+
+  @Test
+  void manyCircuitsDoNotFloodTheLog() throws Exception {
+    var log = new RejectionLog(new Log(new Threads()));
+    var entries =
+        IntStream.range(0, 1000)
+            .mapToObj(name -> new RejectionLog.Entry(new CircuitName("", "logged" + name)))
+            .toList();
+    entries.forEach(entry -> log.note(entry, RejectionCause.HOLD, "why", 0));
+    entries.forEach(entry -> log.note(entry, null, "", 1));
+    log.tick(RejectionLog.PERIOD);
+    var expected = new ArrayList<String>();
+    IntStream.range(0, 20)
+        .forEach(
+            name ->
+                expected.add("WARNING the circuit logged" + name + " rejects calls (hold): why"));
+    expected.add("WARNING 980 more circuits reject calls");
+    expected.add("INFO 980 more circuits admit calls again");
+    IntStream.range(0, 20)
+        .forEach(name -> expected.add("INFO the circuit logged" + name + " admits calls again"));
+    awaitLines(expected);
+  }
+}
