@@ -261,7 +261,7 @@ describe("a circuit", () => {
     for (const outcome of [1, new RejectedError("other"), boom, 1])
       await circuit.call(() => work(outcome)).catch(String);
     assert.deepEqual(seen, ["pay success", "pay ignored", "pay failure", "pay rejected"]);
-    assert.deepEqual(warnings, ["onCall failed: 1"]);
+    assert.match(warnings.join("\n"), /^onCall failed: 1\nthe circuit pay rejects calls \(open\): .*$/);
   });
 
   test("warns once of each option that needs a cluster", async () => {
