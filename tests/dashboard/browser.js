@@ -20,7 +20,7 @@ export function startBrowser(flags = []) {
 }
 
 /**
- * Keeps a picture of a page, for people to look at.
+ * Keeps a picture of a page for people to look at, if `SCREENSHOTS` names a folder.
  * @param {import("playwright-core").Page} page
  * @param {string} name
  */
@@ -34,10 +34,11 @@ export async function keepPicture(page, name) {
 /**
  * Fails if axe finds a serious barrier.
  * @param {import("playwright-core").Page} page
+ * @param {string} [part] A selector.
  */
-export async function checkAccessibility(page) {
+export async function checkAccessibility(page, part = "html") {
   if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(AXE);
-  const { violations } = await page.evaluate(() => /** @type {any} */ (globalThis).axe.run({ resultTypes: ["violations"] }));
+  const { violations } = await page.evaluate((part) => /** @type {any} */ (globalThis).axe.run(part, { resultTypes: ["violations"] }), part);
   const serious = violations.filter((/** @type {any} */ { impact }) => ["serious", "critical"].includes(impact));
   const found = serious.map((/** @type {any} */ { id, nodes }) => `${id}: ${nodes.map((/** @type {any} */ node) => node.html)}`);
   assert.deepEqual(found, []);

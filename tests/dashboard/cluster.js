@@ -1,4 +1,4 @@
-// Three nodes as processes of `brama`, and requests to them.
+// Nodes as processes of `brama`, and requests to them.
 
 import { spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
@@ -43,15 +43,16 @@ export class Cluster {
   }
 
   /**
-   * Starts three nodes, and waits until they are ready.
+   * Starts three nodes, or `size` of them, and waits until they are ready.
    * @param {(id: number) => Special} [special]
-   * @param {{ elections?: boolean }} [options]
+   * @param {{ elections?: boolean, size?: number }} [options]
    */
   static async start(special = () => ({}), options = {}) {
     const folder = await mkdtemp(join(tmpdir(), "brama-dashboard-"));
     const ports = await freePorts(6);
-    const members = [1, 2, 3].map((id) => `${id}=127.0.0.1:${ports[id + 2]}`).join(",");
-    const nodes = [1, 2, 3].map((id) => {
+    const ids = [1, 2, 3].slice(0, options.size);
+    const members = ids.map((id) => `${id}=127.0.0.1:${ports[id + 2]}`).join(",");
+    const nodes = ids.map((id) => {
       const client = `127.0.0.1:${ports[id - 1]}`;
       const flags = ["serve", "--id", String(id), "--data-dir", join(folder, `node${id}`), "--client-listen", client];
       flags.push("--peer-listen", `127.0.0.1:${ports[id + 2]}`, "--members", members, "--log-level", "warn");
@@ -105,7 +106,7 @@ export class Cluster {
    * @param {object} [body]
    * @param {number} [node] The index of the node.
    */
-  async request(method, path, body, node = 1) {
+  async request(method, path, body, node = Math.min(1, this.nodes.length - 1)) {
     const json = { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
     const response = await fetch(this.nodes[node].url + path, { method, ...(body && json) });
     const answer = await response.json();

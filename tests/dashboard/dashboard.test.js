@@ -90,20 +90,20 @@ async function act(page, button, fields) {
   await dialog.waitFor({ state: "detached" });
 }
 
-/** The state that the page of a circuit shows. @param {Page} page @param {string} state */
-const shows = (page, state) => page.locator(".title .badge", { hasText: new RegExp(`^${state}$`) }).waitFor();
+/** The condition that the page of a circuit shows. @param {Page} page @param {string} condition */
+const shows = (page, condition) => page.locator(".title .badge", { hasText: new RegExp(`^${condition}$`) }).waitFor();
 
 test("a new user registers a circuit and opens it with the command on the page", async () => {
   const page = await open("/");
   await page.getByRole("heading", { name: "No circuit is registered yet" }).waitFor();
   await keepPicture(page, "welcome");
   await act(page, "Register a circuit", {});
-  await shows(page, "Closed");
+  await shows(page, "Healthy");
   await keepPicture(page, "registered");
   const command = await page.locator("pre").innerText();
   const { stdout } = await run("sh", ["-c", command]);
   assert.equal(JSON.parse(stdout).items[0].state, "open");
-  await shows(page, "Open");
+  await shows(page, "Down");
   await page.getByText("Opened: 3 failures in a row").waitFor();
   await keepPicture(page, "opened");
 });
@@ -114,10 +114,10 @@ test("every action has a reason and changes the circuit", async () => {
   const path = `/v1/circuits/${encodeURIComponent(name.identifier)}`;
   const status = async () => (await cluster.request("GET", `${path}?scope=shop`)).circuit;
   const page = await open(pageOf(name));
-  await shows(page, "Closed");
+  await shows(page, "Healthy");
 
   await act(page, "Stop all calls...", { "Half-open after": "1h 30m", Reason: "maintenance" });
-  await shows(page, "Open");
+  await shows(page, "Down");
   await page.getByText("It half-opens in 1 h").waitFor();
   const opened = await status();
   assert.equal(opened.last_reason, "maintenance");
@@ -125,12 +125,12 @@ test("every action has a reason and changes the circuit", async () => {
 
   await cluster.request("POST", `${path}/close?scope=shop`, {});
   await cluster.request("POST", `${path}/failure?scope=shop`, {});
-  await shows(page, "Closed");
+  await shows(page, "Failing");
   await page.getByText("1 of 7").waitFor();
   await act(page, "Stop all calls...", { "Half-open after": "never" });
   await page.getByText("until somebody closes it").waitFor();
   await act(page, "Allow calls...", { Reason: "it works again" });
-  await shows(page, "Closed");
+  await shows(page, "Healthy");
   assert.equal((await status()).failure_count, 1, "closing keeps the failures");
   await act(page, "Allow calls and reset...", { Reason: "start again" });
   await page.getByText("0 of 7").waitFor();
@@ -144,7 +144,7 @@ test("every action has a reason and changes the circuit", async () => {
     "Rules for error classes": "404=ignored, timeout=2",
     "Your name": "Alice",
   });
-  await page.getByRole("row", { name: "How long the circuit stays open 12s this circuit, by hand" }).waitFor();
+  await page.getByRole("row", { name: "expiry How long the circuit stays open 12s this circuit, by hand" }).waitFor();
   await page.getByRole("row", { name: "Rules for error classes 404=ignored, timeout=2 this circuit" }).waitFor();
   await page.getByText("Policy changed by Alice").waitFor();
   const { policy } = await status();
@@ -213,7 +213,7 @@ test("a mode decides until somebody ends it", async () => {
   const name = { identifier: "forced" };
   await cluster.register(name, { policy: { max_attempts: 1, expiry: { never: true } } });
   const page = await open(pageOf(name));
-  await shows(page, "Closed");
+  await shows(page, "Healthy");
   await page.getByRole("button", { name: "Force a mode..." }).click();
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("button", { name: "Stop all calls" }).waitFor();
@@ -222,7 +222,7 @@ test("a mode decides until somebody ends it", async () => {
   await dialog.getByRole("button", { name: "Cancel" }).click();
   await dialog.waitFor({ state: "detached" });
   await act(page, "Force a mode...", { "End after": "2h", Reason: "maintenance", "Your name": "Alice" });
-  await shows(page, "Open");
+  await shows(page, "Forced");
   await page.getByText(/Forced open: no call passes for .*, until .*\. By its policy, the circuit is closed\./).waitFor();
   await page.getByText(/Forced open until .* by Alice/).waitFor();
   await cluster.request("POST", "/v1/circuits/forced/failure", { reason: "refused" });
@@ -230,7 +230,7 @@ test("a mode decides until somebody ends it", async () => {
   await page.getByText("By its policy, the circuit is open").waitFor();
   await keepPicture(page, "forced");
   const list = await open("/?search=forced");
-  await list.getByText("forced, ends in").waitFor();
+  await list.getByText("forced open for ").waitFor();
   await list.getByRole("button", { name: "End the mode... forced" }).click();
   await list.getByText("It is open then.").waitFor();
   await list.keyboard.press("Escape");
@@ -270,7 +270,12 @@ test("several circuits change together, after the dialog has listed them", async
   await page.getByText("5 circuits changed.").waitFor();
   const { circuits } = await cluster.request("GET", "/v1/circuits?selector.modes=forced_open");
   assert.deepEqual(circuits.map((/** @type {any} */ { name }) => name.identifier), ["b01", "b03", "b05", "b07", "b09"]);
-  await page.getByRole("button", { name: "Open 5" }).waitFor();
+  await page.getByRole("button", { name: "Forced 5" }).click();
+  await page.getByRole("button", { name: "Change several..." }).click();
+  await dialog.getByLabel("Change", { exact: true }).selectOption("forced_closed");
+  await finds("5 circuits would change:");
+  await page.keyboard.press("Escape");
+  await page.getByRole("button", { name: "Forced 5" }).click();
 
   // Options of a policy, and where they come from.
   await cluster.request("PUT", "/v1/profiles/strict", { policy: { max_attempts: 2 }, bindings: [{ scope: "bulk*" }] });
@@ -293,13 +298,13 @@ test("names, reasons and metadata appear as text", async () => {
   const path = `/v1/circuits/${encodeURIComponent(name.identifier)}/failure?${new URLSearchParams({ scope: MARKUP })}`;
   await cluster.request("POST", path, { reason: MARKUP });
   const list = await open("/?search=onerror");
-  const row = list.getByRole("row", { name: "Open" });
+  const row = list.getByRole("row", { name: "Down" });
   // An invisible character and spaces at the end are shown.
   assert.equal(await row.getByRole("link").innerText(), `${MARKUP} / ${MARKUP}\\u{200b}  end\\u{20}`);
   assert.equal(await row.locator(".reason").innerText(), MARKUP);
   await keepPicture(list, "markup");
   await row.getByRole("link").click();
-  await shows(list, "Open");
+  await shows(list, "Down");
   assert.equal(await list.locator(".columns dd", { hasText: "onerror" }).count(), 2, "the reason and the metadata");
   await list.locator(".summary dd", { hasText: MARKUP }).waitFor();
   await list.locator(".events .reason", { hasText: "onerror" }).first().waitFor();
@@ -320,7 +325,7 @@ test("unhealthy circuits come first, and filters find the others", async () => {
   await page.keyboard.type("FILTER");
   await page.getByRole("link", { name: "payment_api" }).waitFor({ state: "detached" });
   assert.deepEqual(await names(), ["filters / filter c", "filters / filter a", "filters / filter b"]);
-  await page.getByRole("button", { name: "Closed 2" }).click();
+  await page.getByRole("button", { name: "Healthy 2" }).click();
   await page.getByRole("link", { name: "filter c" }).waitFor({ state: "detached" });
   assert.deepEqual(await names(), ["filters / filter a", "filters / filter b"]);
   // The URL has the filters, so that the page can be sent to others.
@@ -329,13 +334,20 @@ test("unhealthy circuits come first, and filters find the others", async () => {
   assert.deepEqual(await other.locator(".body .name").allInnerTexts(), await names());
   await page.getByRole("searchbox").fill("");
   await page.getByLabel("Scope", { exact: true }).selectOption("filters");
-  await page.getByRole("button", { name: "Closed 2" }).click();
+  await page.getByRole("button", { name: "Healthy 2" }).click();
   await page.getByRole("link", { name: "filter c" }).waitFor();
   assert.equal((await names()).length, 3);
+  // A link can also select by state.
+  await other.goto(`${cluster.nodes[0].url}/?scope=filters&state=open&state=half_open`);
+  await other.getByText("This link selects circuits that are open or half-open.").waitFor();
+  assert.deepEqual(await other.locator(".body .name").allInnerTexts(), ["filters / filter c"]);
 });
 
 test("the keyboard is enough", async () => {
-  for (const identifier of ["keys 1", "keys 2"]) await cluster.register({ identifier });
+  for (const identifier of ["keys 1", "keys 2"]) {
+    await cluster.register({ identifier });
+    await brama("open", identifier, "--expiry", "never");
+  }
   const page = await open("/?search=keys");
   await page.getByRole("link", { name: "keys 2" }).waitFor();
   await page.getByRole("link", { name: "keys 1" }).focus();
@@ -343,15 +355,15 @@ test("the keyboard is enough", async () => {
   assert.equal(await page.evaluate(() => document.activeElement?.textContent), "keys 2");
   await page.keyboard.press("Tab");
   await page.keyboard.press("Enter");
-  const dialog = page.getByRole("dialog", { name: "Stop all calls to keys 2" });
+  const dialog = page.getByRole("dialog", { name: "Allow calls to keys 2" });
   await dialog.waitFor();
   await dialog.getByLabel("Reason").focus();
   await page.keyboard.type("typed");
   await page.keyboard.press("Enter");
   await dialog.waitFor({ state: "detached" });
   assert.equal((await cluster.request("GET", "/v1/circuits/keys%202")).circuit.last_reason, "typed");
-  const focused = await page.evaluate(() => document.activeElement?.getAttribute("aria-label"));
-  assert.match(focused ?? "", /keys 2$/, "the focus returns to the button");
+  await page.locator(".body .badge.healthy").waitFor();
+  assert.equal(await page.evaluate(() => document.activeElement?.textContent), "keys 2", "the focus returns to the row");
 });
 
 test("a paused page does not change", async () => {
@@ -363,10 +375,10 @@ test("a paused page does not change", async () => {
   await page.getByText("Paused at").waitFor();
   await cluster.request("POST", "/v1/circuits/paused/open", {});
   const other = await open("/?search=paused");
-  await other.locator(".body .badge.open").waitFor();
-  assert.equal(await badge.innerText(), "Closed");
+  await other.locator(".body .badge.down").waitFor();
+  assert.equal(await badge.innerText(), "Healthy");
   await page.getByRole("button", { name: "Pause updates" }).click();
-  await page.locator(".body .badge.open").waitFor();
+  await page.locator(".body .badge.down").waitFor();
 });
 
 test("the page shows what the command line shows", async () => {
@@ -375,8 +387,11 @@ test("the page shows what the command line shows", async () => {
   await page.locator(".body .row").first().waitFor();
   const { stdout } = await brama("list", "--json");
   const circuits = stdout.trim().split("\n").map((line) => JSON.parse(line));
-  const count = (/** @type {string} */ state) => circuits.filter((circuit) => circuit.state === state).length;
-  for (const name of [`Open ${count("open")}`, `Half-open ${count("half_open")}`]) await page.getByRole("button", { name }).waitFor();
+  // The other conditions can change by themselves.
+  for (const condition of ["down", "forced"]) {
+    const count = circuits.filter((circuit) => circuit.condition === condition).length;
+    await page.getByRole("button", { name: `${condition} ${count}` }).waitFor();
+  }
   const counters = (await page.locator(".filters .count").allInnerTexts()).map(Number);
   assert.equal(counters.reduce((sum, each) => sum + each), circuits.length);
   const links = await page.locator(".body .name a").evaluateAll((all) => all.map((link) => /** @type {HTMLAnchorElement} */ (link).search));
@@ -392,31 +407,33 @@ test("eight tabs share one stream", async () => {
   await Promise.all(pages.map((page) => page.locator(".body .badge").waitFor()));
   assert.equal(await subscribers(), 1);
   await cluster.request("POST", "/v1/circuits/tabs/open", {});
-  await Promise.all(pages.map((page) => page.locator(".body .badge.open").waitFor()));
+  await Promise.all(pages.map((page) => page.locator(".body .badge.down").waitFor()));
   // The others go on when one is closed.
   await pages[0].close();
   await cluster.request("POST", "/v1/circuits/tabs/close", {});
-  await pages[7].locator(".body .badge.closed").waitFor();
+  await pages[7].locator(".body .badge.healthy").waitFor();
 });
 
 test("the page says when its node is gone, and continues when it is back", async () => {
   const name = { identifier: "survivor" };
   await cluster.register(name);
+  await cluster.request("POST", "/v1/circuits/survivor/mode", { mode: "metrics_only" });
   const [node, other] = cluster.nodes;
   const page = await open("/?search=survivor");
-  await page.locator(".body .badge.closed").waitFor();
+  await page.locator(".body .badge.forced").waitFor();
   await cluster.kill(node);
   await page.getByText(/Connection lost\. Last update at/).waitFor();
   const link = page.getByRole("link", { name: new URL(other.url).host });
   assert.equal(await link.getAttribute("href"), `${other.url}/?search=survivor`);
   await keepPicture(page, "connection-lost");
-  await page.getByRole("button", { name: "Stop all calls... survivor" }).click();
+  await page.getByRole("button", { name: "End the mode... survivor" }).click();
   await page.getByRole("dialog").locator("button.primary").click();
   await page.getByRole("dialog").getByText("This node does not answer").waitFor();
   await page.keyboard.press("Escape");
+  await cluster.request("POST", "/v1/circuits/survivor/mode", { mode: "normal" });
   await cluster.request("POST", "/v1/circuits/survivor/open", { reason: "meanwhile" });
   cluster.begin(node);
-  await page.locator(".body .badge.open").waitFor();
+  await page.locator(".body .badge.down").waitFor();
   await page.getByText("meanwhile", { exact: true }).waitFor();
   await page.getByText("Connection lost").waitFor({ state: "detached" });
   await cluster.ready(node);
@@ -480,7 +497,7 @@ test("each page warns of webhooks and backups that fail", async (t) => {
 test("a change on one node appears on the page of another at once", async () => {
   await cluster.register({ identifier: "fast" }, { policy: { expiry: { never: true } } });
   const page = await open("/?search=fast", 2);
-  await page.locator(".body .badge.closed").waitFor();
+  await page.locator(".body .badge.healthy").waitFor();
   // The clock of the page is the clock of this test.
   await page.evaluate(() => {
     const times = /** @type {any} */ (globalThis).times = /** @type {number[]} */ ([]);
@@ -522,21 +539,24 @@ test("axe finds nothing serious, also on a phone and in the dark", async () => {
   const name = { identifier: "accessible" };
   await cluster.register(name);
   await cluster.request("POST", "/v1/circuits/accessible/open", { reason: "for a test" });
-  for (const colorScheme of /** @type {const} */ (["light", "dark"])) {
-    for (const width of [1280, 390]) {
-      for (const [title, path] of [["circuits", "/"], ["circuit", pageOf(name)], ["cluster", "/cluster"]]) {
-        const page = await open(path);
+  for (const [title, path] of [["circuits", "/"], ["circuit", pageOf(name)], ["cluster", "/cluster"]]) {
+    const page = await open(path);
+    await page.locator(".body .row, .events li, .nodes td").first().waitFor();
+    for (const colorScheme of /** @type {const} */ (["light", "dark"])) {
+      for (const width of [1280, 390]) {
         await page.emulateMedia({ colorScheme });
         await page.setViewportSize({ width, height: 800 });
-        await page.locator(".body .row, .events li, .nodes td").first().waitFor();
         await keepPicture(page, `${title}-${colorScheme}-${width}`);
         assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${title} fits into ${width}`);
         await checkAccessibility(page);
         await page.getByRole("button", { name: /^(Allow calls|Change policy)\.\.\./ }).first().click();
         await page.getByRole("dialog").waitFor();
-        await checkAccessibility(page);
-        await page.close();
+        // The rest of the page is inert now.
+        await checkAccessibility(page, "dialog");
+        await page.keyboard.press("Escape");
+        await page.getByRole("dialog").waitFor({ state: "detached" });
       }
     }
+    await page.close();
   }
 });

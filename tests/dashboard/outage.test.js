@@ -165,6 +165,8 @@ test("the first screen shows all three", async () => {
   await row("payments").locator(".share .problem", { hasText: "100 %" }).waitFor();
   await page.getByRole("button", { name: "Failing 2" }).waitFor();
   assert.ok(Number(await row("api_00").locator(".calls").innerText()) > 0);
+  await row("payments").locator(".calls small", { hasText: /^[\d.]+ rejected$/ }).waitFor();
+  assert.equal(await row("api_00").getByRole("button").count(), 0, "a healthy circuit needs no action");
   assert.deepEqual(await row("api_00").locator(".share, .since, .reason").allInnerTexts().then((texts) => texts.map((text) => text.trim())), ["", "", "0 %"]);
   assert.match((await row("search").locator(".spark .failed").getAttribute("d")) ?? "", /^M/);
   await onFirstScreen("list", ["payments", "search", "stock"].map(row));
@@ -176,13 +178,13 @@ test("one click shows since when a circuit is down, why, and from which hosts", 
   const status = async () => (await cluster.request("GET", "/v1/circuits/payments?scope=shop")).circuit;
   const { started_at: start } = (await status()).incident;
   // A failed probe opens the circuit again. This time it stays open.
-  await page.locator(".body .badge.half_open").waitFor();
+  await row("payments").getByText("half-open, probes pass").waitFor();
   await cluster.request("PATCH", "/v1/circuits/payments/policy?scope=shop", { policy: { expiry: { ms: 3_600_000 } } });
   const prober = replicas[4];
   const { permits: [{ answer }] } = await prober.sync({ acquire: [{ name: nameOf("payments") }] });
   const probe = { name: nameOf("payments"), generation: answer.generation, permit_id: answer.permit_id };
   await prober.sync({ items: [{ ...probe, outcomes: ["failure"], reason: "the probe timed out" }] });
-  await page.locator(".body .badge.open").waitFor();
+  await row("payments").getByText(/^open for .* more$/).waitFor();
   assert.ok(Date.parse((await status()).opened_at) >= Date.parse(start) + 1_000);
   assert.equal(await row("payments").locator(".since small").textContent(), inTokyo(start));
 
@@ -194,7 +196,7 @@ test("one click shows since when a circuit is down, why, and from which hosts", 
   await page.locator(".plot .rejected").first().waitFor();
   await page.getByText("Times in GMT+9").waitFor();
   assert.equal(await page.getByLabel("Last").inputValue(), "300000", "the range fits the incident");
-  await titleIs("(1 open, 2 failing) payments - Brama");
+  await titleIs("(1 down, 2 failing) payments - Brama");
   assert.equal(await page.getByText("with curl").count(), 0, "only brama dev offers to report failures");
   await onFirstScreen("payments", [page.locator(".summary"), page.locator(".chart")]);
 });
@@ -217,10 +219,12 @@ test("one click shows the same for the circuits that are still closed", async ()
 
 test("a service shows its dependencies, and the fleet its clients", async () => {
   await page.getByRole("table", { name: "Services" }).getByRole("link", { name: "checkout" }).click();
-  await rows("Dependencies").first().filter({ hasText: /payments.*Open100 %/ }).waitFor();
+  await rows("Dependencies").first().filter({ hasText: /payments.*Down100 %/ }).waitFor();
   await rows("Dependencies").nth(1).filter({ hasText: "stock" }).locator(".badge.failing").waitFor();
   assert.equal(await rows("Replicas").first().locator("th").innerText(), "checkout-2", "the worst host comes first");
   assert.equal(await rows("Dependencies").count(), 7);
+  const calls = Number(await rows("Dependencies").first().locator('[data-label="Calls"]').innerText());
+  assert.ok(calls <= 34, "rejections are no calls");
   assert.equal(await rows("Replicas").count(), 3);
   await onFirstScreen("service", [rows("Dependencies").first()]);
 
@@ -237,7 +241,7 @@ test("a service shows its dependencies, and the fleet its clients", async () => 
   assert.equal(await page.locator("img").count(), 0);
 });
 
-test("a hidden tab counts the open circuits, and an incident that ends is listed", async () => {
+test("a hidden tab counts the circuits that are down, and an incident that ends is listed", async () => {
   await click("payments");
   await says("Why", "connection refused");
   // A browser without a window hides no tab.
@@ -247,7 +251,7 @@ test("a hidden tab counts the open circuits, and an incident that ends is listed
   };
   await page.evaluate(setHidden, true);
   await cluster.request("POST", "/v1/circuits/api_00/open?scope=shop", {});
-  await titleIs("(2 open, 2 failing) payments - Brama");
+  await titleIs("(2 down, 2 failing) payments - Brama");
   isPaymentsDown = false;
   for (const identifier of ["api_00", "payments"]) await cluster.request("POST", `/v1/circuits/${identifier}/reset?scope=shop`, {});
   await titleIs("(2 failing) payments - Brama");
@@ -270,8 +274,8 @@ test("after the recovery, a new visitor finds the incident in the list and on it
 
   await cluster.request("POST", "/v1/circuits/api_01/open?scope=shop", { reason: MARKUP });
   await page.goto(`${cluster.nodes[1].url}/incidents`);
-  await rows("Ongoing incidents").filter({ hasText: /api_01Open.*opened by hand: <img src=x>/ }).waitFor();
-  await rows("Ended incidents").first().filter({ hasText: /paymentsClosed.*connection refused/ }).waitFor();
+  await rows("Ongoing incidents").filter({ hasText: /api_01Down.*opened by hand: <img src=x>/ }).waitFor();
+  await rows("Ended incidents").first().filter({ hasText: /paymentsHealthy.*connection refused/ }).waitFor();
   await onFirstScreen("incidents", [rows("Ended incidents").first()]);
 });
 

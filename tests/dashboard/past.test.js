@@ -34,7 +34,7 @@ function replica(host) {
 }
 
 before(async () => {
-  [cluster, browser] = await Promise.all([Cluster.start(), startBrowser()]);
+  [cluster, browser] = await Promise.all([Cluster.start(undefined, { size: 1 }), startBrowser()]);
   await cluster.register(NAME, { policy: { min_reporters: 2, expiry: { ms: 500 } } });
   const [healthy, sick] = ["checkout-1", HOST].map(replica);
   const deadline = Date.now() + PATIENCE_MS;
@@ -60,13 +60,13 @@ after(async () => {
 });
 
 /** @param {string} at @param {object} [name] */
-const visit = (at, name = NAME) => page.goto(`${cluster.nodes[1].url}/circuit?${new URLSearchParams({ ...name, at })}`);
+const visit = (at, name = NAME) => page.goto(`${cluster.nodes[0].url}/circuit?${new URLSearchParams({ ...name, at })}`);
 
 /** A line of the summary. @param {string} label @param {string | RegExp} text */
 const says = (label, text) => page.locator(".summary div", { has: page.locator("dt", { hasText: label }) }).locator("dd", { hasText: text }).waitFor();
 
 test("the time of an event leads to that time, and back", async () => {
-  await page.goto(`${cluster.nodes[1].url}/circuit?${new URLSearchParams(NAME)}`);
+  await page.goto(`${cluster.nodes[0].url}/circuit?${new URLSearchParams(NAME)}`);
   await page.locator(".band .suspended").first().waitFor();
   const row = page.locator(".events > li", { hasText: "Suspended for" });
   await row.getByText(`${pauses.length} times since`).click();
@@ -110,7 +110,7 @@ test("a past suspension has its service and host, also without its client and it
 test("a chosen time is one of the browser's zone, and the node is asked for it", async () => {
   const name = { identifier: "new" };
   await cluster.register(name);
-  await page.goto(`${cluster.nodes[1].url}/circuit?${new URLSearchParams(name)}`);
+  await page.goto(`${cluster.nodes[0].url}/circuit?${new URLSearchParams(name)}`);
   await page.locator(".title .badge").waitFor();
   const at = Math.floor((Date.now() - WEEK_MS) / MINUTE_MS) * MINUTE_MS;
   const response = page.waitForResponse(async (each) => {
@@ -139,7 +139,7 @@ test("the state is that of the time, and not that of the present", async () => {
 
   await visit("<b>soon", name);
   await page.getByText('"<b>soon" is not a time').waitFor();
-  await page.locator(".title .badge.closed").waitFor();
+  await page.locator(".title .badge.healthy").waitFor();
   for (const at of ["2999-01-01T00:00:00Z", "1999-01-01T00:00:00Z"]) {
     await visit(at, name);
     await page.getByText("No node has the history of that time.").waitFor();

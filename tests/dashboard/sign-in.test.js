@@ -121,7 +121,7 @@ test("the page says who is signed in, and offers only what the token allows", as
   await page.getByRole("link", { name: "shop_db" }).waitFor();
   const enabled = () => page.locator("main button:enabled:not([aria-pressed])").allInnerTexts();
   assert.deepEqual(await enabled(), []);
-  assert.equal(await page.title(), "(1 open) Brama");
+  assert.equal(await page.title(), "(1 down) Brama");
   await keepPicture(page, "observer");
   await page.getByRole("link", { name: "shop_db" }).click();
   await page.getByText("opened by hand", { exact: true }).waitFor();

@@ -4,17 +4,16 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { commandIn } from "../../crates/node/assets/dashboard/commands.js";
-import { conditionOf, shownFigures } from "../../crates/node/assets/dashboard/condition.js";
 import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
 import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
 import { Model } from "../../crates/node/assets/dashboard/model.js";
 import { changeText, changesIn, eventChangeText, originText } from "../../crates/node/assets/dashboard/policy.js";
 import { problemsOf } from "../../crates/node/assets/dashboard/problems.js";
 import { RecentEvents, repeats } from "../../crates/node/assets/dashboard/recent-events.js";
-import { admits, failures, happened, meaning, sheddingOf, stretches } from "../../crates/node/assets/dashboard/state.js";
+import { detail, failures, happened, meaning, stretches } from "../../crates/node/assets/dashboard/state.js";
 import { suspectText, suspectsOf, suspensions } from "../../crates/node/assets/dashboard/suspensions.js";
 import { fittingRange, marks, scale } from "../../crates/node/assets/dashboard/axes.js";
-import { failingSince, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
+import { callsIn, failingSince, shownFigures, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
 
 test("durations are written as they are read", () => {
   for (const [ms, text] of /** @type {[number, string][]} */ ([
@@ -74,6 +73,7 @@ test("a form sets options, and clears those that are empty", () => {
 /** @param {string} identifier @param {object} more @returns {any} */
 const circuit = (identifier, more = {}) => ({
   name: { identifier },
+  condition: "healthy",
   state: "closed",
   generation: 1,
   failure_count: 0,
@@ -96,7 +96,7 @@ const event = (identifier, type, more) => ({
   ...more,
 });
 
-const ALL = { search: "", scope: null, states: [] };
+const ALL = { search: "", scope: null, conditions: [], states: [] };
 const NOW = Date.parse("2026-12-17T14:05:02Z");
 
 test("events keep the circuits up to date", () => {
@@ -108,7 +108,7 @@ test("events keep the circuits up to date", () => {
 
   assert.equal(model.apply(event("c", "failure", { revision: 2, failure_count: 1, reason: "timeout" })), false);
   assert.equal(model.get({ identifier: "c" })?.failure_count, 1);
-  const opened = { revision: 3, generation: 2, new_state: "open", openings_in_a_row: 1, expires_at: "2026-12-17T14:04:22Z" };
+  const opened = { revision: 3, generation: 2, new_state: "open", condition: "down", openings_in_a_row: 1, expires_at: "2026-12-17T14:04:22Z" };
   model.apply(event("c", "circuit_opened", opened));
   assert.equal(names(), "c a b", "open circuits come first");
   const { state, expires_at: end, last_reason: reason } = model.get({ identifier: "c" }) ?? {};
@@ -119,8 +119,8 @@ test("events keep the circuits up to date", () => {
   assert.equal(model.apply(event("d", "registration", { revision: 4 })), true, "its policy is not known yet");
   model.apply(event("a", "connection_unregistered", { revision: 5, new_state: "unspecified" }));
   assert.equal(names(), "c b d");
-  assert.deepEqual(model.select(ALL, NOW).counts, { open: 1, half_open: 0, shedding: 0, failing: 0, closed: 2 });
-  assert.deepEqual(copy.select(ALL, NOW).counts, { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 3 }, "a copy does not change");
+  assert.deepEqual(model.select(ALL, NOW).counts, { down: 1, limited: 0, failing: 0, forced: 0, healthy: 2 });
+  assert.deepEqual(copy.select(ALL, NOW).counts, { down: 0, limited: 0, failing: 0, forced: 0, healthy: 3 }, "a copy does not change");
 });
 
 test("a mode decides about calls, and the state underneath goes on", () => {
@@ -133,7 +133,7 @@ test("a mode decides about calls, and the state underneath goes on", () => {
   const later = "2026-12-17T15:00:00Z";
   /** @param {string} mode @param {string | undefined} end */
   const to = (mode, end) => ({ mode: { previous: "normal", mode, ends_at: end } });
-  const forced = { revision: 2, new_state: "open", expires_at: later, reason: "maintenance", ...to("forced_open", later) };
+  const forced = { revision: 2, new_state: "open", expires_at: later, condition: "forced", reason: "maintenance", ...to("forced_open", later) };
   assert.equal(model.apply(event("b", "mode_changed", forced)), false);
   assert.deepEqual(status(), ["open", later, "forced_open", "closed"]);
 
@@ -145,7 +145,7 @@ test("a mode decides about calls, and the state underneath goes on", () => {
   model.apply(event("b", "mode_changed", { revision: 4, generation: 2, new_state: "closed", ...to("metrics_only", undefined) }));
   assert.deepEqual(status(), ["closed", undefined, "metrics_only", "open"]);
   const names = model.select(ALL, NOW).circuits.map(({ name }) => name.identifier);
-  assert.deepEqual(names, ["b", "a"], "circuits with a mode come before other closed ones");
+  assert.deepEqual(names, ["b", "a"], "circuits with a mode come before healthy ones");
 
   const end = "2026-12-17T14:30:00Z";
   model.apply(event("b", "mode_changed", { revision: 5, generation: 2, new_state: "open", expires_at: end, ...to("normal", undefined) }));
@@ -198,7 +198,7 @@ test("a search looks at names, scopes and metadata", () => {
   assert.deepEqual(found({ search: "stock growth" }), []);
   assert.deepEqual(found({ scope: "" }), ["mail"]);
   assert.deepEqual(found({ scope: "Shop" }), ["stock"]);
-  assert.deepEqual(found({ states: ["open"] }), []);
+  assert.deepEqual(found({ conditions: ["down"] }), []);
   assert.deepEqual(model.scopes(), ["", "Shop"]);
 });
 
@@ -229,11 +229,14 @@ const traffic = (share, more = {}) => (
   { calls_per_second: 10, failed_share: share, slow_share: 0, rejected_per_second: 0, calls: 300, failures: 300 * share, ...more }
 );
 
-test("closed circuits with failures come after the open ones, the worst first", () => {
+test("the worst condition comes first, and failing circuits are sorted by their share", () => {
   const model = new Model();
-  for (const identifier of ["a", "b", "c", "d", "e", "f"]) model.set(circuit(identifier));
-  model.set(circuit("g", { mode: { mode: "forced_closed" } }));
-  model.set(circuit("h", { state: "half_open" }));
+  for (const identifier of ["a", "b"]) model.set(circuit(identifier));
+  for (const identifier of ["c", "d", "e", "f"]) model.set(circuit(identifier, { condition: "failing" }));
+  model.set(circuit("g", { condition: "forced", state: "open", mode: { mode: "forced_open" } }));
+  model.set(circuit("h", { condition: "down", state: "half_open" }));
+  model.set(circuit("i", { condition: "limited", shedding: {} }));
+  model.set(circuit("j", { condition: "down", shedding: {} }));
   model.traffic = new Map([
     ["a", traffic(0)],
     ["b", traffic(0.003)],
@@ -242,14 +245,37 @@ test("closed circuits with failures come after the open ones, the worst first", 
     ["e", traffic(0.29)],
     ["f", traffic(0, { slow_share: 0.6 })],
   ]);
-  const names = (/** @type {Model} */ model) => model.select(ALL, NOW).circuits.map(({ name }) => name.identifier).join(" ");
-  assert.equal(names(model), "h f d e c b g a");
-  assert.deepEqual(model.counts(NOW), { open: 0, half_open: 1, shedding: 0, failing: 4, closed: 3 });
-  assert.deepEqual(model.select(ALL, NOW).counts, model.counts(NOW));
-  assert.equal(model.select({ ...ALL, states: ["failing"] }, NOW).circuits.length, 4);
+  const names = (/** @type {Model} */ model, query = {}) => model.select({ ...ALL, ...query }, NOW).circuits.map(({ name }) => name.identifier).join(" ");
+  assert.equal(names(model), "h j i f d e c g b a");
+  assert.deepEqual(model.counts, { down: 2, limited: 1, failing: 4, forced: 1, healthy: 2 });
+  assert.deepEqual(model.select(ALL, NOW).counts, model.counts);
+  assert.equal(names(model, { conditions: ["down", "forced"] }), "h j g");
+  assert.deepEqual(["open", "half_open", "shedding", "closed"].map((state) => names(model, { states: [state] })), ["g", "h", "j i", "b a"]);
   const copy = model.copy();
   model.traffic = new Map();
-  assert.deepEqual([names(model), names(copy)], ["h g a b c d e f", "h f d e c b g a"]);
+  assert.deepEqual([names(model), names(copy)], ["h j i c d e f g a b", "h j i f d e c g b a"]);
+});
+
+test("a condition that changes without an event comes from the node's list, unless an event is newer", () => {
+  const model = new Model();
+  for (const identifier of ["a", "b", "c"]) model.set(circuit(identifier));
+  model.set(circuit("d", { condition: "failing" }));
+  model.set(circuit("e", { condition: "down", state: "open" }));
+  const conditions = () => [..."abcde"].map((identifier) => model.get({ identifier })?.condition).join(" ");
+  model.apply(event("b", "success", { revision: 11 }));
+  model.apply(event("c", "configured", { revision: 12, subtype: "shedding_started", shedding: {}, condition: "down" }));
+  model.settle(["a", "b"].map((identifier) => circuit(identifier, { condition: "failing" })), 10);
+  assert.equal(conditions(), "failing failing down healthy down");
+  model.settle([circuit("c", { condition: "limited", shedding: {} })], 12);
+  assert.equal(conditions(), "healthy healthy limited healthy down");
+  assert.deepEqual(model.counts, model.select(ALL, NOW).counts);
+});
+
+test("a circuit of an older node stays in the list, and is read again when it closes", () => {
+  const model = new Model();
+  model.set(circuit("a", { condition: undefined, state: "open" }));
+  assert.equal(model.counts.down, 1);
+  assert.equal(model.apply(event("a", "circuit_closed", { revision: 2, generation: 2, previous_state: "open" })), true);
 });
 
 test("an incident lasts through failed probes", () => {
@@ -258,14 +284,14 @@ test("an incident lasts through failed probes", () => {
   const incident = { id: 2, started_at: "2026-12-17T14:00:00Z" };
   const after = (/** @type {string} */ type, /** @type {number} */ revision, /** @type {object} */ more) => {
     model.apply(event("a", type, { revision, generation: revision, ...more }));
-    return [model.get({ identifier: "a" })?.incident, model.counts(NOW)];
+    return [model.get({ identifier: "a" })?.incident, model.counts];
   };
-  assert.deepEqual(after("circuit_opened", 2, { new_state: "open", incident }), [incident, { open: 1, half_open: 0, shedding: 0, failing: 0, closed: 0 }]);
-  assert.deepEqual(after("circuit_half_opened", 3, { new_state: "half_open" }), [incident, { open: 0, half_open: 1, shedding: 0, failing: 0, closed: 0 }]);
+  assert.deepEqual(after("circuit_opened", 2, { new_state: "open", condition: "down", incident }), [incident, { down: 1, limited: 0, failing: 0, forced: 0, healthy: 0 }]);
+  assert.deepEqual(after("circuit_half_opened", 3, { new_state: "half_open" }), [incident, { down: 1, limited: 0, failing: 0, forced: 0, healthy: 0 }]);
   assert.deepEqual(after("circuit_opened", 4, { new_state: "open" })[0], incident);
   const ended = { ...incident, ended_at: "2026-12-17T14:03:00Z" };
-  assert.deepEqual(after("circuit_closed", 5, { incident: ended }), [undefined, { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 1 }]);
-  assert.deepEqual(after("connection_unregistered", 6, { new_state: "unspecified" })[1], { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 0 });
+  assert.deepEqual(after("circuit_closed", 5, { condition: "healthy", incident: ended }), [undefined, { down: 0, limited: 0, failing: 0, forced: 0, healthy: 1 }]);
+  assert.deepEqual(after("connection_unregistered", 6, { new_state: "unspecified" })[1], { down: 0, limited: 0, failing: 0, forced: 0, healthy: 0 });
 });
 
 test("failures begin where their share rises", () => {
@@ -302,12 +328,13 @@ test("figures do not mislead", () => {
   assert.deepEqual([5, 6].map((count) => failures(circuit("a", { failure_count: count, policy }))), ["5 of 5", "6"]);
 });
 
-test("the calls of an incident that has just ended do not make a circuit failing", () => {
-  const at = (/** @type {number} */ seconds) => new Date(1_000 * seconds).toISOString();
-  const after = (/** @type {number} */ failedAt, /** @type {number} */ now) => (
-    conditionOf(circuit("a", { registered_at: at(0), changed_at: at(100), last_failure_at: at(failedAt) }), traffic(0.3), 1_000 * now)
-  );
-  assert.deepEqual([after(95, 110), after(105, 110), after(95, 200)], ["closed", "failing", "failing"]);
+test("ignored calls have not succeeded", () => {
+  const series = { calls: [10], failures: [6], rejected: [0], ignored: [4] };
+  const time = new Date(NOW).toISOString();
+  const [{ recent }] = trafficIn({ header: { cluster_time: time }, circuits: [traffic(0.6, { series })], total: 1, incomplete: false, step_ms: 5_000 });
+  const periods = [{ from: time, successes: 0, failures: 6, slow: 0, ignored: 4, rejected: 0 }];
+  const history = callsIn({ from: time, to: time, step_ms: 60_000, periods, events: [], events_left_out: 0, gaps: [] });
+  for (const calls of [recent, history]) assert.deepEqual(calls?.periods.map(({ succeeded, ignored }) => [succeeded, ignored]), [[0, 4]]);
 });
 
 /** The time some seconds before `NOW`. @param {number} seconds */
@@ -330,8 +357,9 @@ test("the share of unsuccessful calls has the rejected ones, and begins with an 
     shownFigures(circuit("a", status), rejecting(isRejected), NOW)?.unsuccessful
   );
   assert.equal(share({}, (age) => age % 2 === 0), 0.5);
-  assert.equal(share({ state: "open", incident: { started_at: earlier(9) } }, (age) => age < 2), 1);
-  assert.equal(share({ state: "open", incident: { started_at: earlier(900) } }, () => true), 1);
+  assert.equal(share({ condition: "down", incident: { started_at: earlier(9) } }, (age) => age < 2), 1);
+  assert.equal(share({ condition: "down", incident: { started_at: earlier(900) } }, () => true), 1);
+  assert.equal(share({ condition: "limited", shedding: {}, admitted_share: 0.25 }, (age) => age % 2 === 0), 0.75, "the node's share counts");
   const ended = (/** @type {number} */ seconds) => ({ last_incident: { started_at: earlier(900), ended_at: earlier(seconds) } });
   assert.equal(share(ended(9), (age) => age >= 2), 0);
   assert.equal(share(ended(1), () => true), undefined, "no call after the end is known yet");
@@ -340,7 +368,7 @@ test("the share of unsuccessful calls has the rejected ones, and begins with an 
 test("an incident that has ended keeps its circuit near the top for an hour", () => {
   const model = new Model();
   for (const identifier of ["a", "b", "c", "d"]) model.set(circuit(identifier));
-  model.set(circuit("e", { shedding: { share: 0.1 } }));
+  model.set(circuit("e", { condition: "limited" }));
   const ended = (/** @type {number} */ seconds) => /** @type {any} */ ({ id: 1, started_at: earlier(9_000), ended_at: earlier(seconds) });
   model.remember({ name: { identifier: "b" }, incident: ended(3_700) });
   model.remember({ name: { identifier: "c" }, incident: ended(600) });
@@ -348,7 +376,6 @@ test("an incident that has ended keeps its circuit near the top for an hour", ()
   // The status of a node has no last incident.
   model.set(circuit("d", { revision: 3 }));
   assert.deepEqual(model.select(ALL, NOW).circuits.map(({ name }) => name.identifier), ["e", "d", "c", "a", "b"]);
-  assert.equal(model.counts(NOW).shedding, 1);
 });
 
 test("the chart shows when a circuit has shed calls", () => {
@@ -463,17 +490,26 @@ test("a form sets by hand only what the user has changed", () => {
   assert.deepEqual(changesIn(form, own, shown), { policy: { expiry: { ms: 20_000 } }, clear: [] });
 });
 
-test("the limit is shown beside the admitted share, and the traffic has the newer one", () => {
-  const shedding = { share: 0.45, cause: "overload", reason: "the dependency is overloaded", since: "2026-01-01T00:00:00Z" };
+test("the admitted share is the measured one, and the limit is beside it", () => {
+  const shedding = { share: 0.0001, cause: "overload", reason: "the dependency is overloaded", since: "2026-01-01T00:00:00Z" };
   const [queue, quota] = [{ total: 11.6, rate: 0 }, { total: 0.2, rate: 4.52 }];
-  assert.equal(admits(shedding), "admits 45 %, overload");
-  assert.equal(admits(shedding, queue), "admits 45 %, limit 12");
-  assert.equal(admits(shedding, quota), "admits 45 %, 4.5/s each");
-  assert.equal(admits({ ...shedding, cause: "outage" }, quota), "admits 45 %, outage");
-  const circuit = /** @type {import("../../crates/node/assets/dashboard/types.js").Circuit} */ ({ state: "closed", shedding, limit: queue });
-  assert.match(meaning(circuit, NOW), /overloaded\. The fleet may run about 12 calls at a time\.$/);
-  assert.match(meaning({ ...circuit, limit: quota }, NOW), /overloaded\. Each replica may begin 4\.5 calls a second\.$/);
-  assert.equal(sheddingOf(circuit, { shedding, limit: quota }).limit, quota);
-  assert.equal(sheddingOf(circuit, { shedding }).limit, undefined);
-  assert.equal(sheddingOf(circuit, { shedding: { ...shedding, since: "2025-01-01T00:00:00Z" }, limit: quota }).limit, queue);
+  const limited = (more = {}) => circuit("a", { condition: "limited", shedding, admitted_share: 0.45, ...more });
+  assert.equal(detail(limited(), NOW), "admits 45 %, overload");
+  assert.equal(detail(limited({ admitted_share: undefined }), NOW), "admits some, overload");
+  assert.equal(detail(limited({ limit: queue }), NOW), "admits 45 %, limit 12");
+  assert.equal(detail(limited({ limit: quota }), NOW), "admits 45 %, 4.5/s each");
+  assert.equal(detail(limited({ limit: quota, shedding: { ...shedding, cause: "outage" } }), NOW), "admits 45 %, outage");
+  assert.equal(detail(limited({ shedding: undefined }), NOW), "admits 45 %, ramp");
+  assert.match(meaning(limited({ limit: queue }), NOW), /^45 % of the calls pass.*overloaded\. The fleet may run about 12 calls at a time\.$/);
+  assert.match(meaning(limited({ limit: quota }), NOW), /overloaded\. Each replica may begin 4\.5 calls a second\.$/);
+  assert.equal(happened(event("a", "configured", { subtype: "shedding_started", shedding })), "Began to shed calls because of an overload");
+});
+
+test("silence is no recovery", () => {
+  const texts = (/** @type {string} */ condition) => {
+    const lifted = circuit("a", { condition, shedding: { share: 1, cause: "outage" } });
+    return `${detail(lifted, NOW)}. ${meaning(lifted, NOW)}`;
+  };
+  assert.match(texts("down"), /^no success since the outage\. No call has succeeded/);
+  assert.match(texts("limited"), /^recovers from an outage\. All calls pass again/);
 });

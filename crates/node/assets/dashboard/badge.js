@@ -1,12 +1,11 @@
 // The badge that shows how a circuit is doing.
 
-import { CONDITIONS } from "./condition.js";
 import { keyOf } from "./model.js";
-import { STATES } from "./state.js";
+import { CONDITIONS } from "./state.js";
 import { createContext, html, useContext, useEffect } from "./ui.js";
 
-/** @typedef {import("./condition.js").Condition} Condition */
-/** @typedef {import("./condition.js").Health} Health */
+/** @typedef {import("./types.js").Condition} Condition */
+/** @typedef {import("./model.js").Health} Health */
 /** @typedef {import("./types.js").CircuitName} CircuitName */
 
 /**
@@ -15,9 +14,8 @@ import { createContext, html, useContext, useEffect } from "./ui.js";
  */
 export const KnownHealth = createContext({});
 
-/** @param {{ condition: Condition }} props The badge of a failing circuit names its state. */
+/** @param {{ condition: Condition }} props */
 export function Badge({ condition }) {
-  if (condition === "failing") return html`<span class="badge closed failing" title="Closed, but calls do not succeed">${STATES.closed}</span>`;
   return html`<span class=${`badge ${condition}`}>${CONDITIONS[condition] ?? condition}</span>`;
 }
 

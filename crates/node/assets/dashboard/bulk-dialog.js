@@ -25,6 +25,9 @@ const ACTIONS = {
   configure: ["Change the policy", "Change the policy of"],
 };
 
+/** A command selects by state. These filters of the list do not mean `closed`. @type {Record<string, string[]>} */
+const STATES_OF = { down: ["open", "half_open"], forced: [], open: ["open"], half_open: ["half_open"] };
+
 /** The pause after an input before the circuits are counted again. */
 const INPUT_PAUSE_MS = 300;
 /** The number of circuits that the dialog lists. */
@@ -78,8 +81,7 @@ export function Bulk({ query, scopes, close }) {
     return { text: `${counted(changed, "circuit")} changed.${others}` };
   };
   const { search, scope } = query;
-  // A command selects by state, and not by traffic.
-  const states = query.states.map((state) => (state in STATES ? state : "closed"));
+  const states = [...query.conditions, ...query.states].flatMap((each) => STATES_OF[each] ?? ["closed"]);
   const words = search.split(/\s+/).filter(Boolean);
   const names = words.length > 0 ? `*${words.map(escaped).join("*")}*` : "";
   const options = scopes.map((each) => /** @type {[string, string]} */ ([`=${each}`, each === "" ? "No scope" : visible(each)]));
@@ -95,6 +97,8 @@ export function Bulk({ query, scopes, close }) {
         ${Object.entries(STATES).map(([state, text]) => html`
           <label><input type="checkbox" name="states" value=${state} defaultChecked=${states.some((each) => each === state)} /> ${text}</label>
         `)}
+        <label><input type="checkbox" name="forced" defaultChecked=${query.conditions.join() === "forced"} /> Only with a mode</label>
+        ${query.conditions.length > 0 && html`<small>A command selects by state and not by condition, so check the circuits below.</small>`}
       </fieldset>
       <${Select} name="action" label="Change" options=${Object.entries(ACTIONS).map(([each, [text]]) => [each, text])} value=${action} />
       ${action === "open" && html`<${Expiry} />`}
@@ -145,7 +149,7 @@ function Found({ circuits, count, matched, refused, isComplete, problem }) {
       <p role="status" class=${problem ? "problem" : ""}>${text}</p>
       ${circuits.length > 0 && html`
         <ul tabindex="0" aria-label="Circuits that would change">
-          ${circuits.map(({ name, state }) => html`<li><${Badge} condition=${healthOf(name)?.condition ?? state} /> <${Name} name=${name} /></li>`)}
+          ${circuits.map(({ name, condition }) => html`<li><${Badge} condition=${healthOf(name)?.condition ?? condition} /> <${Name} name=${name} /></li>`)}
           ${count > circuits.length && html`<li>and ${number(count - circuits.length)} more</li>`}
         </ul>
       `}

@@ -1,8 +1,8 @@
 // Draws the calls and the states of a circuit over time, with scale and legend.
 
 import { marks, scale } from "./axes.js";
-import { CONDITIONS } from "./condition.js";
 import { clock, counted, duration, number, rate, zone } from "./format.js";
+import { STATES } from "./state.js";
 import { suspectText } from "./suspensions.js";
 import { totalOf } from "./traffic.js";
 import { html } from "./ui.js";
@@ -11,7 +11,8 @@ import { html } from "./ui.js";
 /** @typedef {import("./suspensions.js").Suspension} Suspension */
 
 /**
- * @typedef {{ from: number, succeeded: number, slow: number, failed: number, rejected: number }} Period
+ * @typedef {{ from: number, succeeded: number, ignored: number, slow: number, failed: number,
+ *   rejected: number }} Period
  *
  * @typedef {{ from: number, to: number, step: number, periods: Period[] }} Calls Times are in
  *   milliseconds. `step` is the length of each period. Periods without calls may be missing.
@@ -27,16 +28,16 @@ const MIN_WIDTH = 4;
 const LABEL_SHARE = 0.13;
 
 /** The parts of a bar, from the bottom. */
-const OUTCOMES = /** @type {const} */ (["failed", "rejected", "slow", "succeeded"]);
+const OUTCOMES = /** @type {const} */ (["failed", "rejected", "slow", "succeeded", "ignored"]);
 
 /**
  * The calls of some periods in words.
  * @param {Period[]} periods
  */
 function callsText(periods) {
-  const [failed, rejected, slow, succeeded] = OUTCOMES.map((outcome) => periods.reduce((sum, period) => sum + period[outcome], 0));
-  const more = [slow > 0 && `${number(slow)} slow`, rejected > 0 && `${number(rejected)} rejected`];
-  return [counted(succeeded + slow + failed + rejected, "call"), `${number(failed)} failed`, ...more].filter(Boolean).join(", ");
+  const [failed, rejected, slow, succeeded, ignored] = OUTCOMES.map((outcome) => periods.reduce((sum, period) => sum + period[outcome], 0));
+  const more = [slow > 0 && `${number(slow)} slow`, ignored > 0 && `${number(ignored)} ignored`, rejected > 0 && `${number(rejected)} rejected`];
+  return [counted(succeeded + ignored + slow + failed, "call"), `${number(failed)} failed`, ...more].filter(Boolean).join(", ");
 }
 
 /**
@@ -72,11 +73,11 @@ export function Chart({ calls, stretches, suspensions, openings, at }) {
   };
   const replicas = new Set(suspended.map(({ client }) => client.session)).size;
   const text = `${callsText(periods)}, opened ${counted(openings, "time")}${replicas > 0 ? `, ${counted(replicas, "replica")} suspended` : ""}`;
-  const outcomes = OUTCOMES.toReversed().filter((outcome) => outcome !== "slow" || periods.some(({ slow }) => slow > 0));
+  const outcomes = OUTCOMES.toReversed().filter((outcome) => !["slow", "ignored"].includes(outcome) || periods.some((period) => period[outcome] > 0));
   const states = [...new Set(shownStretches.map(({ state }) => state))];
   return html`
     <figure class="chart">
-      <p class="unit">Calls ${unit}</p>
+      <p class="unit">Calls and rejections ${unit}</p>
       <div class="scale" aria-hidden="true">${[top, top / 2, 0].map((value) => html`<span>${rate(value)}</span>`)}</div>
       <svg class="plot" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label=${text}>
         ${[0, HEIGHT / 2, HEIGHT].map((y) => html`<line x1="0" x2=${WIDTH} y1=${y} y2=${y} />`)}
@@ -102,6 +103,6 @@ export function Chart({ calls, stretches, suspensions, openings, at }) {
 }
 
 /** @param {Stretch["state"]} state */
-function stateText(state) {
-  return state === "gap" ? "Not known" : CONDITIONS[state];
+export function stateText(state) {
+  return { ...STATES, shedding: "Shedding", gap: "Not known" }[state];
 }

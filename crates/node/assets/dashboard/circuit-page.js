@@ -2,7 +2,6 @@
 
 import { circuitPath } from "./api.js";
 import { Badge } from "./badge.js";
-import { conditionOf } from "./condition.js";
 import { Name } from "./dialog.js";
 import { Events } from "./events.js";
 import { FLEET_INTERVAL_MS } from "./fleet.js";
@@ -13,7 +12,7 @@ import { Past } from "./past.js";
 import { NEVER_OPENS, effectiveValues, originText } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { ActionButton } from "./rights.js";
-import { classFigures, failures, meaning, sheddingOf, windowFigures } from "./state.js";
+import { STATES, classFigures, failures, meaning, windowFigures } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { Callers, Incidents, Trouble, useStart } from "./trouble.js";
 import { html, useEffect, useMemo, useState } from "./ui.js";
@@ -65,15 +64,13 @@ function noEvents(isLoading) {
 
 /** @param {{ circuit: Circuit, events: CircuitEvent[], isLoading: boolean, now: number, isDev: boolean }} props */
 function Registered({ circuit, events, isLoading, now, isDev }) {
-  const { name, generation } = circuit;
+  const { name, generation, condition } = circuit;
   /** @type {{ data?: import("./types.js").TrafficList }} */
   const { data: list } = usePolled(() => circuitPath(name, "traffic", { with_series: true }), TRAFFIC_INTERVAL_MS, generation);
   const traffic = useMemo(() => list && trafficIn(list).at(0), [list]);
   /** @type {{ data?: import("./types.js").CallerList, problem?: string }} */
   const { data: callers, problem } = usePolled(() => circuitPath(name, "callers", { limit: REPLICAS }), FLEET_INTERVAL_MS);
   const incidents = useEndedIncidents(name, events);
-  const admitted = sheddingOf(circuit, traffic);
-  const condition = conditionOf(circuit, traffic, now);
   const isFailing = condition === "failing";
   const start = useStart(circuit, isFailing ? traffic : undefined);
   /** @type {["open" | "close" | "reset" | "force" | "release" | "policy" | "remove", string][]} */
@@ -89,7 +86,7 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   return html`
     <main>
       <div class="title"><h1><${Name} name=${name} /></h1><${Badge} condition=${condition} /></div>
-      <p class="meaning">${isFailing && !circuit.mode ? "The circuit is closed, but some calls do not succeed." : meaning({ ...circuit, ...admitted }, now)}</p>
+      <p class="meaning">${meaning(circuit, now)}</p>
       ${(list || circuit.incident) && html`<${Trouble} circuit=${circuit} traffic=${traffic} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />`}
       <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} clients=${callers?.failing} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
       <p class="actions">${actions.map(([kind, label]) => html`<${ActionButton} action=${{ kind, circuit }}>${label}<//>`)}</p>
@@ -137,6 +134,7 @@ function Figures({ circuit, now }) {
     at && html`<time datetime=${at} title=${at}>${clock(at)}</time> (${ago(now - Date.parse(at))})`;
   /** @type {[string, unknown][]} */
   const rows = [
+    ["State", STATES[circuit.state]],
     ["Reason for the mode", mode?.reason && html`<bdi>${mode.reason}</bdi>`],
     ["Mode set by", mode?.actor && html`<bdi>${visible(mode.actor)}</bdi>`],
     ["Failures in a row", failures(circuit)],
@@ -188,7 +186,7 @@ function Policy({ circuit }) {
         <thead><tr><th scope="col">Option</th><th scope="col">Value</th><th scope="col">From</th></tr></thead>
         <tbody>
           ${policy && effectiveValues(policy, policy.own).map(({ option, text }) => html`
-            <tr><th scope="row">${option.label}</th><td>${text}</td><td>${origin(option.name)}</td></tr>
+            <tr><th scope="row"><code>${option.name}</code> <small>${option.label}</small></th><td>${text}</td><td>${origin(option.name)}</td></tr>
           `)}
         </tbody>
       </table>

@@ -2,14 +2,13 @@
 
 import { circuitPage } from "./api.js";
 import { Badge } from "./badge.js";
-import { conditionOf, recentIncident, shownFigures } from "./condition.js";
 import { Name } from "./dialog.js";
 import { Share } from "./fleet.js";
 import { ago, clock, counted, percent, rate, roughly } from "./format.js";
 import { ActionButton } from "./rights.js";
 import { Sparkline } from "./sparkline.js";
-import { admits, failures, incidentCause, next, sheddingOf } from "./state.js";
-import { figuresOf } from "./traffic.js";
+import { detail, failures, incidentCause, recentIncident } from "./state.js";
+import { shownFigures } from "./traffic.js";
 import { useStart } from "./trouble.js";
 import { html, useMemo } from "./ui.js";
 
@@ -19,7 +18,7 @@ import { html, useMemo } from "./ui.js";
 
 /** The classes of the cells, with the names of their columns. */
 export const COLUMNS = Object.entries({
-  state: "State",
+  state: "Condition",
   name: "Circuit",
   reason: "Reason",
   since: "Since",
@@ -34,44 +33,44 @@ export const COLUMNS = Object.entries({
  *   Without `traffic`, `isKnown` says that the circuit has none.
  */
 export function Row({ circuit, traffic, isKnown, index, now }) {
-  const { name } = circuit;
-  const [kind, label] = actionFor(circuit);
-  const { shedding, limit } = sheddingOf(circuit, traffic);
-  const condition = conditionOf(circuit, traffic, now);
+  const { name, condition } = circuit;
+  const [kind, label] = actionFor(circuit) ?? [];
   const failing = condition === "failing";
   const figures = shownFigures(circuit, traffic, now);
   const { start, reason, hasEnded } = trouble(circuit, failing, useStart(circuit, failing ? traffic : undefined), now);
+  const rejected = figures?.rejected ? traffic?.rejected_per_second ?? 0 : 0;
   const recent = traffic?.recent;
   const sparkline = useMemo(() => recent && html`<${Sparkline} calls=${recent} />`, [recent?.to]);
   return html`
     <div role="row" aria-rowindex=${index + 2} class="row" style=${{ top: `calc(var(--row) * ${index})` }}>
       <span role="cell" class="state">
-        <${Badge} condition=${condition} /> <small>${next(circuit, now) || (shedding && admits(shedding, limit)) || note(circuit, failing ? figures : undefined, traffic) || (hasEnded && "incident ended")}</small>
+        <${Badge} condition=${condition} /> <small>${detail(circuit, now) || (failing && note(circuit, figures, traffic)) || (hasEnded && "incident ended")}</small>
       </span>
       <span role="cell" class="name"><a href=${circuitPage(name)}><${Name} name=${name} /></a></span>
       <span role="cell" class="reason" title=${reason}><bdi>${reason}</bdi></span>
       <span role="cell" class="since">
         ${start && html`${start.isEarlier && "> "}${ago(now - start.time)} ${!start.isEarlier && html`<small>${clock(start.time)}</small>`}`}
       </span>
-      <span role="cell" class="calls">${isKnown && html`<span>${rate(traffic ? figuresOf(traffic).perSecond : 0)}</span>`}</span>
+      <span role="cell" class="calls">
+        ${isKnown && html`<span>${rate(traffic?.calls_per_second ?? 0)}</span> <small>${rejected > 0 && `${rate(rejected)} rejected`}</small>`}
+      </span>
       <span role="cell" class="share">
-        ${figures && html`<${Share} share=${figures.unsuccessful} /> <small class=${figures.rejected > 0 ? "wide" : ""}>${parts(figures)}</small>`}
+        ${figures && html`<${Share} share=${figures.unsuccessful} /> <small>${figures.slow > 0 && `${percent(figures.slow)} slow`}</small>`}
       </span>
       <span role="cell" class="spark">${sparkline}</span>
-      <span role="cell" class="action">
-        <${ActionButton} aria-label=${`${label} ${name.identifier}`} action=${{ kind, circuit }}>${label}<//>
+      <span role="cell" class="action" onClickCapture=${focusName}>
+        ${kind && html`<${ActionButton} aria-label=${`${label} ${name.identifier}`} action=${{ kind, circuit }}>${label}<//>`}
       </span>
     </div>
   `;
 }
 
 /**
- * What the share of unsuccessful calls does not say.
- * @param {Figures} figures
+ * A dialog gives the focus back, but its button is gone if the circuit has become healthy.
+ * @param {MouseEvent} event
  */
-function parts({ rejected, slow }) {
-  if (rejected > 0) return `${percent(rejected)} rejected`;
-  return slow > 0 ? `${percent(slow)} slow` : "";
+function focusName({ target }) {
+  if (target instanceof HTMLButtonElement) target.closest(".row")?.querySelector("a")?.focus();
 }
 
 /**
@@ -97,25 +96,24 @@ function trouble(circuit, failing, start, now) {
 }
 
 /**
- * What there is to say about a closed circuit.
+ * What is wrong with a failing circuit.
  * @param {Circuit} circuit
- * @param {Figures | undefined} failing The figures, if the circuit is failing.
+ * @param {Figures} [figures]
  * @param {Traffic} [traffic]
  */
-function note(circuit, failing, traffic) {
+function note(circuit, figures, traffic) {
   if (traffic?.stopped_clients) return `${counted(traffic.stopped_clients, "host")} suspended`;
   if (circuit.failure_count > 0 && !traffic?.failures) return `${failures(circuit)} failed in a row`;
-  if (!failing) return "";
-  if (failing.slow > failing.unsuccessful) return "calls are slow";
-  return failing.failed > 0 ? "calls fail" : "calls were rejected";
+  return figures && figures.slow > figures.unsuccessful ? "closed, calls are slow" : "closed, calls fail";
 }
 
 /**
- * The most likely action, with its label.
+ * The most likely action, with its label. A healthy circuit needs none.
  * @param {Circuit} circuit
- * @returns {["release" | "open" | "close", string]}
+ * @returns {["release" | "open" | "close", string] | undefined}
  */
-function actionFor({ state, mode }) {
-  if (mode) return ["release", "End the mode..."];
-  return state === "closed" ? ["open", "Stop all calls..."] : ["close", "Allow calls..."];
+function actionFor({ condition }) {
+  if (condition === "healthy") return undefined;
+  if (condition === "forced") return ["release", "End the mode..."];
+  return condition === "down" ? ["close", "Allow calls..."] : ["open", "Stop all calls..."];
 }

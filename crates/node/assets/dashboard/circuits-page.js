@@ -5,16 +5,16 @@
 
 import { circuitPath, request } from "./api.js";
 import { COLUMNS, Row } from "./circuit-row.js";
-import { CONDITIONS, WORST_FIRST } from "./condition.js";
 import { number, visible } from "./format.js";
-import { keyOf } from "./model.js";
+import { LINKED_STATES, keyOf } from "./model.js";
 import { Paused } from "./poll.js";
 import { ActionButton } from "./rights.js";
+import { CONDITIONS, WORST_FIRST } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
-/** @typedef {import("./condition.js").Condition} Condition */
+/** @typedef {import("./types.js").Condition} Condition */
 /** @typedef {import("./model.js").Query} Query */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").CircuitName} CircuitName */
@@ -69,6 +69,9 @@ export function CircuitsPage({ live, update, now }) {
         </p>
       </div>
       <${Filters} query=${query} list=${list} change=${change} />
+      ${query.states.length > 0 && html`
+        <p class="note">This link selects circuits that are ${query.states.join(" or ").replace("_", "-")}. <button class="link" onClick=${() => change({ states: [] })}>Remove this filter</button></p>
+      `}
       ${list.total === 0 && html`<p class="note">No circuit matches. <button class="link" onClick=${() => change(ALL)}>Show all</button></p>`}
       <div role="table" aria-label="Circuits" aria-rowcount=${list.total + 1} class="circuits">
         <div role="rowgroup" class="head">
@@ -87,18 +90,24 @@ export function CircuitsPage({ live, update, now }) {
 }
 
 /** @type {Query} */
-const ALL = { search: "", scope: null, states: [] };
+const ALL = { search: "", scope: null, conditions: [], states: [] };
 
 /** @returns {Query} */
 function queryInUrl() {
   const url = new URLSearchParams(location.search);
-  const states = WORST_FIRST.filter((state) => url.getAll("state").includes(state));
-  return { search: url.get("search") ?? "", scope: url.get("scope"), states };
+  const states = url.getAll("state");
+  return {
+    search: url.get("search") ?? "",
+    scope: url.get("scope"),
+    // Links also have `state=failing`.
+    conditions: WORST_FIRST.filter((condition) => [...url.getAll("condition"), ...states].includes(condition)),
+    states: Object.keys(LINKED_STATES).filter((state) => states.includes(state)),
+  };
 }
 
 /** @param {Query} query */
-function urlOf({ search, scope, states }) {
-  const url = new URLSearchParams(states.map((state) => ["state", state]));
+function urlOf({ search, scope, conditions, states }) {
+  const url = new URLSearchParams([...conditions.map((condition) => ["condition", condition]), ...states.map((state) => ["state", state])]);
   if (search) url.set("search", search);
   if (scope !== null) url.set("scope", scope);
   return url.size > 0 ? `${ROOT}?${url}` : ROOT;
@@ -106,16 +115,14 @@ function urlOf({ search, scope, states }) {
 
 /** @param {{ query: Query, list: NonNullable<Update["list"]>, change: (changes: Partial<Query>) => void }} props */
 function Filters({ query, list, change }) {
-  const toggle = (/** @type {Condition} */ state) => {
-    const { states } = query;
-    change({ states: states.includes(state) ? states.filter((each) => each !== state) : [...states, state] });
+  const { conditions } = query;
+  const toggle = (/** @type {Condition} */ condition) => {
+    change({ conditions: conditions.includes(condition) ? conditions.filter((each) => each !== condition) : [...conditions, condition], states: [] });
   };
   const onScope = (/** @type {Event} */ { target }) => {
     const { value } = /** @type {HTMLSelectElement} */ (target);
     change({ scope: value === "all" ? null : value.slice(1) });
   };
-  // Only adaptive circuits shed.
-  const offered = WORST_FIRST.filter((state) => state !== "shedding" || list.counts[state] > 0 || query.states.includes(state));
   const scopeName = (/** @type {string} */ scope) => (scope === "" ? "No scope" : visible(scope));
   return html`
     <div class="filters">
@@ -129,10 +136,10 @@ function Filters({ query, list, change }) {
           ${list.scopes.map((scope) => html`<option value=${`=${scope}`} selected=${query.scope === scope}>${scopeName(scope)}</option>`)}
         </select>
       `}
-      <span role="group" aria-label="State" class="states">
-        ${offered.map((state) => html`
-          <button aria-pressed=${query.states.includes(state)} onClick=${() => toggle(state)}>
-            <span class=${`badge ${list.counts[state] > 0 ? state : `${state} none`}`}>${CONDITIONS[state]}</span> <span class="count">${number(list.counts[state])}</span>
+      <span role="group" aria-label="Condition" class="states">
+        ${WORST_FIRST.map((condition) => html`
+          <button aria-pressed=${conditions.includes(condition)} onClick=${() => toggle(condition)}>
+            <span class=${`badge ${condition} ${list.counts[condition] > 0 ? "" : "none"}`}>${CONDITIONS[condition]}</span> <span class="count">${number(list.counts[condition])}</span>
           </button>
         `)}
       </span>
@@ -224,8 +231,7 @@ function moveFocus(event) {
   if (!step || !row || !row.parentElement) return;
   event.preventDefault();
   const index = Number(row.getAttribute("aria-rowindex")) + step;
-  const selector = event.target instanceof HTMLButtonElement ? "button" : "a";
-  /** @type {HTMLElement | null} */
-  const target = row.parentElement.querySelector(`[aria-rowindex="${index}"] ${selector}`);
+  const next = row.parentElement.querySelector(`[aria-rowindex="${index}"]`);
+  const target = (event.target instanceof HTMLButtonElement && next?.querySelector("button")) || next?.querySelector("a");
   target?.focus();
 }

@@ -2,11 +2,11 @@
 
 import { circuitPage } from "./api.js";
 import { Badge, useHealth } from "./badge.js";
-import { WORST_FIRST } from "./condition.js";
 import { Name } from "./dialog.js";
 import { CALL_COLUMNS, FLEET_INTERVAL_MS, Missing, RECENT, Services, Share, hostName, marked, serviceLink, serviceText, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, visible } from "./format.js";
 import { usePolled } from "./poll.js";
+import { WORST_FIRST } from "./state.js";
 import { table } from "./table.js";
 import { html, useEffect, useMemo, useState } from "./ui.js";
 
@@ -102,13 +102,13 @@ function Replicas({ list, showAll, withService }) {
 /** @param {import("./types.js").DependencyList} props */
 function Dependencies({ dependencies, total }) {
   const healthOf = useHealth(dependencies.map(({ name }) => name));
-  const place = (/** @type {import("./types.js").Dependency} */ { name }) => WORST_FIRST.indexOf(healthOf(name)?.condition ?? "closed");
+  const place = (/** @type {import("./types.js").Dependency} */ { name }) => WORST_FIRST.indexOf(healthOf(name)?.condition ?? "healthy");
   return html`
     <section>
       <h2>Dependencies</h2>
       ${table("Dependencies", [
         ["Circuit", ({ name }) => html`<a href=${circuitPage(name)}><${Name} name=${name} /></a>`],
-        ["State", ({ name, state }) => (state === "unspecified" ? "not registered" : healthOf(name)?.condition && html`<${Badge} condition=${healthOf(name)?.condition} />`)],
+        ["Condition", ({ name, state }) => (state === "unspecified" ? "not registered" : healthOf(name)?.condition && html`<${Badge} condition=${healthOf(name)?.condition} />`)],
         ["Unsuccessful now, all services", ({ name }) => {
           const share = healthOf(name)?.unsuccessful;
           return share === undefined ? null : html`<${Share} share=${share} />`;

@@ -131,9 +131,9 @@ function Defaults({ config }) {
         ${configured > (idle ?? 0) && ` Those that an operator has configured stay for ${duration(configured)}.`}
         ${limits && ` The cluster holds up to ${number(limits.max_circuits)} circuits.`}
       </p>
-      <table>
+      <table class="policy">
         <thead><tr><th scope="col">Option</th><th scope="col">Value</th><th scope="col">From</th></tr></thead>
-        <tbody>${effectiveValues(policy, own).map(({ option, text }) => html`<tr><th scope="row">${option.label}</th><td>${text}</td><td><bdi>${originText(config.origins, option.name)}</bdi></td></tr>`)}</tbody>
+        <tbody>${effectiveValues(policy, own).map(({ option, text }) => html`<tr><th scope="row"><code>${option.name}</code> <small>${option.label}</small></th><td>${text}</td><td><bdi>${originText(config.origins, option.name)}</bdi></td></tr>`)}</tbody>
       </table>
       <p><${ActionButton} action=${{ kind: "defaults", policy, own }}>Change policy...<//></p>
     </section>

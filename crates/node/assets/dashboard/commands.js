@@ -57,6 +57,7 @@ function selectorIn(form) {
     ...(scope !== "all" && { scope: escaped(scope.slice(1)) }),
     ...(metadata.length > 0 && { metadata: Object.fromEntries(metadata) }),
     ...(states.length > 0 && { states }),
+    ...(form.has("forced") && { modes: ["forced_open", "forced_closed", "metrics_only"] }),
   };
 }
 

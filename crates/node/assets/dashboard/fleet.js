@@ -2,7 +2,7 @@
 
 import { number, percent, visible } from "./format.js";
 import { table } from "./table.js";
-import { FAILING_SHARE } from "./traffic.js";
+import { NOTABLE_SHARE } from "./traffic.js";
 import { html } from "./ui.js";
 import { browserPath } from "./urls.js";
 
@@ -14,7 +14,7 @@ import { browserPath } from "./urls.js";
 export const FLEET_INTERVAL_MS = 5_000;
 
 /** What the figures of `RecentCalls` cover. */
-export const RECENT = "Calls are those of this minute and the one before. Unsuccessful ones failed or were rejected.";
+export const RECENT = "The figures cover this minute and the one before. Unsuccessful means failed or rejected.";
 
 /** From this share of unsuccessful calls on, it is red. */
 const SEVERE_SHARE = 0.2;
@@ -25,12 +25,12 @@ const SEVERE_SHARE = 0.2;
  */
 export const CALL_COLUMNS = [
   ["Unsuccessful", ({ recent }) => (allCalls(recent) > 0 ? html`<${Share} share=${unsuccessfulShare(recent)} />` : null)],
-  ["Calls", ({ recent }) => number(allCalls(recent))],
+  ["Calls", ({ recent }) => number(recent?.calls ?? 0)],
   ["Failed", ({ recent }) => number(recent?.failures ?? 0)],
   ["Rejected", ({ recent }) => number(recent?.rejected ?? 0)],
 ];
 
-/** @param {RecentCalls} [recent] */
+/** The made and the rejected calls. @param {RecentCalls} [recent] */
 function allCalls(recent) {
   return recent ? recent.calls + recent.rejected : 0;
 }
@@ -41,7 +41,7 @@ function unsuccessfulShare(recent) {
 }
 
 /**
- * Rows by their share of unsuccessful calls, after the suspects. Equal ones keep their order.
+ * Rows by their share of unsuccessful calls, after the suspended ones. Equal ones keep their order.
  * @template {{ recent?: RecentCalls, suspect?: boolean }} T
  * @param {T[]} rows
  */
@@ -56,7 +56,7 @@ export function worstFirst(rows) {
  */
 export function Share({ share }) {
   const weight = share >= SEVERE_SHARE ? "problem" : "caution";
-  return html`<span class=${share >= FAILING_SHARE ? `portion ${weight}` : ""}>${percent(share)}</span>`;
+  return html`<span class=${share >= NOTABLE_SHARE ? `portion ${weight}` : ""}>${percent(share)}</span>`;
 }
 
 /**

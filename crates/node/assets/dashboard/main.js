@@ -5,7 +5,6 @@ import { CircuitPage } from "./circuit-page.js";
 import { CircuitsPage } from "./circuits-page.js";
 import { ClientsPage, ServicePage } from "./clients-page.js";
 import { ClusterPage } from "./cluster-page.js";
-import { CONDITIONS, WORST_FIRST } from "./condition.js";
 import { ActionDialog } from "./dialogs.js";
 import { serviceText } from "./fleet.js";
 import { clock, counted, number } from "./format.js";
@@ -15,6 +14,7 @@ import { Paused } from "./poll.js";
 import { STALLED } from "./problems.js";
 import { Actions } from "./rights.js";
 import { SignedIn, SignIn, useSession } from "./sign-in.js";
+import { WORST_FIRST } from "./state.js";
 import { html, render, useEffect, useMemo, useState } from "./ui.js";
 import { navigate, nodePath, ROOT } from "./urls.js";
 
@@ -45,13 +45,13 @@ function setTitle(change) {
 }
 
 /**
- * What people should see also while the tab is in the background: `2 open, 1 failing`.
+ * What people should see also while the tab is in the background: `2 down, 1 failing`.
  * @param {Update} update
  */
 function alarmText({ connection, counts, problems }) {
   if (connection.status === "lost") return connection.needsToken ? "signed out" : "no connection";
-  const unhealthy = WORST_FIRST.filter((condition) => condition !== "closed" && counts[condition] > 0);
-  const parts = unhealthy.map((condition) => `${number(counts[condition])} ${CONDITIONS[condition].toLowerCase()}`);
+  const unhealthy = WORST_FIRST.filter((condition) => condition !== "healthy" && counts[condition] > 0);
+  const parts = unhealthy.map((condition) => `${number(counts[condition])} ${condition}`);
   if (problems.length > 0) parts.push(counted(problems.length, "warning"));
   return parts.join(", ");
 }

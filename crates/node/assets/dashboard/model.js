@@ -2,32 +2,52 @@
 //
 // Circuits are replaced, never changed, so a copy of the table is a snapshot.
 
-import { conditionOf, recentIncident, shownFigures } from "./condition.js";
-import { HEALTHY, currentFigures, rank } from "./traffic.js";
+import { CONDITIONS, recentIncident } from "./state.js";
+import { NOTABLE_SHARE, shownFigures } from "./traffic.js";
 
-/** @typedef {import("./condition.js").Condition} Condition */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
 /** @typedef {import("./types.js").CircuitName} CircuitName */
+/** @typedef {import("./types.js").Condition} Condition */
 /** @typedef {import("./types.js").State} State */
 
 /**
  * @typedef Query
  * @property {string} search Words that the name, the scope or the metadata contain.
  * @property {string | null} scope Only circuits of this scope; `""`: without one; `null`: all.
- * @property {Condition[]} states Only circuits in these conditions; empty: all.
+ * @property {Condition[]} conditions Only circuits in these conditions.
+ * @property {string[]} states Also those in these `LINKED_STATES`. Both empty: all.
  *
  * @typedef {Record<Condition, number>} Counts
  *
+ * @typedef {{ condition: Condition, unsuccessful?: number }} Health With the current share of unsuccessful calls.
+ *
  * @typedef Selected
- * @property {Circuit[]} circuits Open ones first, then half-open ones, then closed ones. Of the closed
- *   ones, those that shed come first, then the failing ones, those with a recent incident, those with
- *   a few failed calls, and those with a mode.
+ * @property {Circuit[]} circuits The worst condition first. Failing ones are sorted by their share
+ *   of bad calls. Of the healthy ones, those with a recent incident come first, and then those with
+ *   a few failed calls.
  * @property {Counts} counts The circuits in each condition, whatever conditions the query selects.
  *
  * @typedef {{ circuit: Circuit, text: string }} Entry `text` is what a search looks at.
  */
+
+/**
+ * What the parameter `state` of a link selects.
+ * @type {Record<string, (circuit: Circuit) => boolean>}
+ */
+export const LINKED_STATES = {
+  open: ({ state }) => state === "open",
+  half_open: ({ state }) => state === "half_open",
+  shedding: ({ shedding, mode }) => shedding !== undefined && !mode,
+  closed: ({ state, condition }) => state === "closed" && (condition === "healthy" || condition === "forced"),
+};
+
+/** The shares between the groups of failing circuits. Rows with about the same share keep their places. */
+const RANK_SHARES = [0.5, 0.2, 0.05, NOTABLE_SHARE, 0];
+
+/** @returns {Counts} */
+const noCircuits = () => ({ down: 0, limited: 0, failing: 0, forced: 0, healthy: 0 });
 
 /**
  * A name as a key. Names have no control characters.
@@ -42,52 +62,24 @@ export class Model {
   #entries = new Map();
   /** @type {Entry[]} By scope, then by identifier. */
   #sorted = [];
-  /** @type {Record<State, number>} */
-  #counts = { open: 0, half_open: 0, closed: 0 };
-  /** The keys of the circuits that shed calls. @type {Set<string>} */
-  #shedding = new Set();
+  #counts = noCircuits();
   /** The traffic of the circuits with the most failures, by key. @type {Map<string, Traffic>} */
   traffic = new Map();
 
-  /**
-   * The number of circuits in each condition.
-   * @param {number} now Cluster time, in milliseconds.
-   * @returns {Counts}
-   */
-  counts(now) {
-    const counts = { ...this.#counts, shedding: 0, failing: 0 };
-    for (const { condition } of this.#assess(now).values()) {
-      counts.closed -= 1;
-      counts[condition] += 1;
-    }
-    return counts;
+  /** The number of circuits in each condition. */
+  get counts() {
+    return { ...this.#counts };
   }
 
   /**
    * `undefined`: the circuit is not registered.
    * @param {CircuitName} name
    * @param {number} now Cluster time, in milliseconds.
-   * @returns {import("./condition.js").Health | undefined}
+   * @returns {Health | undefined}
    */
   health(name, now) {
     const [circuit, traffic] = [this.get(name), this.traffic.get(keyOf(name))];
-    return circuit && { condition: conditionOf(circuit, traffic, now), unsuccessful: shownFigures(circuit, traffic, now)?.unsuccessful };
-  }
-
-  /**
-   * The conditions and ranks of the closed circuits that have traffic or shed calls.
-   * @param {number} now
-   */
-  #assess(now) {
-    /** @type {Map<Entry, { condition: Condition, rank: number }>} */
-    const found = new Map();
-    for (const key of [...this.traffic.keys(), ...this.#shedding]) {
-      const [entry, traffic] = [this.#entries.get(key), this.traffic.get(key)];
-      if (entry?.circuit.state !== "closed") continue;
-      const place = traffic ? rank(currentFigures(entry.circuit, traffic, now)) : HEALTHY;
-      found.set(entry, { condition: conditionOf(entry.circuit, traffic, now), rank: place });
-    }
-    return found;
+    return circuit && { condition: circuit.condition, unsuccessful: shownFigures(circuit, traffic, now)?.unsuccessful };
   }
 
   get size() {
@@ -103,7 +95,6 @@ export class Model {
       copy.#sorted.push(copied);
     }
     copy.#counts = { ...this.#counts };
-    copy.#shedding = new Set(this.#shedding);
     copy.traffic = this.traffic;
     return copy;
   }
@@ -118,12 +109,12 @@ export class Model {
    * @param {Circuit} circuit
    */
   set(circuit) {
+    // During an upgrade, a node of another version can answer.
+    if (!Object.hasOwn(CONDITIONS, circuit.condition)) circuit = { ...circuit, condition: assumedCondition(circuit) };
     const entry = this.#entries.get(keyOf(circuit.name));
-    this.#counts[circuit.state] += 1;
-    if (circuit.shedding) this.#shedding.add(keyOf(circuit.name));
-    else this.#shedding.delete(keyOf(circuit.name));
+    this.#counts[circuit.condition] += 1;
     if (entry) {
-      this.#counts[entry.circuit.state] -= 1;
+      this.#counts[entry.circuit.condition] -= 1;
       if (entry.circuit.metadata !== circuit.metadata) entry.text = searchText(circuit);
       // A node does not send the last incident with a circuit.
       entry.circuit = { last_incident: entry.circuit.last_incident, ...circuit };
@@ -133,6 +124,22 @@ export class Model {
     this.#entries.set(keyOf(circuit.name), added);
     // Snapshots are sorted already: then this is the end.
     this.#sorted.splice(this.#position(circuit.name), 0, added);
+  }
+
+  /**
+   * Takes from a node what changes without an event. A newer event wins.
+   * @param {Circuit[]} unhealthy All closed circuits without a mode that are not healthy.
+   * @param {number} revision The node has listed them at this revision or later.
+   */
+  settle(unhealthy, revision) {
+    const listed = new Map(unhealthy.map((circuit) => [keyOf(circuit.name), circuit]));
+    for (const [key, { circuit }] of this.#entries) {
+      const found = listed.get(key);
+      const isSettled = !found && (circuit.condition === "healthy" || circuit.state !== "closed" || circuit.mode);
+      if (isSettled || (circuit.condition_revision ?? circuit.revision) > revision) continue;
+      const { condition = "healthy", admitted_share: share, shedding, limit } = found ?? {};
+      this.set({ ...circuit, condition, condition_revision: revision, admitted_share: share, shedding, limit });
+    }
   }
 
   /**
@@ -148,9 +155,8 @@ export class Model {
   delete(name) {
     const circuit = this.get(name);
     if (!circuit) return;
-    this.#counts[circuit.state] -= 1;
+    this.#counts[circuit.condition] -= 1;
     this.#entries.delete(keyOf(name));
-    this.#shedding.delete(keyOf(name));
     this.#sorted.splice(this.#position(name), 1);
   }
 
@@ -168,7 +174,10 @@ export class Model {
     const circuit = this.get(event.name);
     if (circuit && event.revision <= circuit.revision) return false;
     this.set(changed(circuit ?? unknown(event.name), event));
-    return !circuit || (event.type === "configured" && !event.shedding) || event.type === "registration";
+    const hasPolicy = (event.type === "configured" && !event.shedding) || event.type === "registration";
+    // The condition of an event does not cover a ramp. An older node sends none.
+    const lacksCondition = event.condition ? event.ramp_ends_at : (event.previous_state === "closed") !== (event.new_state === "closed");
+    return !circuit || hasPolicy || Boolean(lacksCondition);
   }
 
   /**
@@ -177,31 +186,33 @@ export class Model {
    * @param {number} now Cluster time, in milliseconds.
    * @returns {Selected}
    */
-  select({ search, scope, states }, now) {
+  select({ search, scope, conditions, states }, now) {
     const words = search.toLowerCase().split(/\s+/).filter(Boolean);
-    const assessed = this.#assess(now);
-    const counts = { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 0 };
+    const counts = noCircuits();
     const group = () => /** @type {Circuit[]} */ ([]);
-    const groups = { open: group(), half_open: group(), shedding: group(), recovered: group(), stray: group(), mode: group(), healthy: group() };
-    const failingByRank = Array.from({ length: HEALTHY }, group);
-    for (const entry of this.#sorted) {
-      const { circuit, text } = entry;
+    const groups = { down: group(), limited: group(), forced: group(), recovered: group(), stray: group(), healthy: group() };
+    const failingByRank = RANK_SHARES.map(group);
+    const badShare = (/** @type {Circuit} */ circuit) => {
+      const figures = shownFigures(circuit, this.traffic.get(keyOf(circuit.name)), now);
+      return figures ? figures.unsuccessful + figures.slow : 0;
+    };
+    for (const { circuit, text } of this.#sorted) {
       const inScope = scope === null || scope === (circuit.name.scope ?? "");
       if (!inScope || !words.every((word) => text.includes(word))) continue;
-      const { condition, rank } = assessed.get(entry) ?? { condition: circuit.state, rank: HEALTHY };
+      const { condition } = circuit;
       counts[condition] += 1;
-      if (states.length > 0 && !states.includes(condition)) continue;
-      if (condition === "failing") failingByRank[rank].push(circuit);
-      else if (condition !== "closed") groups[condition]?.push(circuit);
+      const isSelected = conditions.includes(condition) || states.some((state) => LINKED_STATES[state](circuit));
+      if (!isSelected && conditions.length + states.length > 0) continue;
+      if (condition === "failing") failingByRank[RANK_SHARES.findIndex((share) => badShare(circuit) >= share)].push(circuit);
+      else if (condition !== "healthy") groups[condition].push(circuit);
       else if (recentIncident(circuit, now)) groups.recovered.push(circuit);
-      else if (rank < HEALTHY) groups.stray.push(circuit);
-      else groups[circuit.mode ? "mode" : "healthy"].push(circuit);
+      else groups[badShare(circuit) > 0 ? "stray" : "healthy"].push(circuit);
     }
-    const { open, half_open: halfOpen, shedding, recovered, stray, mode, healthy } = groups;
+    const { down, limited, forced, recovered, stray, healthy } = groups;
     // The times of a node have one format and one zone, so they sort as text.
     const endOf = (/** @type {Circuit} */ circuit) => circuit.last_incident?.ended_at ?? "";
     recovered.sort((a, b) => Number(endOf(a) < endOf(b)) - Number(endOf(a) > endOf(b)));
-    return { circuits: open.concat(halfOpen, shedding, ...failingByRank, recovered, stray, mode, healthy), counts };
+    return { circuits: down.concat(limited, ...failingByRank, forced, recovered, stray, healthy), counts };
   }
 
   /** The scopes of all circuits, sorted; `""` if some have none. */
@@ -224,6 +235,17 @@ export class Model {
     }
     return from;
   }
+}
+
+/**
+ * For a circuit whose node names no condition that this page knows.
+ * @param {Circuit} circuit
+ * @returns {Condition}
+ */
+function assumedCondition({ mode, state, shedding }) {
+  if (mode) return "forced";
+  if (state !== "closed") return "down";
+  return shedding ? "limited" : "healthy";
 }
 
 /** @param {Circuit} circuit */
@@ -249,6 +271,7 @@ function isBefore(one, other) {
 function unknown(name) {
   return {
     name,
+    condition: "healthy",
     state: "closed",
     generation: 0,
     failure_count: 0,
@@ -270,11 +293,13 @@ function changed(circuit, event) {
   const after = {
     ...circuit,
     revision: event.revision,
+    condition_revision: circuit.condition_revision ?? circuit.revision,
     generation: event.generation,
     failure_count: event.failure_count,
     openings_in_a_row: event.openings_in_a_row,
     last_reason: event.reason ?? circuit.last_reason,
   };
+  if (event.condition) Object.assign(after, { condition: event.condition, condition_revision: event.revision, admitted_share: undefined });
   if (event.incident) after.incident = event.incident.ended_at ? undefined : event.incident;
   // An event has no limit, and the last one belongs to another share.
   if (event.shedding) return { ...after, limit: undefined, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };

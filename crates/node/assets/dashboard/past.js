@@ -2,8 +2,7 @@
 
 import { circuitPage, circuitPath } from "./api.js";
 import { RANGES } from "./axes.js";
-import { Chart } from "./chart.js";
-import { CONDITIONS } from "./condition.js";
+import { Chart, stateText } from "./chart.js";
 import { Name } from "./dialog.js";
 import { EventText, Events, TimeLink } from "./events.js";
 import { FLEET_INTERVAL_MS } from "./fleet.js";
@@ -134,7 +133,7 @@ function Summary({ name, at, end, states, suspended, events }) {
   const hasIncident = state !== undefined && state !== "gap" && state !== "closed";
   /** @type {[string, unknown][]} */
   const rows = [
-    ["State", state === "gap" ? "Not known" : state ? CONDITIONS[state] : "Not registered, or not known"],
+    ["State", state ? stateText(state) : "Not registered, or not known"],
     ["Suspended", near.length > 0 && html`${named}${near.length > NAMED && `and ${near.length - NAMED} more`}`],
     ["Last change", change && html`<${TimeLink} name=${name} time=${change.time} /> <${EventText} event=${change} />${change.reason && html`: <bdi>${change.reason}</bdi>`}`],
   ];

@@ -12,7 +12,8 @@ const HEIGHT = 100;
  * @type {[string, (period: Period) => number][]}
  */
 const LAYERS = [
-  ["succeeded", totalOf],
+  ["ignored", totalOf],
+  ["succeeded", (period) => totalOf(period) - period.ignored],
   ["rejected", ({ failed, rejected }) => failed + rejected],
   ["failed", ({ failed }) => failed],
 ];

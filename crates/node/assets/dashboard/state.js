@@ -1,4 +1,4 @@
-// Describes the state of a circuit, and its events, in words.
+// Describes the condition and the state of a circuit, and its events, in words.
 
 import { clock, counted, number, percent, rate, roughly, visible } from "./format.js";
 import { NEVER_OPENS } from "./policy.js";
@@ -6,12 +6,21 @@ import { NEVER_OPENS } from "./policy.js";
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
 /** @typedef {import("./types.js").CircuitHistory} CircuitHistory */
+/** @typedef {import("./types.js").Condition} Condition */
 /** @typedef {import("./types.js").DecidingRule} DecidingRule */
 /** @typedef {import("./types.js").Mode} Mode */
 /** @typedef {import("./types.js").ModeStatus} ModeStatus */
 /** @typedef {import("./types.js").RunningLimit} RunningLimit */
 /** @typedef {import("./types.js").Shedding} Shedding */
 /** @typedef {import("./types.js").State} State */
+
+/** The worst first. @type {Record<Condition, string>} */
+export const CONDITIONS = { down: "Down", limited: "Limited", failing: "Failing", forced: "Forced", healthy: "Healthy" };
+
+export const WORST_FIRST = /** @type {Condition[]} */ (Object.keys(CONDITIONS));
+
+/** How long the list and the page of a circuit point to an incident that has ended. */
+export const REMEMBERED_MS = 3_600_000;
 
 /** @type {Record<State, string>} */
 export const STATES = { open: "Open", half_open: "Half-open", closed: "Closed" };
@@ -25,42 +34,39 @@ export const MODES = {
 };
 
 /**
- * What happens next without further calls, in a few words.
+ * What decides about the calls, in a few words. Empty: all calls pass as usual.
  * @param {Circuit} circuit
  * @param {number} now Cluster time, in milliseconds.
  */
-export function next({ state, expires_at, mode }, now) {
-  if (mode) {
-    const kind = mode.mode === "metrics_only" ? "metrics only" : "forced";
-    return mode.ends_at ? `${kind}, ends in ${roughly(Date.parse(mode.ends_at) - now)}` : kind;
-  }
-  if (state === "half_open") return "probes pass";
-  if (state === "closed") return "";
-  if (!expires_at) return "until closed by hand";
-  return `half-opens in ${roughly(Date.parse(expires_at) - now)}`;
+export function detail(circuit, now) {
+  const { condition, state, expires_at, mode } = circuit;
+  if (mode) return MODES[mode.mode].toLowerCase() + (mode.ends_at ? ` for ${roughly(Date.parse(mode.ends_at) - now)}` : "");
+  if (state === "half_open") return "half-open, probes pass";
+  if (state === "open") return expires_at ? `open for ${roughly(Date.parse(expires_at) - now)} more` : "open until closed by hand";
+  return condition === "down" || condition === "limited" ? admits(circuit) : "";
 }
 
 /**
- * What a circuit admits. The traffic has the newer share and limit, because most changes have no event.
- * @param {Pick<Circuit, "shedding" | "limit">} circuit
- * @param {{ shedding?: Shedding, limit?: RunningLimit }} [traffic]
- * @returns {Pick<Circuit, "shedding" | "limit">}
+ * The measured share and its cause: `admits 45 %, overload`. The limit of an overload takes the
+ * place of that word, because a row has no room for both: `admits 45 %, limit 12`.
+ * @param {Circuit} circuit
  */
-export function sheddingOf(circuit, traffic) {
-  const { shedding, limit } = circuit.shedding && traffic?.shedding?.since === circuit.shedding.since ? traffic : circuit;
-  return { shedding, limit };
+function admits({ condition, shedding, limit, admitted_share: share }) {
+  if (shedding && shedding.share >= 1) return condition === "down" ? "no success since the outage" : `recovers from an ${shedding.cause}`;
+  const part = `admits ${share === undefined ? "some" : percent(share)}`;
+  if (!limit || shedding?.cause !== "overload") return `${part}, ${shedding?.cause ?? "ramp"}`;
+  return `${part}, ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : `limit ${number(fleetCalls(limit))}`}`;
 }
 
 /**
- * The share and its cause: `admits 45 %, overload`. The limit of an overload takes the place of that
- * word, because a row has no room for both: `admits 45 %, limit 12`.
- * @param {Shedding} shedding
- * @param {RunningLimit} [limit]
+ * The last incident of a circuit that has none now, if it has ended not long ago.
+ * @param {Circuit} circuit
+ * @param {number} now Cluster time, in milliseconds.
  */
-export function admits({ share, cause }, limit) {
-  if (share >= 1) return `recovers from an ${cause}`;
-  if (!limit || cause !== "overload") return `admits ${percent(share)}, ${cause}`;
-  return `admits ${percent(share)}, ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : `limit ${number(fleetCalls(limit))}`}`;
+export function recentIncident({ incident, last_incident: last }, now) {
+  if (incident || !last?.ended_at) return undefined;
+  const endedAt = Date.parse(last.ended_at);
+  return now - endedAt < REMEMBERED_MS ? { incident: last, endedAt, lastedMs: endedAt - Date.parse(last.started_at) } : undefined;
 }
 
 /**
@@ -79,13 +85,16 @@ function limitMeaning(limit) {
 }
 
 /**
+ * @param {Circuit} circuit
  * @param {Shedding} shedding
- * @param {RunningLimit} [limit]
  */
-function sheddingMeaning({ share, reason, capacity }, limit) {
+function sheddingMeaning({ condition, limit, admitted_share: admitted }, { share, reason, capacity }) {
+  if (share >= 1 && condition === "down") return "No call has succeeded since the outage began. All calls pass, and the first success ends the incident.";
   if (share >= 1) return "All calls pass again. The incident ends if that lasts for some seconds.";
+  const passes = `${admitted === undefined ? "Only some" : percent(admitted)} of the calls pass, because ${reason}.`;
+  if (condition === "down") return `${passes} They show when it is back.`;
   const answers = capacity === undefined ? "" : ` It answered about ${counted(capacity, "call")} a second.`;
-  return `${percent(share)} of the calls pass, because ${reason}.${answers}${limit ? limitMeaning(limit) : ""}`;
+  return `${passes}${answers}${limit ? limitMeaning(limit) : ""}`;
 }
 
 /**
@@ -100,26 +109,24 @@ export function failures({ failure_count, policy }) {
 }
 
 /**
- * What the state means for calls.
+ * What the condition and the state mean for calls.
  * @param {Circuit} circuit
  * @param {number} now Cluster time, in milliseconds.
  */
 export function meaning(circuit, now) {
   const { state, expires_at, policy, probes_in_flight, probe_successes, ramp_ends_at: ramp } = circuit;
-  const { mode, shedding, limit } = circuit;
-  if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it ${admits(shedding, limit)}.` : "");
-  if (shedding) return sheddingMeaning(shedding, limit);
-  if (state === "closed") {
-    const isRising = ramp && Date.parse(ramp) > now;
-    return isRising ? `A rising share of the calls passes, and all of them from ${clock(ramp)} on.` : "All calls pass.";
-  }
+  const { condition, mode, shedding } = circuit;
+  if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it would shed calls because of an ${shedding.cause}.` : "");
+  if (shedding) return sheddingMeaning(circuit, shedding);
+  if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
+  if (state === "closed") return condition === "failing" ? "The circuit is closed, but calls fail or are slow, or replicas are suspended." : "All calls pass.";
   if (state === "open") {
     const end = expires_at && `It half-opens in ${roughly(Date.parse(expires_at) - now)}, at ${clock(expires_at)}.`;
-    return `No call passes. ${end ?? "It stays open until somebody closes it."}`;
+    return `The circuit is open, so no call passes. ${end ?? "It stays open until somebody closes it."}`;
   }
   const needed = Number(policy?.half_open_successes ?? 1);
   return (
-    `Only probes pass: ${counted(probes_in_flight, "probe")} in progress, ${probe_successes} of ${needed} ` +
+    `The circuit is half-open, so only probes pass: ${counted(probes_in_flight, "probe")} in progress, ${probe_successes} of ${needed} ` +
     "successful ones that close the circuit."
   );
 }
@@ -210,7 +217,7 @@ export function happened(event) {
   if (event.shedding) {
     const { shadow, subtype, shedding } = event;
     const change = subtype === "shedding_started" ? "Began to shed calls" : "Sheds calls";
-    const text = subtype === "shedding_ended" ? "No longer sheds calls" : `${change}: ${admits(shedding)}`;
+    const text = subtype === "shedding_ended" ? "No longer sheds calls" : `${change} because of an ${shedding.cause}`;
     return shadow ? `Without the mode: ${text}` : text;
   }
   switch (type) {

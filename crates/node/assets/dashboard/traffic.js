@@ -1,4 +1,4 @@
-// What the recent calls say about a circuit: whether it is failing, how badly, and since when.
+// The recent calls of a circuit as figures, and since when they fail.
 
 /** @typedef {import("./chart.js").Calls} Calls */
 /** @typedef {import("./chart.js").Period} Period */
@@ -12,9 +12,8 @@
  *
  * @typedef {{ time: number, isEarlier: boolean }} Start `isEarlier`: it began at `time` or before.
  *
- * @typedef Figures What the callers of a circuit get.
- * @property {number} perSecond All calls, also the rejected ones.
- * @property {number} unsuccessful The share of these that failed or were rejected.
+ * @typedef Figures What the callers of a circuit get, as shares of the made and the rejected calls.
+ * @property {number} unsuccessful The share that failed or was rejected.
  * @property {number} failed The share that failed.
  * @property {number} rejected The share that was rejected.
  * @property {number} slow The share that was slow.
@@ -23,12 +22,8 @@
 
 /** The pause between two requests for traffic. */
 export const TRAFFIC_INTERVAL_MS = 2_500;
-/** From this share of unsuccessful or slow calls on, a circuit is failing. */
-export const FAILING_SHARE = 0.01;
-/** The shares between the ranks. Rows with about the same share then keep their places. */
-const RANK_SHARES = [0.5, 0.2, 0.05, FAILING_SHARE];
-/** The rank of a circuit without failures. */
-export const HEALTHY = RANK_SHARES.length + 1;
+/** From this share of unsuccessful calls on, it is worth a look. */
+export const NOTABLE_SHARE = 0.01;
 /** How long a call counts in the figures: 30 seconds, a step, and the pause between requests. */
 const WINDOW_MS = 40_000;
 /** The time that the figures of a node cover. */
@@ -49,8 +44,8 @@ export function trafficIn({ header, circuits, step_ms: step }) {
     if (!series) return figures;
     const from = (Math.floor(to / step) - series.calls.length + 1) * step;
     const periods = series.calls.map((calls, i) => {
-      const failed = series.failures[i];
-      return { from: from + i * step, succeeded: calls - failed, slow: 0, failed, rejected: series.rejected[i] };
+      const [failed, ignored] = [series.failures[i], series.ignored?.[i] ?? 0];
+      return { from: from + i * step, succeeded: Math.max(0, calls - failed - ignored), ignored, slow: 0, failed, rejected: series.rejected[i] };
     });
     return { ...figures, recent: { from, to, step, periods: periods.filter((period) => totalOf(period) > 0) } };
   });
@@ -63,17 +58,17 @@ export function trafficIn({ header, circuits, step_ms: step }) {
  */
 export function callsIn({ from, to, step_ms: step, periods }) {
   const converted = periods.map(({ from, successes, ignored, slow, failures, rejected }) => (
-    { from: Date.parse(from), succeeded: successes + ignored, slow, failed: failures, rejected }
+    { from: Date.parse(from), succeeded: successes, ignored, slow, failed: failures, rejected }
   ));
   return { from: Date.parse(from), to: Date.parse(to), step, periods: converted };
 }
 
 /**
- * All calls of a period, also the rejected ones.
+ * The made and the rejected calls of a period.
  * @param {Period} period
  */
-export function totalOf({ succeeded, slow, failed, rejected }) {
-  return succeeded + slow + failed + rejected;
+export function totalOf({ succeeded, ignored, slow, failed, rejected }) {
+  return succeeded + ignored + slow + failed + rejected;
 }
 
 /**
@@ -82,7 +77,7 @@ export function totalOf({ succeeded, slow, failed, rejected }) {
  * @returns {Figures}
  */
 export function figuresOf({ calls_per_second: made, rejected_per_second: rejected, failed_share: failed, slow_share: slow }) {
-  return { perSecond: made + rejected, ...shares(made + rejected, made * failed, rejected, made * slow) };
+  return shares(made + rejected, made * failed, rejected, made * slow);
 }
 
 /**
@@ -92,7 +87,8 @@ export function figuresOf({ calls_per_second: made, rejected_per_second: rejecte
  * @param {number} slow
  */
 function shares(all, failed, rejected, slow) {
-  const share = (/** @type {number} */ part) => (part > 0 ? part / all : 0);
+  // Without the rounding, all calls can add up to less than 1.
+  const share = (/** @type {number} */ part) => (part > 0 ? Number((part / all).toPrecision(12)) : 0);
   return { unsuccessful: share(failed + rejected), failed: share(failed), rejected: share(rejected), slow: share(slow) };
 }
 
@@ -115,7 +111,7 @@ export function changedAt({ incident, last_incident: last, changed_at: changed, 
  * @param {number} now Cluster time, in milliseconds.
  * @returns {Figures}
  */
-export function currentFigures(circuit, traffic, now) {
+function currentFigures(circuit, traffic, now) {
   const [whole, changed, calls] = [figuresOf(traffic), changedAt(circuit, now), traffic.recent];
   if (changed === undefined || !calls || calls.to - changed > FIGURES_MS + REPORT_DELAY_MS) return whole;
   const after = calls.periods.filter(({ from }) => from >= changed + REPORT_DELAY_MS);
@@ -126,27 +122,27 @@ export function currentFigures(circuit, traffic, now) {
   const [all, rejected] = [sum(totalOf), sum(({ rejected }) => rejected)];
   // The series has no slow calls.
   const slow = (all - rejected) * traffic.slow_share;
-  return { perSecond: whole.perSecond, ...shares(all, sum(({ failed }) => failed), rejected, slow), since: after.length > 0 ? changed : undefined };
+  return { ...shares(all, sum(({ failed }) => failed), rejected, slow), since: after.length > 0 ? changed : undefined };
 }
 
 /**
- * The place of a closed circuit in the list: 0 for the worst ones, up to `HEALTHY`.
- * @param {Figures} figures
+ * The figures to show. `undefined`: there are no calls, or the circuit has recovered and the figures
+ * still have the calls of its incident.
+ * @param {Circuit} circuit
+ * @param {Traffic | undefined} traffic
+ * @param {number} now Cluster time, in milliseconds.
+ * @returns {Figures | undefined}
  */
-export function rank({ unsuccessful, rejected, slow }) {
-  const found = RANK_SHARES.findIndex((share) => unsuccessful + slow >= share);
-  if (found >= 0) return found;
-  // A closed circuit rejects the calls of a suspect, which is one replica of many.
-  if (rejected > 0) return RANK_SHARES.length - 1;
-  return unsuccessful > 0 ? RANK_SHARES.length : HEALTHY;
-}
-
-/**
- * Whether an operator should look at a closed circuit with these figures.
- * @param {Figures} figures
- */
-export function isFailing(figures) {
-  return rank(figures) < RANK_SHARES.length;
+export function shownFigures(circuit, traffic, now) {
+  if (!traffic || traffic.calls_per_second + traffic.rejected_per_second === 0) return undefined;
+  const figures = currentFigures(circuit, traffic, now);
+  const isOutdated = circuit.condition === "healthy" && changedAt(circuit, now) !== undefined;
+  if (isOutdated && figures.unsuccessful + figures.slow >= NOTABLE_SHARE) return undefined;
+  const admitted = circuit.shedding && circuit.admitted_share;
+  if (admitted === undefined || figures.rejected === 1) return figures;
+  // The page has the admitted share beside these figures, so both must add up.
+  const factor = admitted / (1 - figures.rejected);
+  return { ...figures, ...shares(1, Math.min(admitted, factor * figures.failed), 1 - admitted, factor * figures.slow) };
 }
 
 /**
@@ -158,8 +154,7 @@ export function isFailing(figures) {
  */
 export function failingSince({ from, to, step, periods }, traffic) {
   const { unsuccessful, slow } = figuresOf(traffic);
-  const current = unsuccessful + slow;
-  const isBad = (/** @type {Period} */ period) => 1 - period.succeeded / totalOf(period) >= current / 4;
+  const isBad = (/** @type {Period} */ period) => (period.slow + period.failed + period.rejected) / totalOf(period) > (unsuccessful + slow) / 4;
   let time = to;
   for (const period of periods.filter(isBad).reverse()) {
     if (time - (period.from + step) > MAX_PAUSE_MS) break;

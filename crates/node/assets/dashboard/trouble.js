@@ -1,14 +1,13 @@
 // What is wrong with a circuit: since when, why, and for which replicas.
 
 import { circuitPath } from "./api.js";
-import { recentIncident, shownFigures } from "./condition.js";
 import { TimeLink } from "./events.js";
 import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
-import { incidentCause, ruleFigures } from "./state.js";
+import { incidentCause, recentIncident, ruleFigures } from "./state.js";
 import { table } from "./table.js";
-import { callsIn, changedAt, failingSince, figuresOf } from "./traffic.js";
+import { callsIn, changedAt, failingSince, shownFigures } from "./traffic.js";
 import { html, useEffect, useState } from "./ui.js";
 
 /** @typedef {import("./traffic.js").Start} Start */
@@ -100,9 +99,10 @@ function hosts({ failing, total_failing: count, total }) {
  * @param {number} now
  */
 function trafficText(circuit, traffic, now) {
-  if (!traffic || figuresOf(traffic).perSecond === 0) return "No calls in the last 30 seconds";
-  const calls = `${rate(figuresOf(traffic).perSecond)} calls a second`;
+  const { calls_per_second: made = 0, rejected_per_second: refused = 0 } = traffic ?? {};
+  if (made + refused === 0) return "No calls in the last 30 seconds";
   const figures = shownFigures(circuit, traffic, now);
+  const calls = `${rate(made)} calls${figures?.rejected ? ` and ${rate(refused)} rejected ones` : ""} a second`;
   if (!figures) return `${calls}. None has failed since ${clock(changedAt(circuit, now) ?? now)}`;
   const { unsuccessful, failed, rejected, slow, since } = figures;
   const outcome = rejected > 0 ? `unsuccessful (${percent(failed)} failed, ${percent(rejected)} rejected)` : "failed";
@@ -127,7 +127,7 @@ export function Callers({ callers, problem }) {
           ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`],
         ], worstFirst(callers.failing))}
         ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
-        ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspended replica has stopped calling, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
+        ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspended replica rejects its calls, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
       </section>
     `}
     <section>

@@ -6,6 +6,8 @@
  *
  * @typedef {"closed" | "open" | "half_open"} State
  *
+ * @typedef {"down" | "limited" | "failing" | "forced" | "healthy"} Condition
+ *
  * @typedef {"normal" | "forced_open" | "forced_closed" | "metrics_only"} Mode
  *
  * @typedef {{ ms?: number, never?: boolean }} Expiry
@@ -34,6 +36,10 @@
  *
  * @typedef Circuit
  * @property {CircuitName} name
+ * @property {Condition} condition
+ * @property {number} [condition_revision] The revision at which `condition` was known to hold, if
+ *   that is not `revision`. The dashboard adds it.
+ * @property {number} [admitted_share] It is measured, unlike the share of `shedding`.
  * @property {State} state
  * @property {number} generation
  * @property {number} failure_count
@@ -107,6 +113,7 @@
  * @property {Incident} [incident] The incident that begins or ends with this event.
  * @property {string} [subtype] The name of an event that has no type of its own.
  * @property {Shedding} [shedding]
+ * @property {Condition} [condition] That of the circuit afterwards, if the event changes it.
  * @property {string[]} [suspects] Their sessions.
  * @property {SuspectClient[]} [suspect_clients] Events of older versions lack them.
  * @property {boolean} [verified] Whether a node has verified `actor` and `origin`.
@@ -147,9 +154,8 @@
  * @property {number} rejected_per_second
  * @property {number} calls
  * @property {number} failures
- * @property {{ calls: number[], failures: number[], rejected: number[] }} [series] The oldest first.
- * @property {Shedding} [shedding]
- * @property {RunningLimit} [limit]
+ * @property {{ calls: number[], failures: number[], rejected: number[], ignored?: number[] }} [series]
+ *   The oldest first.
  * @property {number} [stopped_clients]
  *
  * @typedef {{ header: Header, circuits: CircuitTraffic[], total: number, incomplete: boolean,

@@ -7,12 +7,12 @@
 // tab -> worker: `Request`      worker -> tab: `Update`
 
 import { problemOf, readCircuit, request, RequestError, send } from "./api.js";
-import { REMEMBERED_MS } from "./condition.js";
 import { readEvents } from "./event-stream.js";
 import { keyOf, Model } from "./model.js";
 import { problemsOf } from "./problems.js";
 import { RecentEvents } from "./recent-events.js";
-import { figuresOf, isFailing, TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
+import { REMEMBERED_MS } from "./state.js";
+import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -45,7 +45,7 @@ import { figuresOf, isFailing, TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.
  * @property {Connection} connection
  * @property {import("./model.js").Counts} counts Of all circuits, also while the tab is hidden or paused.
  * @property {import("./problems.js").Problem[]} problems
- * @property {Map<string, import("./condition.js").Health>} [health] That of `names`, by key.
+ * @property {Map<string, import("./model.js").Health>} [health] That of `names`, by key.
  * @property {{ first: number, total: number, circuits: Circuit[], counts: import("./model.js").Counts,
  *   scopes: string[], registered: number, traffic: (import("./traffic.js").Traffic | undefined)[],
  *   hasAllTraffic: boolean }} [list] `traffic` has an element for each of `circuits`.
@@ -59,6 +59,8 @@ const UPDATE_INTERVAL_MS = 50;
 const SILENCE_MS = 12_000;
 /** The number of circuits whose traffic is read with its series, and the most without it. */
 const [TRAFFIC_SERIES, TRAFFIC_FIGURES] = [100, 1_000];
+/** The circuits whose condition can change without an event. */
+const UNHEALTHY = "/v1/circuits?selector.states=closed&conditions=down&conditions=limited&conditions=failing&consistency=local&page_size=1000";
 const MAX_RETRY_MS = 5_000;
 /** The pause between two requests for the status of all nodes, and for traffic that only titles show. */
 const SLOW_INTERVAL_MS = 10_000;
@@ -143,6 +145,7 @@ class Tab {
     }
     this.#request = request;
     follow();
+    followConditions();
     followTraffic();
     followProblems();
     updateShown();
@@ -155,8 +158,8 @@ class Tab {
    */
   update(isRequested) {
     const { view, names, visible, paused } = this.#request;
-    const counts = model.counts(clusterTime());
-    const title = `${Object.values({ ...counts, closed: 0 })} ${problems.length} ${connection.status}`;
+    const { counts } = model;
+    const title = `${Object.values({ ...counts, healthy: 0 })} ${problems.length} ${connection.status}`;
     // Of a hidden tab, people see only the title.
     if (!tabs.has(this) || (!visible && title === this.#title)) return;
     this.#title = title;
@@ -359,6 +362,7 @@ async function watch(onSynced) {
           setConnection({ status: "live", problem: undefined, needsToken: false, ...clock(event.data.synced.time) });
           resume(event.data.synced.cluster_id);
           readIncidents();
+          followConditions();
           followTraffic();
           followProblems();
           onSynced();
@@ -446,8 +450,23 @@ function repeated(read, intervalMs) {
   };
 }
 
+const followConditions = repeated(readConditions, TRAFFIC_INTERVAL_MS);
 const followTraffic = repeated(readTraffic, TRAFFIC_INTERVAL_MS);
 const followProblems = repeated(readProblems, SLOW_INTERVAL_MS);
+
+async function readConditions() {
+  const asked = model;
+  let page = await request("GET", UNHEALTHY);
+  const { circuits, header } = page;
+  while (page.next_page_token) {
+    // Thousands of failing circuits must not keep the node busy.
+    if (page.circuits.length > MAX_REFRESHES) await sleep(TRAFFIC_INTERVAL_MS);
+    page = await request("GET", `${UNHEALTHY}&page_token=${encodeURIComponent(page.next_page_token)}`);
+    circuits.push(...page.circuits);
+  }
+  asked.settle(circuits, header.revision);
+  updateTabs();
+}
 
 async function readProblems() {
   problems = problemsOf((await request("GET", "/v1/nodes")).nodes);
@@ -467,8 +486,8 @@ async function readTraffic() {
   const list = await request("GET", `/v1/traffic?limit=${TRAFFIC_SERIES}&with_series=true`);
   const first = trafficIn(list);
   hasAllTraffic = list.total <= first.length;
-  const hasMoreFailing = !hasAllTraffic && isFailing(figuresOf(first[first.length - 1]));
-  const more = hasMoreFailing ? trafficIn(await request("GET", `/v1/traffic?limit=${TRAFFIC_FIGURES}`)) : [];
+  const hasMoreFailing = !hasAllTraffic && model.counts.failing > first.filter(({ name }) => model.get(name)?.condition === "failing").length;
+  const more = hasMoreFailing ? trafficIn(await request("GET", `/v1/traffic?conditions=failing&limit=${TRAFFIC_FIGURES}`)) : [];
   model.traffic = new Map([...more, ...first].map((traffic) => [keyOf(traffic.name), traffic]));
   updateTabs();
 }

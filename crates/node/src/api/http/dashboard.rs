@@ -51,7 +51,6 @@ const FILES: &[(&str, &str)] = files!(
     "clients-page.js"
     "cluster-page.js"
     "commands.js"
-    "condition.js"
     "dialog.js"
     "dialogs.js"
     "event-stream.js"
