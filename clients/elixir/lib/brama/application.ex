@@ -26,9 +26,10 @@ defmodule Brama.Application do
       Stalls,
       Telemetry,
       Callers,
-      Brama.RejectionLog,
       group(:subscriptions, [registry, {DynamicSupervisor, name: Brama.Subscriptions}]),
-      group(:circuits, [{DynamicSupervisor, name: Brama.Circuits}, Brama.ConnectionManager])
+      group(:circuits, [{DynamicSupervisor, name: Brama.Circuits}, Brama.ConnectionManager]),
+      # It stops before the circuits, because it takes the end of one for the end of its rejections.
+      Brama.RejectionLog
     ]
 
     children = if Settings.get().standalone, do: local, else: local ++ [Cluster]
