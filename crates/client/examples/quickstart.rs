@@ -94,12 +94,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         registered.created
     );
 
-    // State changes of the circuit from now on.
+    // When the fleet begins and ends to reject calls, from now on.
     let mut events = client
         .subscribe(
             Subscription::new()
                 .circuit(payments.name().clone())
-                .event("state_change")
+                .event("condition_change")
                 .filter_with(|event| event.generation > 0)
                 .from(From::Now),
         )

@@ -79,6 +79,7 @@ pub mod testing;
 pub use brama_core::bulk::BulkAction;
 pub use brama_core::circuit::StateName;
 pub use brama_core::command::{Caller, ClientName, IfExists, PermitId};
+pub use brama_core::condition::Condition;
 pub use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };

@@ -108,38 +108,36 @@ async fn a_circuit_is_logged_and_exported_when_it_opens_and_closes() {
         fail(&circuit).await;
     }
     cluster.settle().await;
-    assert_eq!(
-        (lines("opens", "is open").len(), gauge(circuit.name())),
-        (1, Some(2.0))
-    );
+    let counts = || {
+        ["rejects calls (open): the circuit is open", "admits calls again"]
+            .map(|text| lines("shop / opens", text).len())
+    };
+    assert_eq!((counts(), gauge(circuit.name())), ([0, 0], Some(2.0)));
+    fail(&circuit).await;
+    assert_eq!(counts(), [1, 0]);
 
     // The dependency is still down: this is no news.
     cluster.set_state(&circuit, StateName::HalfOpen).await.unwrap();
     assert_eq!(gauge(circuit.name()), Some(1.0));
     fail(&circuit).await;
     cluster.settle().await;
-    assert_eq!(
-        (lines("opens", "is open").len(), gauge(circuit.name())),
-        (1, Some(2.0))
-    );
-    assert!(lines("opens", "closed again").is_empty());
+    fail(&circuit).await;
+    assert_eq!((counts(), gauge(circuit.name())), ([1, 0], Some(2.0)));
 
     cluster.set_state(&circuit, StateName::Closed).await.unwrap();
-    assert_eq!(
-        (lines("opens", "closed again").len(), gauge(circuit.name())),
-        (1, Some(0.0))
-    );
+    assert_eq!((counts(), gauge(circuit.name())), ([1, 1], Some(0.0)));
     cluster.set_state(&circuit, StateName::Open).await.unwrap();
-    assert_eq!(
-        (lines("opens", "is open").len(), gauge(circuit.name())),
-        (2, Some(2.0))
-    );
+    fail(&circuit).await;
+    assert_eq!((counts(), gauge(circuit.name())), ([1, 1], Some(2.0)));
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    assert_eq!(counts(), [2, 1], "the line is delayed, and needs no call");
     assert!(lines("", "SECRET").is_empty());
 
     // A series does not show the state of a circuit that nobody uses.
     circuit.unregister(None).await.unwrap();
     cluster.settle().await;
     assert_eq!(gauge(circuit.name()), Some(0.0));
+    assert_eq!(lines("opens", "is not registered any more").len(), 1);
     circuit.register(Policy::new()).await.unwrap();
     cluster.set_state(&circuit, StateName::Open).await.unwrap();
     assert_eq!(gauge(circuit.name()), Some(2.0));
@@ -167,14 +165,35 @@ async fn decisions_without_the_cluster_are_logged_once() {
         for _ in 0..3 {
             assert!(circuit.try_acquire().await.is_err());
         }
-        assert_eq!(lines("", "without the cluster").len(), period);
-        let open = lines("alone", "decided_by=\"this client\"");
+        assert_eq!(lines("", "about calls without the cluster").len(), period);
+        let open = lines("alone", "rejects calls (offline)");
         assert_eq!(open.len(), period, "{open:?}");
         assert_eq!(gauge(circuit.name()), Some(2.0));
         cluster.reconnect();
         wait_until("connected", || is_in(Mode::Connected)).await;
         cluster.set_state(&circuit, StateName::Closed).await.unwrap();
-        assert!(lines("alone", "closed again").len() >= period);
+        assert!(lines("alone", "admits calls again").len() >= period);
+        tokio::time::sleep(Duration::from_secs(21)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_circuits_that_fail_together_are_counted() {
+    observe();
+    let client = Client::builder().standalone(true).connect().await.unwrap();
+    let circuits: Vec<_> = (0..100).map(|n| client.circuit(format!("crowd-{n}"))).collect();
+    for circuit in &circuits {
+        circuit.register(Policy::new().max_attempts(1)).await.unwrap();
+        fail(circuit).await;
+        fail(circuit).await;
+    }
+    for (named, counted) in [("rejects calls", "reject calls"), ("admits calls", "admit calls")] {
+        tokio::time::sleep(Duration::from_secs(61)).await;
+        assert_eq!(lines("crowd", named).len(), 20);
+        assert_eq!(lines("80 more circuits", counted).len(), 1);
+        for circuit in &circuits {
+            circuit.try_acquire().await.unwrap().success();
+        }
     }
 }
 

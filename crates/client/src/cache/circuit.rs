@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use brama_core::circuit::StateName;
 use brama_core::command::ReportItem;
 use brama_core::query::CircuitStatus;
 use brama_core::{CircuitName, ClusterTime};
@@ -26,7 +27,8 @@ use tokio::sync::Notify;
 use super::client_state::ClientState;
 use super::counters::ThreadCounters;
 use super::fast_path::{CallKey, FastPath, Place};
-use super::state_log::{ShownState, StateLog};
+use super::rejection_log::Rejections;
+use super::shown_state::ShownState;
 use crate::logic::{
     Call, CircuitLogic, Effects, MIN_LOST, Picker, ReportKind, Source, Stalled, Verdict, View, status_views,
 };
@@ -71,7 +73,9 @@ struct State {
     /// Whether the report task knows that this circuit has something to report.
     is_queued: bool,
     timer_at: Option<Instant>,
-    log: StateLog,
+    /// The state that the metric has.
+    shown: Option<StateName>,
+    rejections: Rejections,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -125,7 +129,8 @@ impl CachedCircuit {
                 generation: 0,
                 is_queued: false,
                 timer_at: None,
-                log: StateLog::default(),
+                shown: None,
+                rejections: Rejections::default(),
             }),
             changed: Notify::new(),
             handles: AtomicUsize::new(0),
@@ -199,7 +204,8 @@ impl CachedCircuit {
         decide: impl FnOnce(&mut CircuitLogic, Instant) -> Result<Verdict, E>,
     ) -> Result<Result<CallKey, Rejection>, E> {
         let verdict = self.locked(false, |state, now| {
-            let verdict = decide(&mut state.logic, now)?;
+            let verdict =
+                decide(&mut state.logic, now)?.inspect_err(|rejection| state.rejections.add(rejection));
             Ok(verdict.map(|call| state.store(StoredCall::new(call, Tick::last()))))
         })?;
         if verdict.is_err() {
@@ -337,15 +343,25 @@ impl CachedCircuit {
             state.logic.add_successes(successes, state.generation, now);
         }
         let result = change(state, now);
+        let log = &self.client.rejection_log;
+        let has_lines = state.rejections.follow(&self.name, &mut state.logic, log, now);
         let effects = self.publish(state, now);
-        let change = state.log.follow(&state.logic, &self.shown);
+        let obeyed = state.logic.obeyed_state();
+        let is_new_state = std::mem::replace(&mut state.shown, obeyed) != obeyed;
+        if is_new_state {
+            self.shown.set(obeyed);
+        }
         // A slow log must delay no other call.
         drop(guard);
         if effects.wakes {
             self.changed.notify_waiters();
         }
-        if let Some(change) = change {
-            change.show(&self.shown);
+        #[cfg(feature = "metrics")]
+        if is_new_state {
+            self.shown.export();
+        }
+        if has_lines {
+            log.write();
         }
         if effects.decided_alone {
             self.client.log_decision_alone();
@@ -400,10 +416,12 @@ impl CachedCircuit {
         if must_report && !std::mem::replace(&mut state.is_queued, true) {
             client.add_urgent(self.to_arc());
         }
-        if let Some(at) = logic
+        let deadline = logic
             .deadline()
-            .filter(|at| state.timer_at.is_none_or(|set| *at < set))
-        {
+            .into_iter()
+            .chain(state.rejections.check_at)
+            .min();
+        if let Some(at) = deadline.filter(|at| state.timer_at.is_none_or(|set| *at < set)) {
             state.timer_at = Some(at);
             client.timers.add(at, self.this.clone());
         }

@@ -15,6 +15,7 @@ use super::CachedCircuit;
 use super::cluster_clock::ClusterClock;
 use super::connectivity::Connectivity;
 use super::registry::MAX_CIRCUITS;
+use super::rejection_log::RejectionLog;
 use super::short_interval::ShortInterval;
 use super::timers::Timers;
 use crate::logic::{OnUnreachable, Outcomes, Settings};
@@ -58,6 +59,7 @@ pub(crate) struct ClientState {
     /// Of the reports of all circuits.
     pub(crate) sessions: Arc<SessionIds>,
     pub(crate) timers: Timers,
+    pub(crate) rejection_log: RejectionLog,
     /// The cluster whose circuits are cached, and its default policy.
     cluster: Mutex<ClusterInfo>,
     /// `None` until the first message with a time has arrived.

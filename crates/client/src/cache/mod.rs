@@ -9,8 +9,9 @@ mod counters;
 pub(crate) mod declared;
 pub(crate) mod fast_path;
 pub(crate) mod registry;
+mod rejection_log;
 mod short_interval;
-mod state_log;
+mod shown_state;
 #[cfg(test)]
 mod tests;
 mod timers;

@@ -243,15 +243,24 @@ impl CircuitLogic {
         self.obeyed_state
     }
 
-    /// Who has chosen the [obeyed state](CircuitLogic::obeyed_state), for the log.
-    pub(crate) fn decided_by(&self) -> &'static str {
-        match self.phase {
-            Phase::Offline => "this client",
-            // It is suspended.
-            Phase::Closed if self.obeyed_state == Some(StateName::Open) => "this client",
-            Phase::HalfOpen if self.offline.has_breaker() => "this client",
-            _ if self.view.has_mode => "an operator",
-            _ => "the cluster",
+    /// Whether neither the cluster nor the local breaker has the circuit.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.phase == Phase::NotRegistered && !self.offline.has_breaker()
+    }
+
+    /// Whether no call would be rejected now, also if this client decides alone.
+    pub(crate) fn admits_all(&mut self, now: Instant) -> bool {
+        let has_ramp = self.view.running_ramp(now).is_some();
+        match (self.phase, self.settings.on_unreachable) {
+            (Phase::Closed, _) => !self.stops_own_calls() && !has_ramp,
+            (Phase::Open | Phase::HalfOpen, _) | (_, OnUnreachable::Reject) => false,
+            (_, OnUnreachable::Allow) => true,
+            // A client that decides alone obeys a ramp, but no shedding.
+            _ if has_ramp && self.view.shedding.is_none() => false,
+            _ => self
+                .offline
+                .breaker(now)
+                .is_some_and(|breaker| breaker.admits_all()),
         }
     }
 

@@ -212,7 +212,12 @@ impl LocalBreaker {
         if self.fire_timers() {
             self.update_closed();
         }
-        self.machine.status(&self.name)
+        let (mut status, health) = self
+            .machine
+            .status(&self.name)
+            .zip(self.machine.health(&self.name))?;
+        status.condition = Some(health.condition(self.time(), health.failure_count() > 0));
+        Some(status)
     }
 
     fn register(&self, policy: Policy) -> Command {
@@ -368,6 +373,14 @@ impl LocalBreaker {
         self.machine
             .available(&self.name, self.time())
             .map_or(StateName::Closed, |circuit| circuit.state)
+    }
+
+    /// Whether no call would be rejected now.
+    pub(super) fn admits_all(&self) -> bool {
+        match &self.closed {
+            Some(closed) => closed.admit(1.0 - f64::EPSILON, self.time()).admitted,
+            None => self.has_mode && self.state() == StateName::Closed,
+        }
     }
 
     /// Whether the circuit counts the failures of calls.

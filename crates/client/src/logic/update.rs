@@ -64,6 +64,10 @@ impl CircuitLogic {
         } else if source == Source::Adapter && follows_stream && new.has_rules_of(cached) {
             new.rules = cached.rules.clone();
         }
+        // Only the views of nodes have it.
+        if source == Source::Adapter && new.shedding.is_some() && new.generation == cached.generation {
+            new.shedding_rejection.clone_from(&cached.shedding_rejection);
+        }
         // A stream sends a view when a permit may be free again, and `Sync` also without a change.
         if source != Source::Sync || (new.state, new.generation) != (cached.state, cached.generation) {
             self.probes.end_pause();

@@ -68,6 +68,8 @@ pub(super) struct CachedView {
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
     /// Why the cluster sheds calls. `ramp` then has the share.
     pub(super) shedding: Option<Arc<str>>,
+    /// When to try again after a rejection by the shedding, and the last failure.
+    pub(super) shedding_rejection: Option<(Duration, Option<Arc<str>>)>,
     /// It takes the place of the share of the shedding.
     pub(super) limit: Option<v1::RunningLimit>,
     /// Whether an operator decides about the calls.
@@ -210,6 +212,10 @@ impl CachedView {
                 .shedding
                 .as_ref()
                 .map(|shedding| shedding.reason.as_str().into()),
+            shedding_rejection: view.rejection.as_ref().map(|rejection| {
+                let reason = rejection.reason.as_deref().map(Arc::from);
+                (Duration::from_millis(rejection.retry_after_ms), reason)
+            }),
             has_mode: view.mode.is_some(),
             rules: Rules::of(view),
             status: status.clone().map(|circuit| KnownStatus {
@@ -262,11 +268,12 @@ impl CachedView {
                 _ if self.has_mode => RejectionCause::Forced,
                 _ => RejectionCause::Open,
             },
+            shedding_reason: None,
         }
     }
 
     /// The ramp unless it has ended, with the time since it began.
-    fn running_ramp(&self, now: Instant) -> Option<(Ramp, ClusterTime)> {
+    pub(super) fn running_ramp(&self, now: Instant) -> Option<(Ramp, ClusterTime)> {
         let (ramp, arrived_at) = self.ramp?;
         let age_ms = u64::try_from(now.saturating_duration_since(arrived_at).as_millis()).unwrap_or(u64::MAX);
         let now = ClusterTime::ZERO.plus_ms(ramp.elapsed_ms.saturating_add(age_ms));
@@ -289,6 +296,11 @@ impl CachedView {
         let mut rejection = Rejection::from(ramp.reject(draw, now, self.generation)?);
         if self.shedding.is_some() {
             (rejection.cause, rejection.reason) = (RejectionCause::Shedding, self.shedding.clone());
+            rejection.shedding_reason.clone_from(&self.shedding);
+            if let Some((retry_after, failure)) = &self.shedding_rejection {
+                rejection.retry_after = Some(*retry_after);
+                rejection.reason = failure.clone().or(rejection.reason);
+            }
         }
         Some(rejection)
     }

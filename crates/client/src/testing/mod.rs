@@ -342,9 +342,12 @@ impl FakeCluster {
     /// [`Error::NotFound`].
     pub fn status(&self, name: &CircuitName) -> Result<CircuitStatus, Error> {
         let found = self.state.read(|machine| machine.status(name));
-        found.ok_or_else(|| Error::NotFound {
+        let mut status = found.ok_or_else(|| Error::NotFound {
             message: format!("no circuit is registered as {name}"),
-        })
+        })?;
+        // As its clients get it.
+        status.condition = Some(brama_proto::convert::condition_of(&(&status).into()));
+        Ok(status)
     }
 
     /// Waits until all clients have reported their outcomes and have received all changes, for at

@@ -19,13 +19,13 @@ use crate::types::error::Error;
 #[derive(Debug, thiserror::Error)]
 pub enum CallError<E> {
     /// The circuit rejected the call. The call was not made.
-    #[error("{}", RejectionText(*state, *cause, reason.as_deref()))]
+    #[error("{}", RejectionText(*state, *cause, shedding_reason.as_deref()))]
     #[non_exhaustive]
     Rejected {
         /// Open, or half-open without a free permit. Closed: after the circuit closed, the policy
         /// (`ramp_duration`) or `adaptive` allows only a part of the calls.
         state: StateName,
-        /// Why the circuit is not closed: mostly the last failure.
+        /// Why the circuit rejects calls: mostly the last failure.
         reason: Option<Arc<str>>,
         /// When to try again. `None`: the circuit stays open until somebody closes it.
         retry_after: Option<Duration>,
@@ -35,6 +35,9 @@ pub enum CallError<E> {
         generation: u64,
         /// What has stopped the call.
         cause: RejectionCause,
+        /// For the text of the error.
+        #[doc(hidden)]
+        shedding_reason: Option<Arc<str>>,
     },
     /// The call was made and failed with this error.
     #[error(transparent)]
@@ -68,6 +71,37 @@ pub enum RejectionCause {
     Offline,
 }
 
+impl RejectionCause {
+    /// `open`, `half_open`, `forced`, `suspended`, `shedding`, `ramp`, `hold` or `offline`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::HalfOpen => "half_open",
+            Self::Forced => "forced",
+            Self::Suspended => "suspended",
+            Self::Shedding => "shedding",
+            Self::Ramp => "ramp",
+            Self::Hold => "hold",
+            Self::Offline => "offline",
+        }
+    }
+
+    /// A sentence for errors and logs.
+    pub(crate) fn explanation(self, shedding_reason: Option<&str>) -> &str {
+        match self {
+            // Programs can rely on the first three texts.
+            Self::Open => "the circuit is open",
+            Self::HalfOpen => "the circuit is half_open",
+            Self::Ramp => "the circuit has just closed, and allows only a part of the calls",
+            Self::Forced => "an operator has forced the circuit open",
+            Self::Suspended => "the cluster has suspended this client, because its calls fail",
+            Self::Shedding => shedding_reason.unwrap_or_default(),
+            Self::Hold => "the calls of this client have failed, and the cluster has not answered yet",
+            Self::Offline => "this client decides without the cluster",
+        }
+    }
+}
+
 /// The text may go to users. So it has only the reason of shedding, which Brama writes: the other
 /// reasons can come from other programs.
 struct RejectionText<'a>(StateName, RejectionCause, Option<&'a str>);
@@ -76,25 +110,13 @@ impl fmt::Display for RejectionText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(state, cause, reason) = *self;
         blame::on_not_made_displayed(state == StateName::HalfOpen);
-        let (name, why) = match cause {
-            // Programs can rely on these three texts.
-            RejectionCause::Open => return f.write_str("the circuit is open"),
-            RejectionCause::HalfOpen => return f.write_str("the circuit is half_open"),
-            RejectionCause::Ramp => {
-                return f.write_str("the circuit has just closed, and allows only a part of the calls");
-            }
-            RejectionCause::Forced => ("forced", "an operator has forced the circuit open"),
-            RejectionCause::Suspended => (
-                "suspended",
-                "the cluster has suspended this client, because its calls fail",
-            ),
-            RejectionCause::Shedding => ("shedding", reason.unwrap_or_default()),
-            RejectionCause::Hold => (
-                "hold",
-                "the calls of this client have failed, and the cluster has not answered yet",
-            ),
-            RejectionCause::Offline => ("offline", "this client decides without the cluster"),
-        };
+        let (name, why) = (cause.name(), cause.explanation(reason));
+        if matches!(
+            cause,
+            RejectionCause::Open | RejectionCause::HalfOpen | RejectionCause::Ramp
+        ) {
+            return f.write_str(why);
+        }
         let separator = if why.is_empty() { "" } else { ": " };
         write!(f, "the circuit ({name}) rejected the call{separator}{why}")
     }
@@ -124,7 +146,7 @@ pub type NotMade = CallError<Infallible>;
 pub struct Rejection {
     /// See [`CallError::Rejected`].
     pub state: StateName,
-    /// Why the circuit is not closed: mostly the last failure.
+    /// Why the circuit rejects calls: mostly the last failure.
     pub reason: Option<Arc<str>>,
     /// When to try again. `None`: the circuit stays open until somebody closes it.
     pub retry_after: Option<Duration>,
@@ -134,6 +156,8 @@ pub struct Rejection {
     pub generation: u64,
     /// What has stopped the call.
     pub cause: RejectionCause,
+    /// What Brama says about a shedding. Unlike `reason`, it has no text of another program.
+    pub(crate) shedding_reason: Option<Arc<str>>,
 }
 
 impl From<Admission> for Rejection {
@@ -149,6 +173,7 @@ impl From<Admission> for Rejection {
                 StateName::HalfOpen => RejectionCause::HalfOpen,
                 StateName::Closed => RejectionCause::Ramp,
             },
+            shedding_reason: None,
         }
     }
 }
@@ -162,6 +187,7 @@ impl<E> From<Rejection> for CallError<E> {
             opened_at: rejection.opened_at,
             generation: rejection.generation,
             cause: rejection.cause,
+            shedding_reason: rejection.shedding_reason,
         }
     }
 }
@@ -177,6 +203,7 @@ impl CallError<Infallible> {
                 opened_at,
                 generation,
                 cause,
+                shedding_reason,
             } => CallError::Rejected {
                 state,
                 reason,
@@ -184,6 +211,7 @@ impl CallError<Infallible> {
                 opened_at,
                 generation,
                 cause,
+                shedding_reason,
             },
             Self::Inner(never) => match never {},
             Self::Cluster(error) => CallError::Cluster(error),
@@ -231,6 +259,7 @@ impl<E> CallError<E> {
                 opened_at,
                 generation,
                 cause,
+                shedding_reason,
             } => E::from(NotMade::Rejected {
                 state,
                 reason,
@@ -238,6 +267,7 @@ impl<E> CallError<E> {
                 opened_at,
                 generation,
                 cause,
+                shedding_reason,
             }),
         }
     }
@@ -267,6 +297,7 @@ mod tests {
             opened_at: None,
             generation: 2,
             cause: RejectionCause::Open,
+            shedding_reason: None,
         }
     }
 

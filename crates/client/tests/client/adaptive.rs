@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use brama_client::{CallError, Circuit, CircuitStatus, Failure, Policy, SheddingCause};
+use brama_client::{CallError, Circuit, CircuitStatus, Condition, Failure, Policy, SheddingCause};
 
 use crate::support::{Cluster, within};
 
@@ -55,6 +55,25 @@ async fn a_new_leader_continues_the_shedding_and_its_incident() {
     })
     .await;
 
+    let rejected = within("the rejection of a stop", async {
+        loop {
+            round(&circuits, true).await;
+            let is_down = circuits[0].status().await.unwrap().condition == Some(Condition::Down);
+            match circuits[0].try_acquire().await {
+                Err(
+                    error @ CallError::Rejected {
+                        retry_after: Some(after),
+                        ..
+                    },
+                ) if is_down && after.as_secs() >= 1 => break error,
+                _ => {}
+            }
+        }
+    })
+    .await;
+    assert!(matches!(&rejected, CallError::Rejected { reason: Some(reason), .. } if &**reason == "refused"));
+    assert!(rejected.to_string().ends_with(SheddingCause::Outage.reason()));
+
     cluster.down(cluster.leader().await).await;
     let mut admitted = 0.0;
     for _ in 0..30 {
@@ -97,8 +116,8 @@ async fn exceed_a_quota(circuits: &[Circuit]) -> CircuitStatus {
                 permit.success();
             }
             Ok(permit) => permit.failed(Failure::new("too many requests").class("429")),
-            Err(CallError::Rejected { reason, .. }) => {
-                obeys[client] |= reason.as_deref() == Some(SheddingCause::Overload.reason());
+            Err(error @ CallError::Rejected { .. }) => {
+                obeys[client] |= error.to_string().ends_with(SheddingCause::Overload.reason());
             }
             Err(error) => panic!("{error}"),
         }

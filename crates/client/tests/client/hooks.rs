@@ -1,10 +1,13 @@
 //! What a program learns about its calls and its client.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
-use brama_client::{Client, ClientBuilder, Policy, blocking};
+use brama_client::{CallError, Circuit, Client, ClientBuilder, Policy, blocking};
+use http::header::RETRY_AFTER;
+use http::{Response, StatusCode};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Meter, MeterProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -16,13 +19,18 @@ use parking_lot::Mutex;
 use crate::support::{patient, within};
 
 fn with_metrics(meter: &Meter) -> ClientBuilder {
-    let calls = meter.f64_histogram("brama.call.duration").with_unit("s").build();
+    let bounds = vec![0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+    let calls = meter.f64_histogram("brama.call.duration").with_unit("s");
+    let calls = calls.with_boundaries(bounds).build();
     let online = meter.u64_gauge("brama.online").build();
     Client::builder()
         .on_call(move |circuit, outcome, duration| {
-            let circuit = KeyValue::new("circuit", circuit.to_string());
-            let outcome = KeyValue::new("outcome", outcome.name());
-            calls.record(duration.as_secs_f64(), &[circuit, outcome]);
+            let attributes = [
+                KeyValue::new("circuit", circuit.identifier.to_string()),
+                KeyValue::new("scope", circuit.scope.as_deref().unwrap_or("").to_owned()),
+                KeyValue::new("outcome", outcome.name()),
+            ];
+            calls.record(duration.as_secs_f64(), &attributes);
         })
         .on_connectivity(move |is_online| online.record(is_online.into(), &[]))
 }
@@ -38,6 +46,7 @@ impl PushMetricExporter for Exported {
             match metric.data() {
                 AggregatedMetrics::F64(MetricData::Histogram(calls)) => {
                     for point in calls.data_points() {
+                        assert_eq!(point.bounds().last(), Some(10.0));
                         let mut labels: Vec<_> = point.attributes().map(|it| it.value.to_string()).collect();
                         labels.sort();
                         points.push(format!(
@@ -86,7 +95,7 @@ async fn the_recipe_for_opentelemetry_exports_calls_and_connectivity() {
     let client = cluster
         .client_with(with_metrics(&provider.meter("shop")))
         .unwrap();
-    let circuit = client.circuit("bank");
+    let circuit = client.scoped("shop", "bank");
     circuit.register(Policy::new().max_attempts(1)).await.unwrap();
     for result in [Ok(()), Ok(()), Err("boom"), Ok(())] {
         let work = async {
@@ -97,7 +106,11 @@ async fn the_recipe_for_opentelemetry_exports_calls_and_connectivity() {
         cluster.settle().await;
     }
     provider.force_flush().unwrap();
-    let calls = ["bank failure 1 2s", "bank rejected 1 0s", "bank success 2 4s"];
+    let calls = [
+        "bank failure shop 1 2s",
+        "bank rejected shop 1 0s",
+        "bank shop success 2 4s",
+    ];
     assert_eq!(*exported.0.lock(), [&calls[..], &["online 1"]].concat());
 
     cluster.cut_off();
@@ -142,4 +155,53 @@ async fn a_blocking_client_reports_its_last_outcomes_when_it_is_dropped() {
         }
     })
     .await;
+}
+
+fn unavailable<E: Display>(circuit: &Circuit, error: &CallError<E>) -> Option<Response<String>> {
+    let CallError::Rejected { cause, .. } = error else {
+        return None;
+    };
+    let span = tracing::Span::current();
+    span.record("brama.circuit", circuit.name().identifier.as_str());
+    span.record("brama.rejection.cause", cause.name());
+    let mut response = Response::new(error.to_string());
+    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    if let Some(seconds) = error.retry_after_secs() {
+        response.headers_mut().insert(RETRY_AFTER, seconds.into());
+    }
+    Some(response)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_handler_answers_a_rejection_with_503_and_marks_the_span() {
+    use tracing::field::Empty;
+    use tracing_subscriber::fmt::FormattedFields;
+    use tracing_subscriber::fmt::format::DefaultFields;
+    use tracing_subscriber::layer::SubscriberExt;
+    use tracing_subscriber::registry::{LookupSpan, Registry};
+
+    let client = Client::builder().standalone(true).connect().await.unwrap();
+    let circuit = client.circuit("bank");
+    circuit.register(Policy::new().max_attempts(1)).await.unwrap();
+    let fail = async || circuit.call(async { Err::<(), _>("private") }).await.unwrap_err();
+    assert!(unavailable(&circuit, &fail().await).is_none());
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let rejected = fail().await;
+
+    let subscriber = Registry::default().with(tracing_subscriber::fmt::layer().with_ansi(false));
+    let dispatch = tracing::Dispatch::new(subscriber);
+    let _default = tracing::dispatcher::set_default(&dispatch);
+    let span = tracing::info_span!("request", brama.circuit = Empty, brama.rejection.cause = Empty);
+    let response = span.in_scope(|| unavailable(&circuit, &rejected)).unwrap();
+    assert_eq!(response.status(), 503);
+    assert_eq!(response.headers()[RETRY_AFTER], "60");
+    assert_eq!(response.body(), "the circuit is open");
+    let registry = dispatch.downcast_ref::<Registry>().unwrap();
+    let recorded = registry.span(&span.id().unwrap()).unwrap();
+    let extensions = recorded.extensions();
+    let fields = extensions.get::<FormattedFields<DefaultFields>>().unwrap();
+    assert_eq!(
+        fields.as_str(),
+        r#"brama.circuit="bank" brama.rejection.cause="open""#
+    );
 }
