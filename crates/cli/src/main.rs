@@ -5,6 +5,7 @@ mod client;
 mod config;
 mod dev;
 mod exit;
+mod help;
 mod init;
 mod leading_options;
 mod process;
@@ -12,10 +13,11 @@ mod serve;
 mod shell;
 mod systemd;
 mod unicode;
+mod wrapping;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::client::ClientCommand;
 use crate::config::{ConfigArgs, ConfigCommand};
@@ -65,7 +67,9 @@ const VERSION: &str = if brama_node::fault_build::IS_ONE {
 
 fn main() -> ExitCode {
     let arguments = leading_options::moved_behind_command(std::env::args_os());
-    exit::finish(match Brama::parse_from(arguments).command {
+    let mut matches = help::with_groups(Brama::command()).get_matches_from(arguments);
+    let brama = Brama::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit());
+    exit::finish(match brama.command {
         Command::Serve(args) => serve::run(args),
         Command::Dev(args) => dev::run(&args),
         Command::Init(args) => init::run(&args),

@@ -35,6 +35,22 @@ pub(crate) fn escape_name(name: &str) -> Cow<'_, str> {
     format!("{}{}{}", spaces(leading), escape_text(trimmed), spaces(trailing)).into()
 }
 
+/// Replaces each escape such as `\u{301}` with its character. All other text stays.
+pub(crate) fn unescape(text: &str) -> String {
+    let mut parts = text.split("\\u{");
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let escape = part
+            .split_once('}')
+            .and_then(|(digits, rest)| Some((char::from_u32(u32::from_str_radix(digits, 16).ok()?)?, rest)));
+        match escape {
+            Some((letter, rest)) => plain.extend([letter].into_iter().chain(rest.chars())),
+            None => plain.extend(["\\u{", part]),
+        }
+    }
+    plain
+}
+
 /// Escapes characters that a terminal does not show or that it executes. In a text that is not
 /// normalized (NFC), also escapes the characters that normalization changes.
 pub(crate) fn escape_text(text: &str) -> Cow<'_, str> {

@@ -3,13 +3,14 @@
 use std::io::Write;
 use std::time::Duration;
 
-use brama_proto::v1;
+use brama_core::condition::Condition;
+use brama_proto::{convert, v1};
 use clap::Args;
 
-use super::args::{ConsistencyArg, NameArg, parse_consistency};
+use super::args::{ConsistencyArg, NameArg, parse_consistency, shell_args};
 use super::connection::Connection;
-use super::format;
 use super::json::print_json;
+use super::{format, names};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
@@ -35,21 +36,38 @@ pub(crate) struct Acquire {
 }
 
 pub(crate) async fn available(args: Available) -> CommandResult {
-    let request = v1::AvailableRequest {
-        name: Some(args.name.name()),
-        consistency: args.consistency.map(ConsistencyArg::to_proto),
+    let read = async |name| {
+        let request = v1::AvailableRequest {
+            name: Some(name),
+            consistency: args.consistency.map(ConsistencyArg::to_proto),
+        };
+        args.connection.call(request).await
     };
-    let response = args.connection.call(request).await?;
+    let (_, response) = names::look_up(&args.connection, args.name.name(), read).await?;
     if args.connection.json {
         print_json(&response)?;
     } else {
-        let (state, reason) = (response.state(), response.reason.as_deref());
-        let line = if response.available {
-            format!("available: {}", format::state(state))
-        } else {
-            describe_rejection("not available", state, response.retry_after_ms, reason)
+        let condition = convert::condition_named(response.condition);
+        let state = match (response.state(), condition) {
+            (v1::State::Closed, Some(Condition::Down)) => Condition::Down.name(),
+            (state, _) => format::state(state),
         };
-        writeln!(std::io::stdout(), "{line}")?;
+        let mut text = match response.available {
+            true if state == Condition::Down.name() => {
+                "available: down, a call may test the dependency".to_owned()
+            }
+            true => format!("available: {state}"),
+            false => describe_rejection(
+                "not available",
+                state,
+                response.retry_after_ms,
+                response.reason.as_deref(),
+            ),
+        };
+        if let Some(condition) = condition {
+            text += &format!("\ncondition: {}", condition.name());
+        }
+        writeln!(std::io::stdout(), "{text}")?;
     }
     if response.available {
         Ok(())
@@ -61,8 +79,9 @@ pub(crate) async fn available(args: Available) -> CommandResult {
 pub(crate) async fn acquire(args: Acquire) -> CommandResult {
     // The client chooses the id, so that a retry does not take a second permit.
     let permit: [u8; 16] = rand::random();
+    let name = args.name.resolve(&args.connection).await?;
     let request = v1::AcquireRequest {
-        name: Some(args.name.name()),
+        name: Some(name.clone()),
         permit_id: permit.to_vec(),
     };
     let response = args.connection.call(request).await?;
@@ -72,7 +91,7 @@ pub(crate) async fn acquire(args: Acquire) -> CommandResult {
         let mut out = std::io::stdout().lock();
         let (state, reason) = (response.state(), response.reason.as_deref());
         if !response.admitted {
-            let line = describe_rejection("rejected", state, response.retry_after_ms, reason);
+            let line = describe_rejection("rejected", format::state(state), response.retry_after_ms, reason);
             writeln!(out, "{line}")?;
         } else if response.permit_id.is_empty() {
             writeln!(
@@ -94,7 +113,7 @@ pub(crate) async fn acquire(args: Acquire) -> CommandResult {
             writeln!(
                 out,
                 "  brama success {name} --generation {generation} --permit {permit}",
-                name = args.name.shell_args(),
+                name = shell_args(&name),
                 generation = response.generation
             )?;
         }
@@ -109,7 +128,7 @@ pub(crate) async fn acquire(args: Acquire) -> CommandResult {
 /// For example "rejected: open, retry in 6.8s (connection refused)".
 fn describe_rejection(
     result: &str,
-    state: v1::State,
+    state: &str,
     retry_after_ms: Option<u64>,
     reason: Option<&str>,
 ) -> String {
@@ -120,5 +139,5 @@ fn describe_rejection(
     let reason = reason.map_or_else(String::new, |reason| {
         format!(" ({})", unicode::escape_text(reason))
     });
-    format!("{result}: {}{retry}{reason}", format::state(state))
+    format!("{result}: {state}{retry}{reason}")
 }

@@ -3,19 +3,22 @@
 use std::time::Duration;
 
 use brama_core::Name;
+use brama_core::condition::Condition;
 use brama_core::policy::ClassRule;
 use brama_proto::convert::{OFF, has_months};
 pub(crate) use brama_proto::convert::{parse_mode, parse_state};
 use brama_proto::{convert, v1};
 use clap::{Args, ValueEnum};
 
+use super::connection::Connection;
+use super::names;
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 
 /// The name of a circuit: an identifier and an optional scope.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct NameArg {
-    /// Name of the circuit
+    /// Name of the circuit, or 'SCOPE / NAME'
     #[arg(value_name = "NAME")]
     identifier: String,
     /// Scope of the circuit, if it has one
@@ -31,14 +34,46 @@ impl NameArg {
         }
     }
 
-    /// The arguments that name this circuit in a shell.
-    pub(crate) fn shell_args(&self) -> String {
-        let identifier = shell_quote(&self.identifier);
-        match &self.scope {
-            Some(scope) => format!("{identifier} --scope {}", shell_quote(scope)),
-            None => identifier,
-        }
+    /// The name of the circuit that a command changes: see [`names::resolve`].
+    pub(super) async fn resolve(&self, connection: &Connection) -> Result<v1::CircuitName, CommandError> {
+        names::resolve(connection, self.name()).await
     }
+}
+
+/// The arguments that name a circuit in a shell.
+pub(crate) fn shell_args(name: &v1::CircuitName) -> String {
+    let identifier = shell_quote(&name.identifier);
+    match &name.scope {
+        Some(scope) => format!("{identifier} --scope {}", shell_quote(scope)),
+        None => identifier,
+    }
+}
+
+/// The conditions by which a command selects circuits.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ConditionArgs {
+    /// Only circuits in this condition: down, limited, failing, forced or healthy; may be repeated
+    #[arg(long = "condition", value_name = "CONDITION", value_parser = parse_condition, value_delimiter = ',')]
+    pub(crate) conditions: Vec<Condition>,
+}
+
+impl ConditionArgs {
+    /// Nodes already select, but those before 0.10.0 ignore conditions.
+    pub(crate) fn selects(&self, circuit: &v1::Circuit) -> bool {
+        self.conditions.is_empty() || self.conditions.contains(&convert::condition_of(circuit))
+    }
+}
+
+/// Conditions as a request has them.
+pub(crate) fn condition_numbers(conditions: &[Condition]) -> Vec<i32> {
+    conditions
+        .iter()
+        .map(|condition| v1::Condition::from(*condition).into())
+        .collect()
+}
+
+fn parse_condition(text: &str) -> Result<Condition, &'static str> {
+    Condition::named(text).ok_or("expected down, limited, failing, forced or healthy")
 }
 
 /// The name of a circuit; without one, the command is about all circuits.

@@ -12,7 +12,7 @@ use super::connection::Connection;
 use super::json::print_json;
 use super::output::CircuitTable;
 use super::selector::{no_match, parse_selector};
-use super::{format, policy_notes};
+use super::{format, names, policy_notes};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// Circuits in one response of a dry run.
@@ -22,7 +22,7 @@ const PAGE_SIZE: u32 = 500;
 #[derive(Args, Clone, Debug)]
 #[command(group(ArgGroup::new("target").args(["identifier", "select"]).required(true)))]
 pub(crate) struct TargetArgs {
-    /// Name of the circuit
+    /// Name of the circuit, or 'SCOPE / NAME'
     #[arg(value_name = "NAME")]
     identifier: Option<String>,
     /// Scope of the circuit, if it has one
@@ -37,13 +37,20 @@ pub(crate) enum Target {
 }
 
 impl TargetArgs {
-    pub(crate) fn target(self, bulk: BulkArgs) -> Result<Target, CommandError> {
+    pub(crate) async fn target(
+        self,
+        bulk: BulkArgs,
+        connection: &Connection,
+    ) -> Result<Target, CommandError> {
         Ok(match bulk.selection()? {
             Some(selection) => Target::Selected(selection),
-            None => Target::Circuit(v1::CircuitName {
-                scope: self.scope,
-                identifier: self.identifier.unwrap_or_default(),
-            }),
+            None => {
+                let typed = v1::CircuitName {
+                    scope: self.scope,
+                    identifier: self.identifier.unwrap_or_default(),
+                };
+                Target::Circuit(names::resolve(connection, typed).await?)
+            }
         })
     }
 }

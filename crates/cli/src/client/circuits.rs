@@ -18,7 +18,7 @@ use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
 use super::json::print_json;
 use super::output::{print_circuit, print_field, print_policy, print_policy_with_origins};
-use super::{format, limits, policy_notes};
+use super::{format, limits, names, policy_notes};
 use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::unicode;
 
@@ -180,6 +180,12 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         }),
     };
     let response = args.connection.call(request).await?;
+    let name = args.name.name();
+    if response.created && name.scope.is_none() && name.identifier.contains(" / ") {
+        eprint_line(
+            "note: the new circuit has no scope, and the slash is a part of its name; --scope sets one",
+        );
+    }
     if !response.look_alikes.is_empty() {
         let others = response
             .look_alikes
@@ -187,7 +193,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
             .map(|other| format::circuit_name(Some(other)));
         eprint_line(&format!(
             "warning: the name {} looks the same as {}. These are separate circuits, so one of the names may be a mistake",
-            format::circuit_name(Some(&args.name.name())),
+            format::circuit_name(Some(&name)),
             others.collect::<Vec<_>>().join(" and ")
         ));
     }
@@ -222,7 +228,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
 }
 
 pub(crate) async fn unregister(args: Unregister) -> CommandResult {
-    let name = match args.target.target(args.bulk)? {
+    let name = match args.target.target(args.bulk, &args.connection).await? {
         Target::Circuit(_) if args.force => return Err(CommandError::usage("--force needs --select")),
         Target::Circuit(name) => name,
         Target::Selected(selection) => {
@@ -254,7 +260,10 @@ pub(crate) async fn unregister(args: Unregister) -> CommandResult {
 }
 
 pub(crate) async fn configure(args: Configure) -> CommandResult {
-    let name = args.name.name();
+    let name = match args.name.name() {
+        Some(typed) => Some(names::resolve(&args.connection, typed).await?),
+        None => None,
+    };
     let manual_only = !args.clear_manual.is_empty();
     let clear = match args.clear_manual.iter().any(|option| option == "all") {
         true => OPTIONS.iter().map(|option| option.name.to_owned()).collect(),
@@ -304,12 +313,20 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
 }
 
 pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
-    let name = args.name.name();
-    let request = v1::GetConfigRequest {
-        name: name.clone(),
-        consistency: args.consistency.map(ConsistencyArg::to_proto),
+    let read = async |name| {
+        let consistency = args.consistency.map(ConsistencyArg::to_proto);
+        args.connection
+            .call(v1::GetConfigRequest { name, consistency })
+            .await
     };
-    let response = args.connection.call(request).await?;
+    let (name, response) = match args.name.name() {
+        Some(typed) => {
+            let (name, response) =
+                names::look_up(&args.connection, typed, async |name| read(Some(name)).await).await?;
+            (Some(name), response)
+        }
+        None => (None, read(None).await?),
+    };
     if args.connection.json {
         return print_json(&response);
     }
@@ -353,7 +370,7 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
 }
 
 pub(crate) async fn open(args: Open) -> CommandResult {
-    let name = match args.target.target(args.bulk)? {
+    let name = match args.target.target(args.bulk, &args.connection).await? {
         Target::Circuit(name) => name,
         Target::Selected(selection) => {
             let action = Action::Open(v1::BulkOpen { expiry: args.expiry });
@@ -374,7 +391,7 @@ pub(crate) async fn open(args: Open) -> CommandResult {
 }
 
 pub(crate) async fn close(args: Close) -> CommandResult {
-    let name = match args.target.target(args.bulk)? {
+    let name = match args.target.target(args.bulk, &args.connection).await? {
         Target::Circuit(name) => name,
         Target::Selected(selection) => {
             let action = Action::Close(v1::BulkClose {});
@@ -394,7 +411,7 @@ pub(crate) async fn close(args: Close) -> CommandResult {
 }
 
 pub(crate) async fn reset(args: Close) -> CommandResult {
-    let name = match args.target.target(args.bulk)? {
+    let name = match args.target.target(args.bulk, &args.connection).await? {
         Target::Circuit(name) => name,
         Target::Selected(selection) => {
             let action = Action::Reset(v1::BulkReset {});

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use brama_proto::v1;
+use brama_core::condition::Condition;
+use brama_proto::{convert, v1};
 use prost_types::Timestamp;
 use v1::{Cause, EventType, RuleKind};
 
@@ -10,11 +11,17 @@ use super::format::{
     caller, circuit_name, classes, count, duration, event_time, mode, pad, percent, shedding, state,
     system_time,
 };
-use super::policy_notes;
+use super::{fleet, policy_notes};
 use crate::unicode;
 
-/// An event as one line: time, circuit, type and details.
+/// An event as one line: time, circuit, type, details, and the condition if that changes.
 pub(crate) fn event(event: &v1::Event) -> String {
+    let hosts: Vec<_> = event.suspect_clients.iter().map(fleet::suspended).collect();
+    with_hosts(event, &hosts)
+}
+
+/// As [`event`], with the hosts that the event suspends.
+pub(crate) fn with_hosts(event: &v1::Event, hosts: &[String]) -> String {
     let time = event.time.as_ref().map(event_time).unwrap_or_default();
     let line = format!(
         "{time}  {}  {:<22}  {}",
@@ -23,9 +30,16 @@ pub(crate) fn event(event: &v1::Event) -> String {
             || event_type(event.r#type()),
             |name| unicode::escape_text(name).into_owned()
         ),
-        details(event).join(", ")
+        details(event, hosts).join(", ")
     );
-    line.trim_end().to_owned()
+    match condition(event) {
+        Some(condition) => format!("{}  condition: {}", line.trim_end(), condition.name()),
+        None => line.trim_end().to_owned(),
+    }
+}
+
+fn condition(event: &v1::Event) -> Option<Condition> {
+    convert::condition_named(event.condition?)
 }
 
 /// The type of an event, as `--event` takes it.
@@ -36,7 +50,7 @@ fn event_type(event: EventType) -> String {
         .to_lowercase()
 }
 
-fn details(event: &v1::Event) -> Vec<String> {
+fn details(event: &v1::Event, hosts: &[String]) -> Vec<String> {
     let (place, previous, new) = match &event.shadow {
         Some(shadow) => ("underneath ", shadow.previous_state(), shadow.new_state()),
         None => ("", event.previous_state(), event.new_state()),
@@ -78,12 +92,12 @@ fn details(event: &v1::Event) -> Vec<String> {
         }),
         EventType::ReporterSuspect | EventType::ShadowReporterSuspect => {
             details.push(event.rule.as_ref().map_or_else(String::new, rule));
-            details.push(suspects(event));
+            details.push(reporters(event, hosts));
             // Under a mode, that client goes on calling.
             let stops = event.r#type() == EventType::ReporterSuspect;
             details.extend(stops.then(|| match open_period(event) {
-                Some(period) => format!("stops calling for {}", duration(period)),
-                None => "stops calling".to_owned(),
+                Some(period) => format!("suspended for {}", duration(period)),
+                None => "suspended".to_owned(),
             }));
         }
         EventType::ModeChanged => details.extend(mode_change(event)),
@@ -94,7 +108,13 @@ fn details(event: &v1::Event) -> Vec<String> {
         EventType::TokenCreated | EventType::TokenRevoked => details.extend(event.token.as_ref().map(token)),
         _ => {}
     }
-    details.extend((event.shedding.as_deref()).map(|share| format!("{place}{}", shedding(share))));
+    details.extend(event.shedding.as_deref().map(|own| match event.subtype() {
+        "shedding_ended" => format!("{place}the {} is over", unicode::escape_text(&own.cause)),
+        _ => format!(
+            "{place}{}",
+            shedding(own, None, condition(event) == Some(Condition::Down))
+        ),
+    }));
     details.extend(policy_notes::changes(event));
     details.extend(event.by_registration.then(|| "registered again".to_owned()));
     details.extend(caller(event.actor.as_deref(), event.origin.as_deref()));
@@ -228,14 +248,18 @@ pub(super) fn rule(rule: &v1::DecidingRule) -> String {
     }
 }
 
-/// "all from one client: session 0a1b..".
-fn suspects(event: &v1::Event) -> String {
+/// "all from one client: web-7 (checkout)". Without hosts, it names the sessions.
+fn reporters(event: &v1::Event, hosts: &[String]) -> String {
     let sessions: Vec<_> = event.suspects.iter().map(hex::encode).collect();
     let clients = match event.reporters {
         0 | 1 => "one client".to_owned(),
         reporters => format!("only {reporters} clients"),
     };
     match sessions.as_slice() {
+        _ if !hosts.is_empty() => match sessions.len().saturating_sub(hosts.len()) {
+            0 => format!("all from {clients}: {}", hosts.join(", ")),
+            others => format!("all from {clients}: {} and {others} more", hosts.join(", ")),
+        },
         [] => format!("all from {clients} without a session"),
         [session] => format!("all from {clients}: session {session}"),
         _ => format!("all from {clients}: sessions {}", sessions.join(" ")),
@@ -295,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspect_event_names_the_sessions() {
+    fn a_suspension_without_hosts_names_the_sessions() {
         let mut event = v1::Event {
             r#type: EventType::ReporterSuspect.into(),
             reporters: 1,
@@ -304,11 +328,11 @@ mod tests {
         };
         let text = format!("all from one client: session {}", "0a".repeat(16));
         assert_eq!(
-            details(&event),
-            ["5 failures in a row", text.as_str(), "stops calling"]
+            details(&event, &[]),
+            ["5 failures in a row", text.as_str(), "suspended"]
         );
         event.suspects.clear();
-        assert_eq!(suspects(&event), "all from one client without a session");
+        assert_eq!(reporters(&event, &[]), "all from one client without a session");
     }
 
     #[test]
@@ -323,7 +347,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            details(&event).join(", "),
+            details(&event, &[]).join(", "),
             "3 calls (timeout: 2), late, retry after 2.0s, 2 in a row"
         );
         let event = v1::Event {
@@ -340,7 +364,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            details(&event).join(", "),
+            details(&event, &[]).join(", "),
             "1 slow call, rates: 12 calls, 3 failed, 1 slow"
         );
     }

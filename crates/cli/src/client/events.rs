@@ -16,10 +16,9 @@ use tonic::{Request, Streaming};
 
 use super::connection::{Connection, MAX_MESSAGE_BYTES};
 use super::errors;
-use super::fleet;
 use super::json::print_json;
 use super::selector::{no_match, parse_selector, selects_circuit, selects_event};
-use super::{event_line, format};
+use super::{event_line, fleet, format, names};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 use v1::subscribe_request::From;
@@ -48,10 +47,11 @@ pub(crate) struct Events {
     /// Only events of circuits with this scope, or "" for circuits without one; may be repeated
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
-    /// Only events of this type, e.g. circuit_opened or state_change; may be repeated
+    /// Only events of this type, e.g. circuit_opened; may be repeated. condition_change selects those
+    /// with which a fleet begins and ends to reject calls, and they name the new condition
     #[arg(long = "event", value_name = "EVENT", value_delimiter = ',')]
     events: Vec<String>,
-    /// Only events for which this CEL expression is true, e.g. 'event.metadata["team"] == "pay"'
+    /// Only events for which this CEL expression is true, e.g. 'event.condition == "down"'
     #[arg(long, value_name = "CEL", default_value = "")]
     filter: String,
     /// Only events of circuits that match, e.g. scope=shop,name=pay*,metadata.team=pay
@@ -120,7 +120,7 @@ pub(crate) async fn events(args: Events) -> CommandResult {
         })
     });
     let request = v1::SubscribeRequest {
-        names: names.collect(),
+        names: followed(&args.connection, names).await?,
         scopes: args.scopes,
         events: args.events,
         filter: args.filter,
@@ -147,7 +147,7 @@ pub(crate) async fn watch(args: Watch) -> CommandResult {
         scope: args.scope.clone(),
         identifier,
     };
-    let names: Vec<_> = args.names.into_iter().map(name).collect();
+    let names = followed(&args.connection, args.names.into_iter().map(name)).await?;
     let request = v1::WatchRequest {
         names: names.clone(),
         // Events come from a subscription, which can resume on another node.
@@ -192,6 +192,17 @@ pub(crate) async fn watch(args: Watch) -> CommandResult {
     }
 }
 
+async fn followed(
+    connection: &Connection,
+    typed: impl Iterator<Item = v1::CircuitName>,
+) -> Result<Vec<v1::CircuitName>, CommandError> {
+    let mut found = Vec::new();
+    for name in typed {
+        found.push(names::to_follow(connection, name).await?);
+    }
+    Ok(found)
+}
+
 /// Prints the events of a subscription. `reconnect`: see [`Connection::open_stream`].
 async fn print_events(
     connection: &Connection,
@@ -216,13 +227,13 @@ async fn print_events(
                 (Some(selector), Some(Subscribed::Event(event))) => selects_event(selector, event),
                 _ => true,
             };
-            let suspects = match &next.message {
+            let hosts = match &next.message {
                 Some(Subscribed::Event(event)) if is_selected && !printer.json => {
-                    fleet::suspects(connection, event).await
+                    fleet::hosts_of(connection, event).await
                 }
                 _ => Vec::new(),
             };
-            if is_selected && printer.message(&next, &suspects)? {
+            if is_selected && printer.message(&next, &hosts)? {
                 return Ok(());
             }
             without_quorum_since = match &next.message {
@@ -338,19 +349,15 @@ impl Printer {
         Ok(())
     }
 
-    /// Prints a message of a subscription. Returns true after the last event. `suspects`: the
-    /// hosts that its event suspects.
-    fn message(
-        &mut self,
-        message: &v1::SubscribeResponse,
-        suspects: &[String],
-    ) -> Result<bool, CommandError> {
+    /// Prints a message of a subscription. Returns true after the last event. `hosts`: the
+    /// hosts that its event suspends.
+    fn message(&mut self, message: &v1::SubscribeResponse, hosts: &[String]) -> Result<bool, CommandError> {
         match &message.message {
             Some(Subscribed::Event(event)) => {
                 if self.json {
                     print_json(message)?;
                 } else {
-                    self.event(event, &message.cursor, suspects)?;
+                    self.event(event, &message.cursor, hosts)?;
                 }
                 Ok(self.is_last())
             }
@@ -359,10 +366,9 @@ impl Printer {
         }
     }
 
-    fn event(&self, event: &v1::Event, cursor: &str, suspects: &[String]) -> CommandResult {
+    fn event(&self, event: &v1::Event, cursor: &str, hosts: &[String]) -> CommandResult {
         let mut out = std::io::stdout().lock();
-        let hosts: String = suspects.iter().map(|host| format!("  suspect: {host}")).collect();
-        writeln!(out, "{}{hosts}", event_line::event(event))?;
+        writeln!(out, "{}", event_line::with_hosts(event, hosts))?;
         if self.cursors {
             writeln!(out, "    --from {cursor}")?;
         }

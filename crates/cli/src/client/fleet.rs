@@ -3,14 +3,14 @@
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
-use brama_proto::v1;
+use brama_proto::{convert, v1};
 use clap::Args;
 use tokio::time::timeout;
 
 use super::connection::Connection;
-use super::format;
 use super::json::{print_json, print_json_lines};
 use super::output::print_table;
+use super::{format, names};
 use crate::exit::{CommandResult, eprint_line};
 use crate::unicode;
 
@@ -106,6 +106,7 @@ async fn dependencies(connection: &Connection, service: String, now: SystemTime)
             .and_then(|incident| incident.started_at);
         [
             format::circuit_name(dependency.name.as_ref()),
+            condition(dependency).to_owned(),
             format::state(dependency.state()).to_owned(),
             format::ago(start.as_ref(), now),
             dependency.replicas.to_string(),
@@ -116,6 +117,7 @@ async fn dependencies(connection: &Connection, service: String, now: SystemTime)
     writeln!(std::io::stdout())?;
     let header = [
         "DEPENDS ON",
+        "CONDITION",
         "STATE",
         "INCIDENT BEGAN",
         "REPLICAS",
@@ -125,12 +127,24 @@ async fn dependencies(connection: &Connection, service: String, now: SystemTime)
     print_table(header, response.dependencies.iter().map(row))
 }
 
-async fn callers(connection: &Connection, name: v1::CircuitName) -> CommandResult {
-    let request = v1::ListCallersRequest {
-        name: Some(name),
-        limit: MAX_FAILING,
+/// "-": the circuit is not registered, or the node is older than 0.10.0.
+fn condition(dependency: &v1::Dependency) -> &'static str {
+    convert::condition_named(dependency.condition).map_or("-", |condition| condition.name())
+}
+
+async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResult {
+    let read = async |name: v1::CircuitName| {
+        let request = v1::ListCallersRequest {
+            name: Some(name.clone()),
+            limit: MAX_FAILING,
+        };
+        let response = connection.call(request).await?;
+        if response.services.is_empty() && response.failing.is_empty() {
+            names::check_known(connection, name, 0).await?;
+        }
+        Ok(response)
     };
-    let response = connection.call(request).await?;
+    let (_, response) = names::look_up(connection, typed, read).await?;
     warn_of_missing(
         response.coverage.as_ref(),
         response.failing.len(),
@@ -161,7 +175,7 @@ async fn callers(connection: &Connection, name: v1::CircuitName) -> CommandResul
     let now = format::cluster_time(response.header.as_ref());
     let row = |client: &v1::Client| {
         [
-            text(&client.host) + if client.suspect { " (suspect)" } else { "" },
+            text(&client.host) + if client.suspect { " (suspended)" } else { "" },
             text(&client.service),
             failed_calls(client.recent),
             format::ago(client.last_failure_at.as_ref(), now),
@@ -179,7 +193,7 @@ async fn callers(connection: &Connection, name: v1::CircuitName) -> CommandResul
         ],
         response.failing.iter().map(row),
     )?;
-    let stopped = response
+    let suspended = response
         .failing
         .iter()
         .filter_map(|client| Some((client, client.stop.as_ref()?)));
@@ -198,15 +212,15 @@ async fn callers(connection: &Connection, name: v1::CircuitName) -> CommandResul
             next_probe,
         ]
     };
-    let rows: Vec<_> = stopped.map(row).collect();
+    let rows: Vec<_> = suspended.map(row).collect();
     if rows.is_empty() {
         return Ok(());
     }
     writeln!(std::io::stdout())?;
-    print_table(["STOPPED HOST", "SINCE", "WHY", "NEXT PROBE"], rows.into_iter())
+    print_table(["SUSPENDED HOST", "SINCE", "WHY", "NEXT PROBE"], rows.into_iter())
 }
 
-/// "web-3 (checkout, suspect), web-1 (checkout); 30 replicas call it". `None`: no replica that
+/// "web-3 (checkout, suspended), web-1 (checkout); 30 replicas call it". `None`: no replica that
 /// names itself has failed, or the nodes do not say.
 pub(super) async fn failing_hosts(connection: &Connection, name: v1::CircuitName) -> Option<String> {
     let request = v1::ListCallersRequest {
@@ -248,8 +262,8 @@ pub(super) async fn suspended_hosts(connection: &Connection, name: v1::CircuitNa
         .collect()
 }
 
-/// The replicas with the sessions that an event suspects, as far as the nodes still know them.
-pub(super) async fn suspects(connection: &Connection, event: &v1::Event) -> Vec<String> {
+/// The replicas with the sessions that an event suspends, as far as the nodes still know them.
+pub(super) async fn hosts_of(connection: &Connection, event: &v1::Event) -> Vec<String> {
     let stored = |session: &[u8]| {
         event
             .suspect_clients
@@ -272,14 +286,14 @@ pub(super) async fn suspects(connection: &Connection, event: &v1::Event) -> Vec<
         .into_iter()
         .flatten()
         .flatten();
-    let named = event.suspect_clients.iter().map(suspect);
+    let named = event.suspect_clients.iter().map(suspended);
     named
         .chain(responses.filter_map(|response| response.clients.first().map(replica)))
         .collect()
 }
 
 /// "web-7 (checkout)".
-pub(super) fn suspect(client: &v1::SuspectClient) -> String {
+pub(super) fn suspended(client: &v1::SuspectClient) -> String {
     replica(&v1::Client {
         service: client.service().to_owned(),
         host: client.host().to_owned(),
@@ -291,7 +305,7 @@ fn replica(client: &v1::Client) -> String {
     let service = (!client.service.is_empty()).then(|| text(&client.service));
     let notes: Vec<_> = service
         .into_iter()
-        .chain(client.suspect.then(|| "suspect".to_owned()))
+        .chain(client.suspect.then(|| "suspended".to_owned()))
         .collect();
     match notes.is_empty() {
         true => text(&client.host),

@@ -5,9 +5,9 @@ mod table;
 mod time;
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
-use brama_core::{ClusterTime, ramp};
+use brama_core::condition::Condition;
 pub(crate) use brama_proto::convert::{mode_text as mode, state_text as state};
 use brama_proto::{convert, v1};
 
@@ -131,9 +131,19 @@ fn since_first_opening(circuit: &v1::Circuit, now: SystemTime) -> String {
     })
 }
 
+/// Whether the dependency of a closed circuit is down. Its state alone would hide that.
+pub(crate) fn is_stopped(circuit: &v1::Circuit) -> bool {
+    circuit.state() == v1::State::Closed && convert::condition_of(circuit) == Condition::Down
+}
+
 /// The closed state, and how close the circuit is to opening.
 fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: SystemTime) -> String {
-    let mut text = state(v1::State::Closed).to_owned();
+    let mut text = if is_stopped(circuit) {
+        Condition::Down.name()
+    } else {
+        state(v1::State::Closed)
+    }
+    .to_owned();
     if let Some(admitted) = admitted(circuit) {
         return format!("{text}, {admitted}");
     }
@@ -150,25 +160,31 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
     if let Some(window) = circuit.window.as_ref().filter(has_problems) {
         text += &format!(", {}", window_figures(window));
     }
-    if let (Some(from), Some(to)) = (&circuit.changed_at, &circuit.ramp_ends_at)
-        && system_time(to) > now
-    {
-        let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now_micros = u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX);
-        let (from, until) = (convert::cluster_time(from), convert::cluster_time(to));
-        let share = ramp::share(from, until, policy.ramp_min, ClusterTime::from_micros(now_micros));
-        text += &format!(
-            ", admits {} of the calls, all in {}",
-            percent(share),
-            duration(remaining(to, now))
-        );
+    if let Some(ramp) = ramp(circuit, now) {
+        text += &format!(", {ramp}");
     }
     text
 }
 
+/// "admits 30% of the calls, all in 12s".
+pub(crate) fn ramp(circuit: &v1::Circuit, now: SystemTime) -> Option<String> {
+    let to = circuit.ramp_ends_at.filter(|to| system_time(to) > now)?;
+    let share = circuit
+        .admitted_share
+        .map_or_else(|| "a rising share".to_owned(), share);
+    Some(format!(
+        "admits {share} of the calls, all in {}",
+        duration(remaining(&to, now))
+    ))
+}
+
 /// The [`shedding`] of a circuit with its limit: ", limited to about 12 running calls".
 pub(crate) fn admitted(circuit: &v1::Circuit) -> Option<String> {
-    let share = shedding(circuit.shedding.as_deref()?);
+    let share = shedding(
+        circuit.shedding.as_deref()?,
+        circuit.admitted_share,
+        is_stopped(circuit),
+    );
     let Some(limit) = circuit.limit else {
         return Some(share);
     };
@@ -185,20 +201,32 @@ pub(crate) fn admitted(circuit: &v1::Circuit) -> Option<String> {
     })
 }
 
-/// "admits 45% of the calls (overload, capacity about 300 calls/s)".
-pub(crate) fn shedding(shedding: &v1::Shedding) -> String {
+/// "admits 45% of the calls (overload, capacity about 300 calls/s)". `measured`: the share that
+/// clients have admitted. That of the shedding is only the controller's aim.
+pub(crate) fn shedding(shedding: &v1::Shedding, measured: Option<f64>, is_down: bool) -> String {
     let cause = unicode::escape_text(&shedding.cause);
-    if shedding.share >= 1.0 {
-        return format!("admits all calls again after an {cause}");
-    }
+    let share = match (shedding.share >= 1.0, measured, is_down) {
+        (true, _, true) => return format!("admits all calls, but none has succeeded since the {cause}"),
+        (true, _, false) => return format!("admits all calls again after an {cause}"),
+        (false, Some(measured), _) => share(measured),
+        (false, None, true) => "a trickle".to_owned(),
+        (false, None, false) => "a part".to_owned(),
+    };
     let capacity = shedding
         .capacity
         .map(|calls| format!(", capacity about {calls} calls/s"));
-    let share = convert::share_text(shedding.share);
     format!(
         "admits {share} of the calls ({cause}{})",
         capacity.unwrap_or_default()
     )
+}
+
+/// As [`percent`], but only nothing is 0%.
+pub(crate) fn share(share: f64) -> String {
+    match share > 0.0 && share < 0.01 {
+        true => "<1%".to_owned(),
+        false => percent(share),
+    }
 }
 
 /// "12 of 120 calls failed, 3 slow".
@@ -247,7 +275,7 @@ pub(crate) fn unsuccessful_share(traffic: &v1::CircuitTraffic) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use prost_types::Timestamp;
 

@@ -1,5 +1,8 @@
 //! The commands about the past: `history`, and `try-policy`.
 
+mod periods;
+mod repeats;
+
 use std::collections::HashSet;
 use std::io::Write;
 use std::time::Duration;
@@ -13,16 +16,11 @@ use super::connection::Connection;
 use super::format::{self, count, event_time, pad, percent, system_time};
 use super::json::print_json;
 use super::period::PeriodArgs;
-use super::{event_line, fleet};
+use super::{event_line, fleet, names};
 use crate::exit::CommandResult;
 
 const MAX_NAMED_HOSTS: usize = 10;
 
-const MINUTE_MS: u64 = 60_000;
-/// Periods that are printed, unless --step sets their length.
-const PERIODS: u64 = 48;
-/// The lengths from which one is chosen, in minutes.
-const STEPS: [u64; 14] = [1, 2, 5, 10, 15, 30, 60, 120, 240, 480, 720, 1440, 2880, 10_080];
 const MAX_EVENTS: u32 = 10_000;
 
 /// `brama history ..`
@@ -55,20 +53,29 @@ pub(crate) struct TryPolicy {
 pub(crate) async fn history(args: History) -> CommandResult {
     let (since_ms, length_ms) = args.period.to_ms()?;
     let length = if length_ms == 0 { since_ms } else { length_ms };
-    let fits = |step: &&u64| length.div_ceil(**step * MINUTE_MS) <= PERIODS;
-    let step = STEPS.iter().find(fits).unwrap_or(&STEPS[STEPS.len() - 1]);
-    let request = v1::ReadHistoryRequest {
-        name: Some(args.name.name()),
-        since_ms,
-        length_ms,
-        step_ms: args.step.unwrap_or(step * MINUTE_MS),
-        max_events: MAX_EVENTS,
+    let step_ms = args.step.unwrap_or(periods::step_ms(length, periods::PRINTED));
+    // Long periods would hide what has just happened.
+    let refines =
+        args.step.is_none() && length_ms == 0 && !args.connection.json && step_ms > periods::SHORT_MS;
+    let read = async |name| {
+        let request = v1::ReadHistoryRequest {
+            name: Some(name),
+            since_ms,
+            length_ms,
+            step_ms: if refines {
+                periods::step_ms(length, periods::READ)
+            } else {
+                step_ms
+            },
+            max_events: MAX_EVENTS,
+        };
+        args.connection.call(request).await
     };
-    let response = args.connection.call(request).await?;
+    let (name, response) = names::look_up(&args.connection, args.name.name(), read).await?;
     if args.connection.json {
         return print_json(&response);
     }
-    let mut lines = lines(&args.name.name(), &response);
+    let mut lines = lines(&name, &response, if refines { step_ms } else { response.step_ms });
     lines.extend(suspended_hosts(&args.connection, &response.events).await);
     let mut out = std::io::stdout().lock();
     for line in lines {
@@ -91,35 +98,38 @@ async fn suspended_hosts(connection: &Connection, events: &[v1::Event]) -> Optio
             .collect(),
         ..Default::default()
     };
-    let mut hosts = fleet::suspects(connection, &named).await;
+    let mut hosts = fleet::hosts_of(connection, &named).await;
     hosts.sort();
     let others = sessions.len() - hosts.len();
     let others = (others > 0).then(|| format!(", and {others} more"));
     (!hosts.is_empty()).then(|| {
         format!(
-            "stopped hosts: {}{}",
+            "suspended hosts: {}{}",
             hosts.join(", "),
             others.unwrap_or_default()
         )
     })
 }
 
-/// Calls, events and gaps in their order, and a summary.
-fn lines(name: &v1::CircuitName, response: &v1::ReadHistoryResponse) -> Vec<String> {
+/// Calls, events and gaps in their order, and a summary. `step_ms`: that of the longest periods.
+fn lines(name: &v1::CircuitName, response: &v1::ReadHistoryResponse, step_ms: u64) -> Vec<String> {
     let name = format::circuit_name(Some(name));
     let line = |time: &Option<Timestamp>, kind: &str, text: &str| {
         let time = time.as_ref().map(event_time).unwrap_or_default();
         format!("{time}  {}  {kind:<22}  {text}", pad(&name, 24))
     };
-    let step = format::duration(Duration::from_millis(response.step_ms));
-    let periods = response.periods.iter().map(|period| {
-        let text = format!("{} in {step}", calls(period));
-        (period.from, line(&period.from, "calls", &text))
-    });
-    let events = response
-        .events
-        .iter()
-        .map(|event| (event.time, event_line::event(event)));
+    let periods = periods::joined(response, step_ms)
+        .into_iter()
+        .map(|(period, length_ms)| {
+            let text = format!(
+                "{} in {}",
+                calls(&period),
+                format::duration(Duration::from_millis(length_ms))
+            );
+            (period.from, line(&period.from, "calls", &text))
+        });
+    let events = repeats::folded(&response.events).into_iter();
+    let events = events.map(|run| (run.first.time, run.line()));
     let gaps = response.gaps.iter().map(|gap| {
         let until = gap.to.as_ref().map(event_time).unwrap_or_default();
         let text = format!("no node has the history up to {until}");
@@ -134,17 +144,11 @@ fn lines(name: &v1::CircuitName, response: &v1::ReadHistoryResponse) -> Vec<Stri
             count(response.events_left_out, "event")
         ));
     }
-    let total = response
+    let mut total = v1::HistoryPeriod::default();
+    response
         .periods
         .iter()
-        .fold(v1::HistoryPeriod::default(), |sum, period| v1::HistoryPeriod {
-            from: None,
-            successes: sum.successes.saturating_add(period.successes),
-            failures: sum.failures.saturating_add(period.failures),
-            slow: sum.slow.saturating_add(period.slow),
-            ignored: sum.ignored.saturating_add(period.ignored),
-            rejected: sum.rejected.saturating_add(period.rejected),
-        });
+        .for_each(|period| periods::add(&mut total, period));
     let openings = response.events.iter();
     let openings = openings.filter(|event| event.r#type() == v1::EventType::CircuitOpened);
     let starts_shedding =
@@ -200,14 +204,17 @@ fn length(from: Option<&Timestamp>, to: Option<&Timestamp>) -> String {
 
 pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
     let (since_ms, length_ms) = args.period.to_ms()?;
-    let name = args.name.name();
-    let request = v1::TryPolicyRequest {
-        name: Some(name.clone()),
-        policy: Some(args.policy.policy()),
-        since_ms,
-        length_ms,
+    let policy = args.policy.policy();
+    let read = async |name| {
+        let request = v1::TryPolicyRequest {
+            name: Some(name),
+            policy: Some(policy.clone()),
+            since_ms,
+            length_ms,
+        };
+        args.connection.call(request).await
     };
-    let response = args.connection.call(request).await?;
+    let (name, response) = names::look_up(&args.connection, args.name.name(), read).await?;
     if args.connection.json {
         return print_json(&response);
     }

@@ -1,4 +1,4 @@
-//! The command `incidents`: which circuits were not closed, since when, and why.
+//! The command `incidents`: which circuits rejected calls, since when, and why.
 
 use std::io::Write;
 use std::time::{Duration, SystemTime};
@@ -7,14 +7,15 @@ use brama_proto::{convert, v1};
 use clap::Args;
 
 use super::connection::Connection;
-use super::format;
 use super::json::print_json_lines;
 use super::output::print_table;
 use super::period::PeriodArgs;
-use crate::exit::{CommandResult, eprint_line};
+use super::{format, names};
+use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::unicode;
 
 const PAGE_INCIDENTS: u32 = 10_000;
+const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// `brama incidents ..`
 #[derive(Args, Debug)]
@@ -33,23 +34,29 @@ pub(crate) struct Incidents {
 
 pub(crate) async fn incidents(args: Incidents) -> CommandResult {
     let (since_ms, length_ms) = args.period.to_ms()?;
-    let mut request = v1::ListIncidentsRequest {
+    let connection = &args.connection;
+    let request = |name: Option<v1::CircuitName>| v1::ListIncidentsRequest {
         since_ms,
-        name: args.identifier.map(|identifier| v1::CircuitName {
-            scope: args.scope.clone(),
-            identifier,
-        }),
-        only_scope: args.scope,
+        only_scope: name.as_ref().map_or(&args.scope, |name| &name.scope).clone(),
+        name,
         limit: PAGE_INCIDENTS,
         before_revision: 0,
     };
-    let mut all = args.connection.call(request.clone()).await?;
-    request.before_revision = all.next_before_revision;
-    while request.before_revision != 0 {
-        let mut page = args.connection.call(request.clone()).await?;
-        request.before_revision = page.next_before_revision;
-        all.incidents.append(&mut page.incidents);
-    }
+    let read = async |name: v1::CircuitName| {
+        let all = read_pages(connection, request(Some(name.clone()))).await?;
+        if all.incidents.is_empty() {
+            names::check_known(connection, name, since_ms.max(DAY_MS)).await?;
+        }
+        Ok(all)
+    };
+    let mut all = match (args.identifier.clone(), args.scope.clone()) {
+        (Some(identifier), scope) => {
+            names::look_up(connection, v1::CircuitName { scope, identifier }, read)
+                .await?
+                .1
+        }
+        (None, _) => read_pages(connection, request(None)).await?,
+    };
     warn_of_missing(&all);
     let start_of = |entry: &v1::CircuitIncident| {
         let start = entry.incident.as_ref().and_then(|incident| incident.started_at);
@@ -78,6 +85,20 @@ pub(crate) async fn incidents(args: Incidents) -> CommandResult {
     let now = format::cluster_time(all.header.as_ref());
     let header = ["STARTED (UTC)", "CIRCUIT", "LASTED", "FAILED", "REJECTED", "WHY"];
     print_table(header, all.incidents.iter().map(|entry| row(entry, now)))
+}
+
+async fn read_pages(
+    connection: &Connection,
+    mut request: v1::ListIncidentsRequest,
+) -> Result<v1::ListIncidentsResponse, CommandError> {
+    let mut all = connection.call(request.clone()).await?;
+    request.before_revision = all.next_before_revision;
+    while request.before_revision != 0 {
+        let mut page = connection.call(request.clone()).await?;
+        request.before_revision = page.next_before_revision;
+        all.incidents.append(&mut page.incidents);
+    }
+    Ok(all)
 }
 
 fn warn_of_missing(all: &v1::ListIncidentsResponse) {

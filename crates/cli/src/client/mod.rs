@@ -6,6 +6,7 @@ mod audit;
 mod backup;
 mod bulk;
 mod caller;
+mod circuit_rows;
 mod circuits;
 mod cluster;
 mod connection;
@@ -20,6 +21,7 @@ mod incidents;
 mod json;
 mod limits;
 mod modes;
+mod names;
 mod output;
 mod period;
 mod policy_files;
@@ -43,9 +45,9 @@ pub(crate) enum ClientCommand {
     Register(circuits::Register),
     /// Remove a circuit, or all that match
     Unregister(circuits::Unregister),
-    /// Show the state, counters and policy of a circuit
+    /// Show the condition, counters and policy of a circuit
     Status(queries::Status),
-    /// List circuits
+    /// List circuits with their conditions
     List(queries::List),
     /// Check whether a circuit allows calls, without side effects (exit code 5: it does not)
     Available(admission::Available),
@@ -80,7 +82,7 @@ pub(crate) enum ClientCommand {
     Apply(policy_files::Apply),
     /// Show what happened to a circuit in the last days or weeks
     History(history::History),
-    /// List the times in which circuits were not closed, and why
+    /// List the times in which circuits rejected calls, and why
     Incidents(incidents::Incidents),
     /// List connected clients, the callers of a circuit, or the dependencies of a service
     Clients(fleet::Clients),
@@ -92,7 +94,7 @@ pub(crate) enum ClientCommand {
     Watch(events::Watch),
     /// Print events as they occur, or from an earlier point on
     Events(events::Events),
-    /// Show the nodes and the circuits that are not closed, and keep them up to date
+    /// Show the nodes and the worst circuits, and keep them up to date
     Top(top::Top),
     /// Send incidents and changes of modes to URLs
     #[command(subcommand)]

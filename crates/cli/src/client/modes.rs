@@ -8,9 +8,9 @@ use super::args::{ModeName, parse_milliseconds, parse_mode, require_field};
 use super::bulk::BulkArgs;
 use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
-use super::format;
 use super::json::print_json;
 use super::output::print_circuit;
+use super::{format, names};
 use crate::exit::{CommandError, CommandResult};
 
 /// `brama mode ..`
@@ -64,11 +64,9 @@ pub(crate) async fn set_mode(args: SetMode) -> CommandResult {
     let (Some(identifier), Some(mode)) = (first, second) else {
         return Err(missing());
     };
+    let scope = args.scope;
     let request = v1::SetModeRequest {
-        name: Some(v1::CircuitName {
-            scope: args.scope,
-            identifier,
-        }),
+        name: Some(names::resolve(&args.connection, v1::CircuitName { scope, identifier }).await?),
         mode: mode.into(),
         duration_ms: args.duration,
         reason: args.reason,

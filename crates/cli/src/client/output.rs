@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::io::Write;
 
-use brama_proto::v1;
+use brama_proto::{convert, v1};
 
+use super::circuit_rows::{self, Cells, Row};
 use super::{format, policy_notes};
 use crate::exit::CommandResult;
 use crate::unicode;
+use crate::wrapping::terminal_width;
 
 pub(super) fn print_circuit(
     prefix: &str,
@@ -43,15 +45,15 @@ pub(super) fn print_policy_with_origins(
         print_line(out, width, "profile", &unicode::escape_name(profile), "")?;
     }
     for (option, value) in options {
-        match origins {
-            [] => print_line(out, width, option, &value, &format::origin(policy, option))?,
-            _ => print_line(
+        match origins.iter().any(|origin| origin.option == option) {
+            true => print_line(
                 out,
                 width,
                 option,
                 &format::with_origin(&value, option, origins),
                 "",
             )?,
+            false => print_line(out, width, option, &value, &format::origin(policy, option))?,
         }
     }
     if policy.revision > 0 {
@@ -80,12 +82,14 @@ pub(super) fn print_table<const N: usize>(
     Ok(format::table_lines(&table).try_for_each(|line| writeln!(out, "{line}"))?)
 }
 
-/// A table of circuits.
+/// A table of circuits. A terminal gets the [rows](circuit_rows) of `top`. Other readers get one
+/// line for each circuit, in which the columns of earlier releases keep their places.
 #[derive(Default)]
 pub(super) struct CircuitTable {
-    rows: Vec<[String; 8]>,
+    rows: Vec<[String; 9]>,
+    terminal_rows: Vec<Cells>,
     /// Without any, the column is left out.
-    traffic: HashMap<v1::CircuitName, String>,
+    traffic: HashMap<v1::CircuitName, v1::CircuitTraffic>,
     /// Whether `traffic` has all circuits with calls.
     has_all_traffic: bool,
     /// Whether a circuit has a mode. Otherwise, the column is left out.
@@ -96,21 +100,11 @@ impl CircuitTable {
     /// An empty table that shows this traffic.
     pub(super) fn with_traffic(response: v1::ListTrafficResponse) -> Self {
         let has_all_traffic = !response.incomplete && response.total == response.circuits.len() as u64;
-        let entries = response.circuits.into_iter().map(|traffic| {
-            let rate = traffic.calls_per_second;
-            let what = match traffic.rejected_per_second {
-                0.0 => "failed",
-                _ => "failed or rejected",
-            };
-            let text = match format::unsuccessful_share(&traffic).unwrap_or(0.0) * 100.0 {
-                0.0 => format!("{rate:.1}"),
-                ..1.0 => format!("{rate:.1}, <1% {what}"),
-                percent => format!("{rate:.1}, {percent:.0}% {what}"),
-            };
-            (traffic.name.unwrap_or_default(), text)
-        });
+        let entries = response.circuits.into_iter();
         Self {
-            traffic: entries.collect(),
+            traffic: entries
+                .map(|traffic| (traffic.name.clone().unwrap_or_default(), traffic))
+                .collect(),
             has_all_traffic,
             ..Self::default()
         }
@@ -119,6 +113,13 @@ impl CircuitTable {
     /// Adds the circuits of a response.
     pub(super) fn add(&mut self, circuits: &[v1::Circuit], header: Option<&v1::ResponseHeader>) {
         let now = format::cluster_time(header);
+        if terminal_width().is_some() {
+            let rows = circuits.iter().map(|circuit| Row {
+                traffic: circuit.name.as_ref().and_then(|name| self.traffic.get(name)),
+                ..Row::new(circuit)
+            });
+            return self.terminal_rows.extend(rows.map(|row| row.cells(now)));
+        }
         self.has_modes |= circuits.iter().any(|circuit| circuit.mode.is_some());
         self.rows.extend(circuits.iter().map(|circuit| {
             let name = circuit.name.clone().unwrap_or_default();
@@ -127,7 +128,10 @@ impl CircuitTable {
             [
                 scope.map_or_else(|| "-".to_owned(), Into::into),
                 unicode::escape_name(&name.identifier).into_owned(),
-                format::circuit_state(circuit, now),
+                match format::is_stopped(circuit) {
+                    true => format!("closed, but {}", format::circuit_state(circuit, now)),
+                    false => format::circuit_state(circuit, now),
+                },
                 format!(
                     "{} of {}",
                     circuit.totals.unwrap_or_default().failures,
@@ -135,16 +139,23 @@ impl CircuitTable {
                 ),
                 format::ago(circuit.last_failure_at.as_ref(), now),
                 format::ago(circuit.changed_at.as_ref(), now),
-                self.traffic
-                    .get(&name)
-                    .map_or(if self.has_all_traffic { "0" } else { "-" }, String::as_str)
-                    .to_owned(),
+                match self.traffic.get(&name) {
+                    Some(traffic) => traffic_text(traffic),
+                    None => if self.has_all_traffic { "0" } else { "-" }.to_owned(),
+                },
                 mode.map_or_else(|| "-".to_owned(), |mode| format::mode_origin(mode, now)),
+                convert::condition_of(circuit).name().to_owned(),
             ]
         }));
     }
 
     pub(super) fn print(self) -> CommandResult {
+        if let Some(width) = terminal_width() {
+            let (columns, lines) = circuit_rows::lines(&self.terminal_rows, Some(width));
+            let mut out = std::io::stdout().lock();
+            let mut lines = columns.iter().chain(lines.iter().map(|line| &line.text));
+            return Ok(lines.try_for_each(|line| writeln!(out, "{line}"))?);
+        }
         let columns = [
             "SCOPE",
             "NAME",
@@ -154,6 +165,7 @@ impl CircuitTable {
             "CHANGED",
             "CALLS/S",
             "MODE",
+            "CONDITION",
         ];
         let is_shown = |column: &str| match column {
             "CALLS/S" => !self.traffic.is_empty(),
@@ -175,6 +187,19 @@ impl CircuitTable {
             writeln!(out, "{line}")?;
         }
         Ok(())
+    }
+}
+
+/// "12.0, 25% failed".
+fn traffic_text(traffic: &v1::CircuitTraffic) -> String {
+    let rate = traffic.calls_per_second;
+    let what = match traffic.rejected_per_second {
+        0.0 => "failed",
+        _ => "failed or rejected",
+    };
+    match format::unsuccessful_share(traffic).unwrap_or(0.0) {
+        0.0 => format!("{rate:.1}"),
+        share => format!("{rate:.1}, {} {what}", format::share(share)),
     }
 }
 

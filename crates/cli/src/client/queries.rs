@@ -3,16 +3,18 @@
 use std::io::Write;
 use std::time::Duration;
 
-use brama_proto::v1;
+use brama_proto::{convert, v1};
 use clap::Args;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::args::{ConsistencyArg, NameArg, parse_consistency, parse_state, require_field};
+use super::args::{
+    ConditionArgs, ConsistencyArg, NameArg, condition_numbers, parse_consistency, parse_state, require_field,
+};
 use super::connection::Connection;
 use super::json::{print_json, print_json_lines};
-use super::output::{CircuitTable, print_field, print_policy};
+use super::output::{CircuitTable, print_field, print_policy_with_origins};
 use super::selector::{no_match, parse_selector, selects_circuit};
-use super::{fleet, format, incidents};
+use super::{fleet, format, incidents, names};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
@@ -39,6 +41,8 @@ pub(crate) struct List {
     /// Only circuits with this scope
     #[arg(long, value_name = "SCOPE")]
     scope: Option<String>,
+    #[command(flatten)]
+    condition: ConditionArgs,
     /// Only circuits in this state: closed, open or half-open; may be repeated
     #[arg(long, value_name = "STATE", value_parser = parse_state, value_delimiter = ',')]
     state: Vec<v1::State>,
@@ -59,11 +63,16 @@ pub(crate) struct List {
 }
 
 pub(crate) async fn status(args: Status) -> CommandResult {
-    let request = v1::StatusRequest {
-        name: Some(args.name.name()),
-        consistency: args.consistency.map(ConsistencyArg::to_proto),
+    let consistency = args.consistency.map(ConsistencyArg::to_proto);
+    let read = async |name| {
+        args.connection
+            .call(v1::StatusRequest {
+                name: Some(name),
+                consistency,
+            })
+            .await
     };
-    let response = args.connection.call(request).await?;
+    let (name, response) = names::look_up(&args.connection, args.name.name(), read).await?;
     if args.connection.json {
         return print_json(&response);
     }
@@ -74,9 +83,11 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         .last_failure_at
         .is_some_and(|at| format::elapsed(&at, now) < RECENT_FAILURE);
     let failing_hosts = match has_failed || circuit.incident.is_some() {
-        true => fleet::failing_hosts(&args.connection, args.name.name()).await,
+        true => fleet::failing_hosts(&args.connection, name.clone()).await,
         false => None,
     };
+    let policy = circuit.policy.clone().unwrap_or_default();
+    let origins = own_origins(&args.connection, name, &policy).await;
     let mut out = std::io::stdout().lock();
     writeln!(
         out,
@@ -84,6 +95,7 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         format::circuit_name(circuit.name.as_ref()),
         format::circuit_state(circuit, now)
     )?;
+    print_field(&mut out, "condition", convert::condition_of(circuit).name())?;
     if let Some(mode) = &circuit.mode {
         let mode = format!(
             "{}, {}",
@@ -160,7 +172,30 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         }
     }
     writeln!(out, "policy:")?;
-    print_policy(&mut out, &circuit.policy.clone().unwrap_or_default())
+    print_policy_with_origins(&mut out, &policy, &origins)
+}
+
+/// The layers of the options that are set on the circuit itself. Empty if the node does not say.
+async fn own_origins(
+    connection: &Connection,
+    name: v1::CircuitName,
+    policy: &v1::EffectivePolicy,
+) -> Vec<v1::OptionOrigin> {
+    if policy.own.is_empty() {
+        return Vec::new();
+    }
+    let request = v1::GetConfigRequest {
+        name: Some(name),
+        consistency: Some(ConsistencyArg::Local.to_proto()),
+    };
+    let config = connection.call(request).await.unwrap_or_default();
+    // The policy can have changed, or this node can be behind.
+    let is_same = config
+        .policy
+        .is_some_and(|other| other.revision == policy.revision);
+    let mut origins = config.origins;
+    origins.retain(|origin| is_same && policy.own.contains(&origin.option));
+    origins
 }
 
 pub(crate) async fn list(args: List) -> CommandResult {
@@ -172,10 +207,11 @@ pub(crate) async fn list(args: List) -> CommandResult {
         page_token: String::new(),
         consistency: args.consistency.map(ConsistencyArg::to_proto),
         selector: args.select.clone(),
-        conditions: Vec::new(),
+        conditions: condition_numbers(&args.condition.conditions),
     };
     let traffic = v1::ListTrafficRequest {
         selector: args.select.clone(),
+        conditions: request.conditions.clone(),
         limit: 1000,
         ..Default::default()
     };
@@ -194,6 +230,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
         if let Some(selector) = &args.select {
             page.circuits.retain(|circuit| selects_circuit(selector, circuit));
         }
+        page.circuits.retain(|circuit| args.condition.selects(circuit));
         is_empty &= page.circuits.is_empty();
         if args.connection.json {
             json.print(page.circuits).await?;

@@ -7,7 +7,9 @@ use brama_core::report::Order;
 use brama_proto::v1;
 use clap::Args;
 
-use super::args::{NameArg, PermitId, parse_key_value, parse_milliseconds, parse_permit, require_field};
+use super::args::{
+    NameArg, PermitId, parse_key_value, parse_milliseconds, parse_permit, require_field, shell_args,
+};
 use super::connection::Connection;
 use super::format;
 use super::json::print_json;
@@ -117,8 +119,9 @@ pub(crate) async fn report(args: Report) -> CommandResult {
         .into_iter()
         .filter(|calls| calls.slow > 0)
         .collect();
+    let name = args.name.resolve(&args.connection).await?;
     let item = v1::ReportItem {
-        name: Some(args.name.name()),
+        name: Some(name.clone()),
         generation: args.options.generation,
         summary: Some((&summary).into()),
         permit_id: args
@@ -144,7 +147,7 @@ pub(crate) async fn report(args: Report) -> CommandResult {
     let item = require_field(response.items.first(), "result")?;
     print_result(
         &args.connection,
-        &args.name,
+        &name,
         item.result(),
         item.state(),
         item.failure_count,
@@ -175,8 +178,9 @@ fn summarize(args: &Report) -> Summary {
 }
 
 pub(crate) async fn success(args: Success) -> CommandResult {
+    let name = args.name.resolve(&args.connection).await?;
     let request = v1::SuccessRequest {
-        name: Some(args.name.name()),
+        name: Some(name.clone()),
         generation: args.options.generation,
         permit_id: args
             .options
@@ -188,12 +192,13 @@ pub(crate) async fn success(args: Success) -> CommandResult {
         slow: args.slow,
     };
     let response = args.connection.call(request).await?;
-    print_outcome(&args.connection, &args.name, &response)
+    print_outcome(&args.connection, &name, &response)
 }
 
 pub(crate) async fn failure(args: Failure) -> CommandResult {
+    let name = args.name.resolve(&args.connection).await?;
     let request = v1::FailureRequest {
-        name: Some(args.name.name()),
+        name: Some(name.clone()),
         generation: args.options.generation,
         permit_id: args
             .options
@@ -208,10 +213,14 @@ pub(crate) async fn failure(args: Failure) -> CommandResult {
         retry_after_ms: args.failure_options.retry_after,
     };
     let response = args.connection.call(request).await?;
-    print_outcome(&args.connection, &args.name, &response)
+    print_outcome(&args.connection, &name, &response)
 }
 
-fn print_outcome(connection: &Connection, name: &NameArg, response: &v1::OutcomeResponse) -> CommandResult {
+fn print_outcome(
+    connection: &Connection,
+    name: &v1::CircuitName,
+    response: &v1::OutcomeResponse,
+) -> CommandResult {
     if connection.json {
         print_json(response)?;
     }
@@ -226,18 +235,15 @@ fn print_outcome(connection: &Connection, name: &NameArg, response: &v1::Outcome
 
 fn print_result(
     connection: &Connection,
-    name: &NameArg,
+    name: &v1::CircuitName,
     result: v1::ItemResult,
     state: v1::State,
     failures: u32,
 ) -> CommandResult {
     if result == v1::ItemResult::NotFound {
-        let text = format!(
-            "no circuit is registered as {}",
-            format::circuit_name(Some(&name.name()))
-        );
+        let text = format!("no circuit is registered as {}", format::circuit_name(Some(name)));
         return Err(CommandError::new(ExitCode::NotFound, text)
-            .with_hint(format!("`brama register {}` creates it", name.shell_args())));
+            .with_hint(format!("`brama register {}` creates it", shell_args(name))));
     }
     if connection.json {
         return Ok(());
@@ -247,7 +253,7 @@ fn print_result(
     } else {
         ""
     };
-    let name = format::circuit_name(Some(&name.name()));
+    let name = format::circuit_name(Some(name));
     Ok(writeln!(
         std::io::stdout(),
         "{name}: {late}{}, {} in a row",

@@ -52,6 +52,11 @@ fn selects(
         && (selector.states.is_empty() || selector.states().any(|state| states.contains(&state)))
 }
 
+/// The pattern that matches only this text.
+pub(crate) fn literal(text: &str) -> String {
+    text.replace('\\', r"\\").replace('*', r"\*")
+}
+
 /// The text of a selector, with invisible characters escaped.
 pub(crate) fn visible(selector: &v1::Selector) -> String {
     unicode::escape_text(&selector_text(selector)).into_owned()

@@ -1,13 +1,13 @@
-//! `brama top`: the nodes, and the circuits that are not closed or have calls, on a screen that is
+//! `brama top`: the nodes, and the circuits that are not healthy or have calls, on a screen that is
 //! kept up to date.
 
-mod circuits;
 mod nodes;
 mod overview;
 
 use std::io::{self, IsTerminal as _, Read as _, Write};
 use std::time::Duration;
 
+use brama_core::condition::Condition;
 use clap::Args;
 use crossterm::style::{Color, PrintStyledContent, StyledContent, Stylize as _};
 use crossterm::terminal::ClearType;
@@ -15,13 +15,13 @@ use crossterm::{cursor, execute, queue, terminal};
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use tokio::sync::mpsc;
-use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-use self::circuits::Health;
 use self::overview::Overview;
+use super::args::ConditionArgs;
 use super::connection::Connection;
 use crate::exit::{CommandError, CommandResult};
 use crate::unicode;
+use crate::wrapping::{cut, terminal_width, wrapped};
 
 /// The pause between two updates.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +34,8 @@ pub(crate) struct Top {
     /// Only circuits with this scope, or "" for circuits without one
     #[arg(long, value_name = "SCOPE")]
     scope: Option<String>,
+    #[command(flatten)]
+    condition: ConditionArgs,
     /// Print everything once, and exit; the default if the output is not a terminal
     #[arg(long)]
     once: bool,
@@ -47,9 +49,9 @@ pub(crate) async fn top(args: Top) -> CommandResult {
         return Err(error.with_hint("use `brama list --json` or `brama cluster status --json`"));
     }
     if args.once || !io::stdout().is_terminal() {
-        let overview = Overview::load(&args, None).await?;
+        let overview = Overview::load(&args, terminal_width()).await?;
         let mut out = io::stdout().lock();
-        let circuits = overview.circuits.iter().map(|circuit| &circuit.line);
+        let circuits = overview.circuits.iter().map(|circuit| &circuit.text);
         for line in overview.warnings.iter().chain(&overview.head).chain(circuits) {
             writeln!(out, "{line}")?;
         }
@@ -63,11 +65,8 @@ pub(crate) async fn top(args: Top) -> CommandResult {
 /// Updates the screen until the user ends the command.
 async fn run(args: &Top, screen: &mut Screen) -> CommandResult {
     let mut keys = keys();
-    let load = async || {
-        // A long name must not push the figures and the reasons off the screen.
-        let name_width = terminal::size().ok().map(|(width, _)| usize::from(width) / 3);
-        Overview::load(args, name_width).await
-    };
+    // The screen leaves its last column empty.
+    let load = async || Overview::load(args, terminal_width().map(|width| width - 1)).await;
     let mut update: LocalBoxFuture<'_, _> = load().boxed_local();
     loop {
         tokio::select! {
@@ -140,7 +139,7 @@ struct Screen {
     overview: Overview,
     /// Why the last update failed.
     problem: Option<String>,
-    /// The number of circuits above the first visible one.
+    /// The number of lines of circuits above the first visible one.
     scrolled: usize,
 }
 
@@ -190,10 +189,10 @@ impl Screen {
                 circuits
                     .iter()
                     .skip(self.scrolled)
-                    .map(|circuit| match circuit.health {
-                        Health::Open => circuit.line.clone().with(Color::Red),
-                        Health::Good => plain(&circuit.line),
-                        _ => circuit.line.clone().with(Color::Yellow),
+                    .map(|circuit| match circuit.condition {
+                        Condition::Down => circuit.text.clone().with(Color::Red),
+                        Condition::Healthy => plain(&circuit.text),
+                        _ => circuit.text.clone().with(Color::Yellow),
                     }),
             );
         // Written at once, so that the screen does not flicker.
@@ -215,46 +214,5 @@ impl Drop for Screen {
         // The process ends now, so there is no use in reporting an error.
         let _ = execute!(io::stdout(), cursor::Show, terminal::LeaveAlternateScreen);
         let _ = terminal::disable_raw_mode();
-    }
-}
-
-/// The start of a line, as far as it fits into this number of columns.
-fn cut(line: &str, width: usize) -> &str {
-    let mut used = 0;
-    let too_long = line.char_indices().find(|(_, letter)| {
-        used += letter.width().unwrap_or(0);
-        used > width
-    });
-    too_long.map_or(line, |(end, _)| &line[..end])
-}
-
-/// A text as lines of at most this width, as far as its words allow.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.width() + 1 + word.width() <= width => line.extend([" ", word]),
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_are_cut_at_the_width_of_the_terminal() {
-        assert_eq!(cut("payment", 7), "payment");
-        assert_eq!(cut("payment", 3), "pay");
-        assert_eq!(cut("支付服务", 5), "支付");
-        assert_eq!(cut("", 0), "");
-    }
-
-    #[test]
-    fn warnings_continue_on_the_next_line() {
-        let lines = wrapped("the certificate expires in 3 days", 15);
-        assert_eq!(lines, ["the certificate", "expires in 3", "days"]);
     }
 }

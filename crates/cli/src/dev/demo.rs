@@ -31,7 +31,7 @@ Three simulated services call eight dependencies:
   search        fails 28 % of its calls, which is too few to open its circuit
   inventory     fails only from the host checkout-2
   suggestions   is overloaded, and its adaptive circuit admits what it can answer
-  tax_api       cannot be reached from the zone of storefront-3 and checkout-3, which stop calling it";
+  tax_api       cannot be reached from the zone of storefront-3 and checkout-3, which get suspended";
 
 struct Service {
     name: &'static str,

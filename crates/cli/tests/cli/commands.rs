@@ -521,7 +521,7 @@ fn top_shows_the_nodes_and_the_circuits_that_are_not_closed() {
     let cluster = DevCluster::start(&[]);
     cluster.run(&["register", "healthy"]).expect(0);
     cluster.run(&["register", "stock", "--scope", "shop"]).expect(0);
-    assert!(cluster.run(&["top"]).expect(0).out.contains("no circuit is open"));
+    assert!(cluster.run(&["top"]).expect(0).out.contains("no circuit is down"));
     let open = [
         "open", "stock", "--scope", "shop", "--expiry", "never", "--reason", "moved",
     ];
@@ -529,7 +529,7 @@ fn top_shows_the_nodes_and_the_circuits_that_are_not_closed() {
     let shown = cluster.run(&["top"]).expect(0).out;
     for part in [
         "is the leader, 2 circuits",
-        "1 circuit open or half-open",
+        "1 circuit down",
         "shop / stock",
         "moved",
     ] {
@@ -545,7 +545,7 @@ fn top_shows_the_nodes_and_the_circuits_that_are_not_closed() {
             .run(&["top", "--scope", ""])
             .expect(0)
             .out
-            .contains("no circuit is open")
+            .contains("no circuit is down")
     );
 
     // `script` gives the command a terminal.

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod commands;
+mod conditions;
 mod consistency;
 mod control;
 mod endpoints;
@@ -13,6 +14,7 @@ mod flood;
 mod golden;
 mod history_repair;
 mod monitor;
+mod names;
 mod offline;
 mod overview;
 mod processes;

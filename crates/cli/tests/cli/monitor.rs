@@ -205,11 +205,11 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
     for (args, text) in [
         (
             &["status", "db"][..],
-            "host-3 (shop, suspect); 3 replicas connected",
+            "host-3 (shop, suspended); 3 replicas connected",
         ),
-        (&["clients", "--circuit", "db"], "host-3 (suspect)"),
+        (&["clients", "--circuit", "db"], "host-3 (suspended)"),
         (&["clients", "--service", "shop"], "mail"),
-        (&suspension, "suspect: host-3 (shop)"),
+        (&suspension, "one client: host-3 (shop), suspended"),
     ] {
         println!("waiting for {args:?} to say {text}");
         eventually(|| run(&nodes, args).out.contains(text).then_some(()));
@@ -228,7 +228,7 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
     assert!(
         run(&nodes[..1], &suspension)
             .out
-            .contains("suspect: host-3 (shop)")
+            .contains("one client: host-3 (shop), suspended")
     );
     let traffic = get(
         &nodes[0],

@@ -17,20 +17,20 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
     let cluster = DevCluster::start(&["--demo"]);
     let shown = eventually(|| {
         let shown = cluster.run(&["top"]).expect(0).out;
-        let parts = ["closed but failing", "503", "no route to host"];
+        let parts = [" failing\n", "503", "no route to host"];
         parts.iter().all(|part| shown.contains(part)).then_some(shown)
     });
     let search = cells(&shown, "shop / search").expect("a line");
     assert_eq!(
         [search[1], search[5]],
-        ["closed", "503 Service Unavailable"],
+        ["failing", "503 Service Unavailable"],
         "{shown}"
     );
     assert!(search[3].parse::<f64>().expect("a rate") > 0.0, "{shown}");
 
     let shown = eventually(|| {
         let shown = cluster.run(&["top"]).expect(0).out;
-        (shown.contains("1 circuit open") && shown.contains("postgres")).then_some(shown)
+        (shown.contains("1 circuit down") && shown.contains("postgres")).then_some(shown)
     });
     let position = |name| shown.find(name).expect("a line");
     assert!(
@@ -50,7 +50,7 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
             shown.contains(part).then_some(())
         });
     };
-    shows("top", "stopped: checkout-3, storefront-3");
+    shows("top", "suspended: checkout-3, storefront-3");
     // On a busy machine, the demo makes too few calls to overload this dependency.
     if size(false, true) {
         shows("incidents", "shop / suggestions");
@@ -91,5 +91,8 @@ fn top_works_without_a_majority() {
         "{shown}"
     );
     let stock = cells(&shown, "stock").expect("a line");
-    assert_eq!([stock[1], stock[5]], ["open", "moved; until closed manually"]);
+    assert_eq!(
+        [stock[1], stock[5]],
+        ["down", "moved; open until closed manually"]
+    );
 }

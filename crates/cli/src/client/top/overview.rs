@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use brama_core::condition::Condition;
 use brama_proto::v1;
 use futures::future::{join, join_all, try_join};
 
-use super::circuits::{self, CircuitLine, Row};
 use super::{Top, nodes};
-use crate::client::args::ConsistencyArg;
-use crate::client::{cluster, fleet, format};
+use crate::client::args::{ConsistencyArg, condition_numbers};
+use crate::client::circuit_rows::{self, CircuitLine, Row};
+use crate::client::{cluster, fleet, format, selector};
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 
@@ -28,8 +29,8 @@ pub(super) struct Overview {
 
 impl Overview {
     /// Without a majority, the circuits are those that one node knows, and a warning says so.
-    /// Names are cut to `name_width` columns.
-    pub(super) async fn load(args: &Top, name_width: Option<usize>) -> Result<Self, CommandError> {
+    /// `width`: that of the terminal.
+    pub(super) async fn load(args: &Top, width: Option<usize>) -> Result<Self, CommandError> {
         let nodes = args.connection.call(v1::ListNodesRequest {}).await?.nodes;
         let has_leader = nodes::leader(&nodes).is_some();
         let (listed, traffic) = join(list_somehow(args, has_leader), traffic(args)).await;
@@ -53,6 +54,9 @@ impl Overview {
         head.extend(format::table_lines(&nodes::table(&nodes)));
         head.push(String::new());
         let mut rows = rows(&page, &traffic);
+        rows.retain(|row| args.condition.selects(row.circuit));
+        // Stable: rows that are equally bad keep their order.
+        rows.sort_by_key(|row| (row.condition(), std::cmp::Reverse(badness(row))));
         let has_suspensions =
             |row: &&mut Row<'_>| row.traffic.is_some_and(|traffic| traffic.stopped_clients > 0);
         let name_hosts = async |row: &mut Row<'_>| {
@@ -67,9 +71,10 @@ impl Overview {
                 .map(name_hosts),
         )
         .await;
-        head.push(circuits::summary(&rows, !page.next_page_token.is_empty()));
+        head.push(summary(args, &rows, !page.next_page_token.is_empty()));
         let now = format::cluster_time(page.header.as_ref());
-        let (columns, circuits) = circuits::lines(rows, now, name_width);
+        let cells: Vec<_> = rows.iter().map(|row| row.cells(now)).collect();
+        let (columns, circuits) = circuit_rows::lines(&cells, width);
         head.extend(columns);
         Ok(Self {
             warnings: warnings.iter().map(|text| format!("warning: {text}")).collect(),
@@ -94,8 +99,75 @@ async fn list_somehow(
     Ok((list(args, ConsistencyArg::Local).await?, ConsistencyArg::Local))
 }
 
-/// The circuits that are not closed, or have a mode.
+/// The tenths of the calls of a failing circuit that fail, are slow or are rejected.
+fn badness(row: &Row<'_>) -> u8 {
+    let failing = row.traffic.filter(|_| row.condition() == Condition::Failing);
+    failing.map_or(0, |traffic| {
+        (10.0 * (format::unsuccessful_share(traffic).unwrap_or(0.0) + traffic.slow_share)) as u8
+    })
+}
+
+/// "2 circuits down, 1 failing". `has_more`: not all such circuits have a row.
+fn summary(args: &Top, rows: &[Row<'_>], has_more: bool) -> String {
+    let wanted = wanted(args);
+    let mut parts = Vec::new();
+    for condition in &wanted {
+        match rows.iter().filter(|row| row.condition() == *condition).count() {
+            0 => {}
+            found if parts.is_empty() => parts.push(format!(
+                "{} {}",
+                format::count(found as u64, "circuit"),
+                condition.name()
+            )),
+            found => parts.push(format!("{found} {}", condition.name())),
+        }
+    }
+    if parts.is_empty() {
+        let names: Vec<_> = wanted.iter().map(|condition| condition.name()).collect();
+        return format!("no circuit is {}", names.join(" or "));
+    }
+    parts.extend(has_more.then(|| "and more".to_owned()));
+    parts.join(", ")
+}
+
+/// The conditions whose circuits are shown also without calls, the worst first.
+fn wanted(args: &Top) -> Vec<Condition> {
+    let is_wanted = |condition: &Condition| match args.condition.conditions.as_slice() {
+        [] => *condition != Condition::Healthy,
+        named => named.contains(condition),
+    };
+    Condition::ALL.into_iter().filter(is_wanted).collect()
+}
+
+/// The circuits in the [`wanted`] conditions.
 async fn list(args: &Top, consistency: ConsistencyArg) -> Result<v1::ListResponse, CommandError> {
+    let read = |conditions: &[Condition]| {
+        args.connection.call(v1::ListRequest {
+            scope: args.scope.clone(),
+            conditions: condition_numbers(conditions),
+            page_size: MAX_CIRCUITS,
+            consistency: Some(consistency.to_proto()),
+            ..Default::default()
+        })
+    };
+    let wanted = wanted(args);
+    let mut page = read(&wanted).await?;
+    if page
+        .circuits
+        .iter()
+        .any(|circuit| circuit.condition() == v1::Condition::Unspecified)
+    {
+        return list_by_state(args, consistency).await;
+    }
+    // A page is in the order of the names, and must not hide the worst circuits.
+    if !page.next_page_token.is_empty() && wanted.len() > 1 {
+        page.circuits.extend(read(&wanted[..1]).await?.circuits);
+    }
+    Ok(page)
+}
+
+/// For nodes before 0.10.0: the circuits that are not closed, or have a mode.
+async fn list_by_state(args: &Top, consistency: ConsistencyArg) -> Result<v1::ListResponse, CommandError> {
     let unhealthy = v1::ListRequest {
         scope: args.scope.clone(),
         states: vec![v1::State::Open.into(), v1::State::HalfOpen.into()],
@@ -125,15 +197,14 @@ async fn list(args: &Top, consistency: ConsistencyArg) -> Result<v1::ListRespons
 }
 
 async fn traffic(args: &Top) -> Result<v1::ListTrafficResponse, CommandError> {
-    // The selector takes a pattern.
-    let literal = |scope: &str| scope.replace('\\', r"\\").replace('*', r"\*");
     let request = v1::ListTrafficRequest {
         selector: Some(v1::Selector {
-            scope: args.scope.as_deref().map(literal),
+            scope: args.scope.as_deref().map(selector::literal),
             ..Default::default()
         }),
         limit: MAX_CIRCUITS,
         with_status: true,
+        conditions: condition_numbers(&args.condition.conditions),
         ..Default::default()
     };
     args.connection.call(request).await
