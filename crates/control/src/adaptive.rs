@@ -234,7 +234,8 @@ impl Adaptive {
     /// Continues from the replicated decision if that is not its own: another controller or an
     /// operator has made it, or the own decision was never applied.
     fn follow(&mut self, applied: Option<Shed>, now: ClusterTime) {
-        let has_changed = std::mem::replace(&mut self.applied, applied) != applied;
+        let before = std::mem::replace(&mut self.applied, applied);
+        let has_changed = before != applied;
         let own = self
             .pending
             .take_if(|own| has_changed || own.decided_at.plus_ms(PENDING_MS) <= now);
@@ -260,11 +261,31 @@ impl Adaptive {
                 None,
                 now,
             ),
-            _ if !shed.shedding.rejects_calls() => self.free(),
+            _ if !shed.shedding.rejects_calls() => {
+                // Only the check ends a limit that is below the demand.
+                if before.is_some_and(|before| TOLERANCE * before.shedding.share() < 1.0) {
+                    self.check.follow_objection(now);
+                }
+                self.free();
+            }
             Phase::Limited(limit) => limit.rate = shed.rate,
             _ => {
                 let limit = Limit::resume(shed.rate, self.capacity, &self.traffic, now);
-                self.enter(Phase::Limited(limit), Rule::Recovery, None, now);
+                // The leader has seen the same refusals a moment earlier.
+                let streak = (self
+                    .streaks
+                    .of(Refusal::Throttled)
+                    .map(|streak| (Rule::Throttled, streak)))
+                .or_else(|| {
+                    self.streaks
+                        .of(Refusal::Failures)
+                        .map(|streak| (Rule::Collapse, streak))
+                })
+                .filter(|(_, streak)| self.is_free() && has_changed && streak.is_measured());
+                let (rule, baseline) = streak.map_or((Rule::Recovery, None), |(rule, streak)| {
+                    (rule, Some(streak.calls))
+                });
+                self.enter(Phase::Limited(limit), rule, baseline, now);
             }
         }
     }

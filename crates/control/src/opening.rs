@@ -55,8 +55,13 @@ impl Judge<'_> {
         let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
         let witnesses = runs.filter(|run| run.witness_of == Some(table.successes));
         // If most calls fail, the few successes can be those of slow calls from before the outage.
+        // That doubt is worth the whole wait only if a wrong opening costs a whole expiry.
+        let is_costly = !self.circuit.has_built_in_expiry && !self.circuit.policy.adaptive;
         let usual = table.usual_failures.lasting;
-        let is_chance = usual <= 0.5 && usual.powf(table.run.counted as f64) > tuning.chance;
+        let is_chance = match is_costly {
+            true => !self.is_no_chance(table.run.counted),
+            false => usual <= 0.5 && usual.powf(table.run.counted as f64) > tuning.chance,
+        };
         witnesses.count() >= tuning.witnesses
             && !is_chance
             && table

@@ -133,12 +133,14 @@ impl Judge<'_> {
     }
 
     /// After a restart of the dependency, the first call of each client can fail. So second calls
-    /// go first if the last failure was a first one, until such a probe has failed too.
+    /// go first if the last failure was a first one, and less often if such probes have failed too.
     fn suspects_stale_connections(&self) -> bool {
         let last = self.clients().max_by_key(|(_, client)| client.failed_at);
-        let mut runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
-        last.is_some_and(|(_, client)| client.failures() == 1)
-            && !runs.any(|run| run.probes > 0 && run.failures > 1)
+        let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
+        let (first, later): (Vec<_>, Vec<_>) = runs
+            .filter(|run| run.probes > 0)
+            .partition(|run| run.failures == 1);
+        last.is_some_and(|(_, client)| client.failures() == 1) && 2 * later.len() <= first.len()
     }
 
     /// Whether the client makes calls during the outage, as far as its reports can show that.

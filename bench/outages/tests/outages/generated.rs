@@ -44,6 +44,25 @@ fn the_adaptive_policy_breaks_only_the_known_cases() {
     assert_breaks_only(true, &[1, 3, 4, 54].map(|seed| (seed, Property::Shared)));
 }
 
+/// Each seed has broken *harmless* in one way.
+#[test]
+fn a_dependency_with_room_keeps_its_healthy_callers() {
+    let limits = Limits {
+        clients: 40,
+        load: 150.0,
+        basic: false,
+    };
+    for (seed, what) in [
+        (500_466, "only the busy clients are sick"),
+        (500_665, "quick failures overtake long calls"),
+        (500_399, "a new leader would try a useless limit again"),
+        (500_590, "a rejection hides an inner call"),
+    ] {
+        let verdict = Trial::of_brama(&Case::generate(seed, &limits, true)).verdict();
+        assert_eq!(verdict.holds(Property::Harmless), Some(true), "{what}");
+    }
+}
+
 /// Each run has hash tables with other keys.
 #[test]
 fn a_seed_repeats_a_run() {

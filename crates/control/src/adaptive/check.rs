@@ -20,6 +20,8 @@ const LOST: f64 = 0.04;
 /// Without such a measurement, it must keep this part of its own best successes and of its first
 /// rate, until the sign of load goes away. A figure within this factor of another is no change.
 const KEPT_OF_BEST: f64 = 0.6;
+/// A rejected call can stand for this many calls, with those inside it.
+const WITH_INNER: f64 = 2.0;
 /// Evidence is recent for this time, or for that of the longest call. Counts decay in this time.
 pub(super) const RECENT: f64 = 20.0;
 /// The first and the longest wait before the next try.
@@ -156,7 +158,22 @@ impl Check {
         let Some((reason, least)) = objection else {
             return trial.lacks_evidence(claim, fleet);
         };
-        let (rule, now) = (trial.rule, fleet.now);
+        let rule = trial.rule;
+        self.wait(rule, least, fleet.now);
+        Some(reason)
+    }
+
+    /// The check of another controller has ended the limit. A new leader then knows the wait.
+    pub(super) fn follow_objection(&mut self, now: ClusterTime) {
+        if let Some(trial) = self.trial.take()
+            && let Some(baseline) = trial.baseline
+        {
+            let limited = trial.calls.to_yield(trial.counted_share);
+            self.wait(trial.rule, limited.midpoint(baseline), now);
+        }
+    }
+
+    fn wait(&mut self, rule: Rule, least: Yield, now: ClusterTime) {
         let last = self.waits.extract_if(.., |wait| wait.rule == rule).last();
         let last = last.filter(|wait| now < after(wait.since, wait.time + LONGEST_WAIT));
         let time = last.map_or(FIRST_WAIT, |wait| (2.0 * wait.time).min(LONGEST_WAIT));
@@ -166,7 +183,6 @@ impl Check {
             time,
             least,
         });
-        Some(reason)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
@@ -204,7 +220,13 @@ impl Trial {
         // so fails as large a part of the admitted calls as before.
         let fails_as_before = 1.0 - calls.free_yield().share > KEPT_OF_BEST * (1.0 - baseline.share);
         let most = baseline.rate * calls.time / if fails_as_before { KEPT_OF_BEST } else { 1.0 };
-        let expected = (baseline.share * wanted).min(most);
+        // Nobody counts the calls inside a rejected one, but the earlier rate has them.
+        let with_inner =
+            (baseline.share * calls.wanted(WITH_INNER * self.counted_share)).min(baseline.rate * calls.time);
+        let expected =
+            (baseline.share * wanted)
+                .min(most)
+                .max(if fails_as_before { with_inner } else { 0.0 });
         let avoided = (expected / baseline.share.max(LOST) - expected - calls.failures).clamp(0.0, expected);
         let running = (baseline.rate * fleet.traffic.latency).min(FEW * fleet.demand.clients);
         let chance = FEW * self.counted_share + (baseline.rate + running).sqrt();

@@ -71,8 +71,7 @@ pub(super) fn begin(refusal: Refusal, streak: &Streak, fleet: &Fleet, judge: &Ju
     let (free, last) = (calls.free_yield(), traffic.last(REPORT_TIME, PICKS, now));
     let is_blocked =
         refusal == Refusal::Throttled && calls.throttled > BLOCKED * (calls.ended() + calls.begun);
-    let is_measured =
-        is_blocked || (calls.time >= REPORT_TIME && calls.successes + calls.failures >= 4.0 * MEASURED);
+    let is_measured = is_blocked || streak.is_measured();
     let lasts = match refusal {
         Refusal::Throttled => last.share(last.throttled) >= MANY_THROTTLED,
         Refusal::Failures => judge.table.stray_failures.lasting >= MANY_FAILURES && has_collapsed(fleet),

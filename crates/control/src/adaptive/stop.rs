@@ -29,7 +29,9 @@ impl Judge<'_> {
             std::ptr::eq(client, other) || other.reported_at.plus_ms(self.tuning.max_silence_ms) < self.now
         });
         let has_few_calls = 1000.0 * client.rate() < FEW_CALLS || (client.successes as f64) < FEW_CALLS;
-        let may_open = self.circuit.policy.min_reporters <= 1 && self.circuit.shed.is_none();
+        // After a silence, the first client of a stopped fleet seems to be alone.
+        let has_incident = self.circuit.shed.is_some() || self.table.run.has_stopped;
+        let may_open = self.circuit.policy.min_reporters <= 1 && !has_incident;
         let rule = client
             .met_rule()
             .filter(|_| is_alone && has_few_calls && may_open);

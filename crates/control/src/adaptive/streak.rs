@@ -3,6 +3,7 @@
 use brama_core::ClusterTime;
 
 use super::check::RECENT;
+use super::numbers::REPORT_TIME;
 use super::refusals::Refusal;
 use super::seconds;
 use super::tally::Tally;
@@ -16,6 +17,13 @@ pub(super) struct Streak {
     pub(super) since: ClusterTime,
     /// They decay with further refusals.
     pub(super) calls: Tally,
+}
+
+impl Streak {
+    /// Whether its calls show what the dependency serves without a limit.
+    pub(super) fn is_measured(&self) -> bool {
+        self.calls.time >= REPORT_TIME && self.calls.successes + self.calls.failures >= 4.0 * MEASURED
+    }
 }
 
 /// The streak of each kind of refusal. `None`: such refusals are rare.

@@ -3,7 +3,7 @@
 use brama_control::{Controller, Rule};
 use brama_core::Machine;
 use brama_core::circuit::StateName;
-use brama_core::policy::Policy;
+use brama_core::policy::{ClassRule, Policy};
 use brama_core::shedding::SheddingCause;
 
 use crate::fleet::Fleet;
@@ -53,13 +53,62 @@ fn a_single_client_with_few_calls_has_a_plain_breaker() {
 }
 
 #[test]
-fn a_shedding_ends_when_nobody_calls() {
+fn a_job_that_calls_a_dead_dependency_now_and_then_has_one_incident() {
+    let mut fleet = Fleet::established(3, adaptive());
+    for _ in 0..3 {
+        fleet.run(6000, |_| false);
+        assert!(share(&fleet) < 1.0, "{:?}", fleet.reasons);
+        fleet.pass(94_000);
+        assert!(share(&fleet) == 1.0 && fleet.status().incident.is_some());
+    }
+    fleet.call(1, true);
+    let events = fleet.machine.kept_events_after(0);
+    let incidents = events.filter_map(|event| event.details.as_ref()?.incident.as_ref());
+    let has_ended: Vec<_> = incidents.map(|incident| incident.ended_at.is_some()).collect();
+    assert_eq!(has_ended, [false, true]);
+}
+
+#[test]
+fn a_stop_exempts_a_healthy_client_until_it_fails() {
+    let exempt = |fleet: &Fleet| {
+        let circuit = fleet.machine.health(&fleet.name).unwrap();
+        circuit.exempt_clients().collect::<Vec<_>>()
+    };
     let mut fleet = Fleet::established(12, adaptive());
-    fleet.run(2000, |_| false);
-    fleet.pass(20_000);
-    assert!(fleet.status().shedding.is_some());
-    fleet.pass(30_000);
-    assert_eq!(fleet.status().shedding, None);
+    for _ in 0..2 {
+        fleet.fail(1..=10);
+        fleet.pass(100);
+    }
+    assert_eq!(exempt(&fleet), [11, 12]);
+    fleet.fail([11]);
+    fleet.pass(10);
+    assert_eq!(exempt(&fleet), [12]);
+    fleet.call(12, true);
+    fleet.pass(10);
+    assert_eq!(exempt(&fleet), []);
+}
+
+/// The example of "Choose a policy".
+#[test]
+fn with_the_errors_of_callers_ignored_a_quota_and_a_refused_key_still_count() {
+    let off = ClassRule::MaxAttempts(u32::MAX);
+    let policy = adaptive().class("4xx", ClassRule::Ignored);
+    let policy = policy.class("401", off).class("429", off);
+    for (class, successes, cause) in [
+        ("418", 0, None),
+        ("429", 1, Some(SheddingCause::Overload)),
+        ("401", 0, Some(SheddingCause::Outage)),
+    ] {
+        let (mut fleet, mut calls) = (Fleet::established(12, policy.clone()), 0);
+        fleet.class = Some(class);
+        fleet.run(5000, |_| {
+            calls += 1;
+            calls % 2 < successes
+        });
+        let status = fleet.status();
+        let found = status.shedding.map(|shedding| shedding.cause);
+        assert_eq!((status.state, found), (StateName::Closed, cause), "{class}");
+    }
 }
 
 #[test]
