@@ -84,6 +84,7 @@ scripts! {
     late_reports
     layers
     level_7_has_no_rules_for_fleets
+    level_9_has_no_ranges
     limits
     list
     longer_retry_after
@@ -104,6 +105,7 @@ scripts! {
     progressive_backoff
     ramp
     ramp_changes
+    ranges_of_statuses
     refused_changes_nothing
     register
     replaced_modes
@@ -118,6 +120,7 @@ scripts! {
     shedding_by_decisions
     shedding_ends
     short_periods
+    silence_is_no_recovery
     slow_calls
     stale_timers
     status

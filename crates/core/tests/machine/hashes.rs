@@ -381,8 +381,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::TENTH,
             11,
-            17_843_334_686_637_772_713,
-            11_681_611_228_231_142_164,
+            709_891_754_254_996_852,
+            15_558_208_935_789_243_582,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

@@ -135,7 +135,7 @@ fn write(
     )?;
     encoder.gauges(
         "brama_circuit_admitted_ratio",
-        "Share of the calls that an adaptive circuit admits, or would admit without its mode; only while it sheds",
+        "Share of the calls that an adaptive circuit aims to admit, also underneath a mode; only while it sheds",
         ["scope", "circuit", "cause"],
         rows().filter_map(|(scope, name, circuit)| {
             let shedding = circuit.shedding()?;

@@ -7,6 +7,7 @@
 mod audit;
 mod clients;
 mod common;
+mod conditions;
 mod control;
 mod deployments;
 mod elixir_defects;

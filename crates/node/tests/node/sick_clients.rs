@@ -9,13 +9,13 @@ use crate::common::http::{send, send_json};
 use crate::common::{TestCluster, name, next, within};
 
 /// A deciding client that only uses `Sync`.
-struct Replica {
+pub(crate) struct Replica {
     id: u8,
     sequence: u64,
 }
 
 impl Replica {
-    fn new(id: u8) -> Self {
+    pub(crate) fn new(id: u8) -> Self {
         Self { id, sequence: 0 }
     }
 
@@ -23,7 +23,7 @@ impl Replica {
         format!("{:02x}", self.id).repeat(16)
     }
 
-    async fn sync(&self, cluster: &TestCluster, node: usize, mut request: Value) -> Value {
+    pub(crate) async fn sync(&self, cluster: &TestCluster, node: usize, mut request: Value) -> Value {
         request["client"] = json!({"instance": self.session(), "host": format!("web-{}", self.id)});
         request["circuits"] = json!([{"name": {"identifier": "a"}}]);
         let response = send_json(cluster.address(node), "POST", "/v1/client/sync", &request);
@@ -31,7 +31,7 @@ impl Replica {
     }
 
     /// Returns the view after the item.
-    async fn report(&mut self, cluster: &TestCluster, node: usize, mut item: Value) -> Value {
+    pub(crate) async fn report(&mut self, cluster: &TestCluster, node: usize, mut item: Value) -> Value {
         self.sequence += 1;
         item["name"] = json!({"identifier": "a"});
         let session = json!({"id": self.session(), "sequence": self.sequence});
@@ -51,7 +51,7 @@ impl Replica {
     }
 }
 
-fn calls(outcome: &str, count: usize) -> Value {
+pub(crate) fn calls(outcome: &str, count: usize) -> Value {
     json!({"outcomes": vec![outcome; count], "reason": (outcome == "failure").then_some("no route")})
 }
 

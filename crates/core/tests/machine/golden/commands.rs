@@ -52,7 +52,9 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
                 events
             })
         }
-        "status" | "policy" | "available" | "list" | "events" | "count" => query(script, command, arguments),
+        "status" | "policy" | "available" | "condition" | "list" | "events" | "count" => {
+            query(script, command, arguments)
+        }
         "select" | "preview" | "bulk_status" | "profiles" | "origin" => {
             control::query(script, command, arguments)
         }
@@ -192,6 +194,16 @@ fn query(script: &Script, command: &str, arguments: &mut Arguments<'_>) -> Resul
                 names.join("\n")
             })
         }
+        "condition" => {
+            let circuit = name(arguments.required("the circuit")?);
+            let health = machine.health(&circuit).ok_or("not found")?;
+            let condition = health.condition(script.now(), false).name();
+            let exempt: Vec<_> = health.exempt_clients().collect();
+            Ok(format!(
+                "{condition}, exempt: {exempt:?}, {:?}",
+                health.rejection(script.now())
+            ))
+        }
         "events" => {
             let after = arguments
                 .number("after")?
@@ -205,7 +217,12 @@ fn query(script: &Script, command: &str, arguments: &mut Arguments<'_>) -> Resul
             let lines: Vec<_> = events
                 .iter()
                 .filter(|event| named.is_none_or(|named| named.selects(event)))
-                .map(|event| show::event(event))
+                .map(|event| match (named, event.condition()) {
+                    (Some(EventSelector::ConditionChange), Some(condition)) => {
+                        format!("#{} {}: {}", event.revision, event.type_name(), condition.name())
+                    }
+                    _ => show::event(event),
+                })
                 .collect();
             Ok(if lines.is_empty() {
                 "none".to_owned()

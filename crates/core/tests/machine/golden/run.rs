@@ -6,6 +6,7 @@ use std::error::Error;
 use brama_core::circuit::StateName;
 use brama_core::circuit_counts::CircuitCounts;
 use brama_core::command::Due;
+use brama_core::condition::Condition;
 use brama_core::limits::MAX_FIRE;
 use brama_core::mode::Mode;
 use brama_core::query::{CircuitStatus, ListQuery};
@@ -139,6 +140,10 @@ impl Script {
             }
             let health = self.machine.health(&circuit.name).unwrap();
             expected.shedding += u64::from(health.admitted_share() < 1.0);
+            let is_down = health.condition(ClusterTime::ZERO, false) == Condition::Down;
+            assert!(is_down || circuit.mode.is_some() || circuit.state == StateName::Closed);
+            expected.down += u64::from(is_down);
+            expected.limited += u64::from(!is_down && circuit.mode.is_none() && health.shedding().is_some());
             expected.permits += u64::from(circuit.probes_in_flight);
             match circuit.mode() {
                 Mode::ForcedOpen => expected.forced_open += 1,

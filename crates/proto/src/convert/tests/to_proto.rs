@@ -123,6 +123,7 @@ fn events_are_converted_with_all_fields() {
         layer_change: None,
         suspect_clients: Vec::new(),
         audited: false,
+        condition: None,
     };
     assert_eq!(v1::Event::from(&event), expected);
     assert_eq!(event_details(&expected).as_deref(), Some(&details()));
@@ -209,6 +210,7 @@ fn details() -> EventDetails {
         layer_change: None,
         suspect_clients: Vec::new(),
         audited: false,
+        condition: None,
     }
 }
 
@@ -388,8 +390,11 @@ fn circuits_are_converted_with_all_fields() {
         incident: None,
         shedding: None,
         limit: None,
+        condition: None,
     };
     let expected = v1::Circuit {
+        condition: v1::Condition::Forced.into(),
+        admitted_share: None,
         name: named(None, "i"),
         state: v1::State::Open.into(),
         generation: 2,
