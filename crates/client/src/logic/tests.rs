@@ -179,6 +179,7 @@ impl Test {
 pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> CircuitStatus {
     let now = TIME;
     CircuitStatus {
+        condition: None,
         name: CircuitName::new(None, "payment_api").unwrap(),
         state,
         generation,

@@ -98,7 +98,7 @@ mod tests {
                 .all(|(period, length)| period.failures * MINUTE_MS == *length)
         );
         let lengths: Vec<_> = joined.iter().map(|(period, _)| period.failures).collect();
-        assert_eq!(lengths.iter().sum::<u64>(), minutes.cast_unsigned());
+        assert_eq!(lengths.iter().sum::<u64>(), i64::cast_unsigned(minutes));
         assert!(
             lengths[0] == 240 && lengths.ends_with(&[1; 15]) && lengths.len() < 70,
             "{lengths:?}"
