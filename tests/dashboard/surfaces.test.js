@@ -144,7 +144,8 @@ class Surfaces {
     // A round ends at its first wrong answer, so that waiting starts few processes.
     await becomes(step, async () => {
       for (const [surface, [ask, expected]] of Object.entries(questions)) {
-        const found = await ask();
+        // On a starved machine, a command can time out. The next round asks again.
+        const found = await ask().catch(String);
         if (!isDeepStrictEqual(found, expected)) return { surface, found, expected, status: await this.status(name) };
       }
       return "all agree";
