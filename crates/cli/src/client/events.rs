@@ -47,8 +47,8 @@ pub(crate) struct Events {
     /// Only events of circuits with this scope, or "" for circuits without one; may be repeated
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
-    /// Only events of this type, e.g. circuit_opened; may be repeated. condition_change selects those
-    /// with which a fleet begins and ends to reject calls, and they name the new condition
+    /// Only events of this type, e.g. circuit_opened; may be repeated. condition_change selects
+    /// those with which a fleet begins and ends to reject calls, and they name the new condition
     #[arg(long = "event", value_name = "EVENT", value_delimiter = ',')]
     events: Vec<String>,
     /// Only events for which this CEL expression is true, e.g. 'event.condition == "down"'

@@ -19,7 +19,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::support::compare::differences;
+use crate::support::compare::{differences, remove_measured};
 use crate::support::{CommandOutput, brama, eventually, run_with_timeout};
 use brama_harness::processes::Node;
 use brama_harness::spec::{ElectionTimeout, NodeSpec, Origin, set};
@@ -401,8 +401,10 @@ impl Cluster {
 
     /// The circuits that a node knows, by their names.
     fn circuits(&self, node: u64) -> BTreeMap<String, Value> {
-        let circuits = self.run(node, &["list"]).into_iter();
+        let mut circuits = self.run(node, &["list"]);
+        circuits.iter_mut().for_each(remove_measured);
         circuits
+            .into_iter()
             .map(|circuit| (circuit["name"].to_string(), circuit))
             .collect()
     }

@@ -513,7 +513,9 @@ fn releases() -> Vec<PathBuf> {
     let entries = fs::read_dir(all_releases())
         .expect("readable")
         .map(|entry| entry.expect("an entry").path());
-    let mut releases: Vec<_> = entries.filter(|path| path.is_dir()).collect();
+    let mut releases: Vec<_> = entries
+        .filter(|path| path.is_dir() && !path.ends_with("programs"))
+        .collect();
     releases.sort();
     assert!(!releases.is_empty(), "there is a release");
     releases

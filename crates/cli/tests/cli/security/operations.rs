@@ -23,6 +23,7 @@ const SHOW: &str =
 fn state(site: &Site) -> (Vec<Value>, String) {
     let (mut lines, mut cluster) = (site.sh(SHOW).json_lines(), Value::Null);
     for line in &mut lines {
+        crate::support::compare::remove_measured(line);
         if let Some(header) = line.as_object_mut().unwrap().remove("header") {
             cluster = header["cluster_id"].clone();
         }

@@ -2,6 +2,20 @@
 
 use serde_json::Value;
 
+/// Removes from a circuit what a node measures from recent calls. No restart keeps that.
+pub(crate) fn remove_measured(circuit: &mut Value) {
+    let Some(fields) = circuit.as_object_mut() else {
+        return;
+    };
+    fields.remove("admitted_share");
+    if fields
+        .get("condition")
+        .is_some_and(|condition| condition == "failing")
+    {
+        fields.insert("condition".to_owned(), "healthy".into());
+    }
+}
+
 /// Describes the differences between two values. Fields that only `new` has are not a difference.
 /// `same` compares values that are neither objects nor arrays.
 pub(crate) fn differences(old: &Value, new: &Value, same: fn(&Value, &Value) -> bool) -> Vec<String> {
