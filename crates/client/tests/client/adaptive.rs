@@ -149,12 +149,13 @@ async fn clients_obey_the_limit_of_a_quota_and_abandoned_calls_free_their_places
             .contains("brama_circuit_running_limit{")
     );
 
-    // A share would admit far more of so many attempts.
+    // A share would admit half of these attempts. They are few, because no call succeeds meanwhile,
+    // and the cluster soon ends such a limit.
     let mut running = Vec::new();
-    for _ in 0..20_000 {
+    for _ in 0..600 {
         running.extend(circuits[0].try_acquire().await.ok());
     }
-    assert!(running.len() < 200, "{}", running.len());
+    assert!(running.len() < 150, "{}", running.len());
     drop(running);
     within("a free place", async {
         while circuits[0].try_acquire().await.is_err() {

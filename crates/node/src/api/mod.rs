@@ -211,13 +211,25 @@ impl Api {
             .with_token(access::token())
             .propose(command, deadline)
             .await
-            .map_err(errors::propose)?;
+            .map_err(|error| errors::propose(self.with_condition(error)))?;
         if is_change {
             // The client's next read on this node must show the change. Reports are too frequent to
             // wait.
             self.replica.catch_up(applied, MAX_CATCH_UP).await;
         }
         Ok((reply, applied.revision))
+    }
+
+    /// Gives the status in a refusal the condition of its circuit.
+    fn with_condition(&self, mut error: brama_raft::ProposeError) -> brama_raft::ProposeError {
+        if let brama_raft::ProposeError::Refused(Refusal::AlreadyRegistered { circuit }) = &mut error {
+            let (conditions, now) = (self.monitor.conditions(), self.replica.now());
+            let described = self
+                .replica
+                .read(|machine| conditions.describe(circuit, machine, now));
+            circuit.condition = brama_proto::convert::condition_named(described.condition);
+        }
+        error
     }
 
     /// Waits until the local state has the consistency that the caller requests.

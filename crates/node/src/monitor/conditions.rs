@@ -57,20 +57,21 @@ impl Conditions {
         let recent = self.recent_calls(circuit, now);
         let is_recent = |at: ClusterTime| at > circuit.changed_at() && at.ms_until(now) < RECENT_MS;
         // The counts can lack a failure that came before the first sample, or early in a phase.
-        let has_failure = (circuit.failure_count() > 0 || !self.starts.contains_key(circuit.name()))
-            && circuit.last_failure_at().is_some_and(is_recent);
+        let is_uncounted = !self.starts.contains_key(circuit.name()) && circuit.totals().successes > 0;
+        let has_failure =
+            (circuit.failure_count() > 0 || is_uncounted) && circuit.last_failure_at().is_some_and(is_recent);
         let [calls, failures, slow, ..] = recent;
         let bad = failures.saturating_add(slow).max(has_failure.into());
         circuit.condition(now, bad > 0 && bad as f64 >= FAILING_SHARE * calls as f64)
     }
 
-    /// The share of its recent calls that clients have admitted, while it is down or limited.
+    /// The share of its recent calls that clients have admitted during a shedding or a ramp.
     pub(crate) fn admitted_share(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Option<f64> {
         let [calls, _, _, rejected, _] = self.recent_calls(circuit, now);
-        let rejects = matches!(
-            circuit.condition(now, false),
-            Condition::Down | Condition::Limited
-        );
+        let rejects = match circuit.condition(now, false) {
+            Condition::Down => circuit.shedding().is_some(),
+            other => other == Condition::Limited,
+        };
         let all = calls.saturating_add(rejected);
         (rejects && all > 0).then(|| calls as f64 / all as f64)
     }

@@ -60,6 +60,9 @@ struct Series {
 /// calls.
 pub(super) type Counts = [u64; 5];
 
+/// The time and the generation of the report with which a circuit was found.
+type FirstReport = (ClusterTime, u64);
+
 /// A time in which a circuit treats its calls alike. With the calls of the phase before, a dead
 /// dependency would look mild, and a recovered one sick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,7 +164,7 @@ impl Traffic {
 
     /// Begins to follow the circuits that have reports after `revisions.start`.
     fn discover(&mut self, replica: &Replica, revisions: std::ops::Range<u64>, now: ClusterTime) {
-        let mut found: HashMap<CircuitName, (ClusterTime, Counts)> = HashMap::new();
+        let mut found: HashMap<CircuitName, (FirstReport, Counts)> = HashMap::new();
         for after in revisions.clone().step_by(CHUNK) {
             let end = revisions.end.min(after + CHUNK as u64);
             replica.read(|machine| {
@@ -175,7 +178,8 @@ impl Traffic {
                         .as_ref()
                         .filter(|name| !self.circuits.contains_key(name))
                     {
-                        let (_, counts) = found.entry(name.clone()).or_insert((event.time, [0; 5]));
+                        let first = (event.time, event.generation);
+                        let (_, counts) = found.entry(name.clone()).or_insert((first, [0; 5]));
                         *counts = plus(*counts, counts_of(event));
                     }
                 }
@@ -210,7 +214,7 @@ impl Traffic {
     fn follow(
         &mut self,
         circuit: CircuitHealth<'_>,
-        first_call_at: ClusterTime,
+        (first_call_at, generation): FirstReport,
         counts: Counts,
         now: ClusterTime,
     ) {
@@ -225,7 +229,7 @@ impl Traffic {
             return;
         }
         // The first calls can be those of an incident that has ended already.
-        let has_changed = circuit.changed_at() > first_call_at;
+        let has_changed = circuit.generation() != generation;
         let series = Series {
             phase: Phase::of(circuit, now),
             phase_start: has_changed.then(|| (now.plus_ms(REPORT_DELAY_MS), totals_of(circuit))),
