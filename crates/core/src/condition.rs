@@ -14,7 +14,7 @@ named_enum! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[non_exhaustive]
     pub enum Condition {
-        /// The dependency does not work: the circuit is open or half-open, or has stopped its fleet.
+        /// The circuit is open or half-open, or has stopped its fleet.
         Down = "down",
         /// The circuit admits only a part of the calls, or has done so until a moment ago.
         Limited = "limited",

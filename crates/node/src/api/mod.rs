@@ -227,7 +227,7 @@ impl Api {
             let described = self
                 .replica
                 .read(|machine| conditions.describe(circuit, machine, now));
-            circuit.condition = brama_proto::convert::condition_named(described.condition);
+            circuit.condition = convert::condition_named(described.condition);
         }
         error
     }

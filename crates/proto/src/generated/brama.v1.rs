@@ -596,8 +596,8 @@ pub struct Circuit {
     /// How the circuit is doing, with any policy. Unspecified: the node is older than 0.10.0.
     #[prost(enumeration = "Condition", tag = "31")]
     pub condition: i32,
-    /// While it is down or limited: the measured share of the calls that clients have admitted, from 0
-    /// to 1. It covers at most 30 seconds, and only the current condition. Absent: there were no calls.
+    /// During a shedding or a ramp: the measured share of the calls that clients have admitted, from 0
+    /// to 1. It covers at most 30 seconds of the current condition. Absent: there were no calls.
     #[prost(double, optional, tag = "32")]
     pub admitted_share: ::core::option::Option<f64>,
 }
