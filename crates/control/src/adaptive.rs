@@ -48,6 +48,7 @@ use self::check::Check;
 pub(crate) use self::demand::ClientLoad;
 use self::demand::Demand;
 use self::limit::{Limit, Step};
+use self::numbers::OUTLIER;
 pub(crate) use self::numbers::REPORT_TIME;
 use self::outage::Outage;
 use self::refusals::Refusal;
@@ -182,6 +183,11 @@ impl Adaptive {
         matches!(self.phase, Phase::Stopped(_))
     }
 
+    /// The longest time that the last success of one client can plausibly have taken.
+    pub(crate) fn longest_latency(&self) -> f64 {
+        OUTLIER * self.traffic.latency
+    }
+
     /// The share of failures that the load explains. A client with no more than that is not sick.
     pub(crate) fn failures_of_load(&self, now: ClusterTime) -> f64 {
         match &self.phase {
@@ -272,19 +278,10 @@ impl Adaptive {
             _ => {
                 let limit = Limit::resume(shed.rate, self.capacity, &self.traffic, now);
                 // The leader has seen the same refusals a moment earlier.
-                let streak = (self
-                    .streaks
-                    .of(Refusal::Throttled)
-                    .map(|streak| (Rule::Throttled, streak)))
-                .or_else(|| {
-                    self.streaks
-                        .of(Refusal::Failures)
-                        .map(|streak| (Rule::Collapse, streak))
-                })
-                .filter(|(_, streak)| self.is_free() && has_changed && streak.is_measured());
-                let (rule, baseline) = streak.map_or((Rule::Recovery, None), |(rule, streak)| {
-                    (rule, Some(streak.calls))
-                });
+                let (rule, baseline) = match self.streaks.measured() {
+                    Some((rule, calls)) if self.is_free() && has_changed => (rule, Some(calls)),
+                    _ => (Rule::Recovery, None),
+                };
                 self.enter(Phase::Limited(limit), rule, baseline, now);
             }
         }

@@ -18,6 +18,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) actions: Vec<(Action, Reason)>,
     /// With `adaptive`: the share of failures that an overload explains.
     pub(crate) failures_of_load: f64,
+    /// With `adaptive`: see [`Adaptive::longest_latency`].
+    longest_latency: f64,
     wake_at: Option<ClusterTime>,
 }
 
@@ -35,6 +37,7 @@ impl<'a> Judge<'a> {
             now,
             actions: Vec::new(),
             failures_of_load: 0.0,
+            longest_latency: 0.0,
             wake_at: None,
         }
     }
@@ -44,6 +47,7 @@ impl<'a> Judge<'a> {
         mut self,
         mut adaptive: Option<&mut Adaptive>,
     ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
+        self.longest_latency = adaptive.as_deref().map_or(0.0, Adaptive::longest_latency);
         if self.circuit.state != StateName::Closed {
             self.resume_after_opening();
             self.order_probes();
@@ -108,8 +112,9 @@ impl<'a> Judge<'a> {
         let failures = (run.failures - run.invalid) as f64;
         let meets_rule = run.rule.as_ref().is_none_or(|rule| failures >= rule.threshold);
         // The successes of long calls are still on their way, and a probe would take as long.
-        let lasts = client.load.latency < REPORT_TIME
-            || client.failed_at.since(run.began_at).as_secs_f64() >= client.load.latency;
+        // The fleet bounds that time, or one wrong time would keep a sick client calling.
+        let latency = client.load.latency.min(self.longest_latency.max(REPORT_TIME));
+        let lasts = latency < REPORT_TIME || client.failed_at.since(run.began_at).as_secs_f64() >= latency;
         meets_rule && lasts && usual.powf(failures) <= self.tuning.chance
     }
 

@@ -220,13 +220,12 @@ impl Trial {
         // so fails as large a part of the admitted calls as before.
         let fails_as_before = 1.0 - calls.free_yield().share > KEPT_OF_BEST * (1.0 - baseline.share);
         let most = baseline.rate * calls.time / if fails_as_before { KEPT_OF_BEST } else { 1.0 };
-        // Nobody counts the calls inside a rejected one, but the earlier rate has them.
-        let with_inner =
-            (baseline.share * calls.wanted(WITH_INNER * self.counted_share)).min(baseline.rate * calls.time);
-        let expected =
-            (baseline.share * wanted)
-                .min(most)
-                .max(if fails_as_before { with_inner } else { 0.0 });
+        let mut expected = (baseline.share * wanted).min(most);
+        if fails_as_before {
+            // Nobody counts the calls inside a rejected one, but the earlier rate has them.
+            let with_inner = baseline.share * calls.wanted(WITH_INNER * self.counted_share);
+            expected = expected.max(with_inner.min(baseline.rate * calls.time));
+        }
         let avoided = (expected / baseline.share.max(LOST) - expected - calls.failures).clamp(0.0, expected);
         let running = (baseline.rate * fleet.traffic.latency).min(FEW * fleet.demand.clients);
         let chance = FEW * self.counted_share + (baseline.rate + running).sqrt();

@@ -7,6 +7,7 @@ use super::numbers::REPORT_TIME;
 use super::refusals::Refusal;
 use super::seconds;
 use super::tally::Tally;
+use crate::Rule;
 
 /// The fewest refusals that begin a limit. A measurement needs `4 * MEASURED` calls.
 pub(super) const MEASURED: f64 = 20.0;
@@ -33,6 +34,15 @@ pub(super) struct Streaks([Option<Box<Streak>>; 2]);
 impl Streaks {
     pub(super) fn of(&self, refusal: Refusal) -> Option<&Streak> {
         self.0[refusal as usize].as_deref()
+    }
+
+    /// The calls of a measured streak, and the rule that begins a limit for it.
+    pub(super) fn measured(&self) -> Option<(Rule, Tally)> {
+        let (rule, streak) = match self.of(Refusal::Throttled) {
+            Some(streak) => (Rule::Throttled, streak),
+            None => (Rule::Collapse, self.of(Refusal::Failures)?),
+        };
+        streak.is_measured().then_some((rule, streak.calls))
     }
 
     /// Counts the calls of a report. `lag`: the time for which reports still have earlier calls.

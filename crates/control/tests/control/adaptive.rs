@@ -4,6 +4,7 @@ use brama_control::{Controller, Rule};
 use brama_core::Machine;
 use brama_core::circuit::StateName;
 use brama_core::policy::{ClassRule, Policy};
+use brama_core::report::Outcome;
 use brama_core::shedding::SheddingCause;
 
 use crate::fleet::Fleet;
@@ -43,6 +44,17 @@ fn a_sick_client_is_suspended_and_the_others_are_not_limited() {
     let mut fleet = Fleet::established(12, adaptive());
     fleet.run(20_000, |client| client != 1);
     assert_eq!((fleet.suspended(), fleet.status().shedding), (vec![1], None));
+}
+
+#[test]
+fn a_wrong_time_does_not_keep_a_sick_client_calling() {
+    let mut fleet = Fleet::established(12, adaptive());
+    for _ in 0..12 {
+        fleet.pass(250);
+        (2..=12).for_each(|client| fleet.report_timed(client, Outcome::Success, 20));
+        fleet.report_timed(1, Outcome::Failure, 300_000);
+    }
+    assert_eq!(fleet.suspended(), [1]);
 }
 
 #[test]

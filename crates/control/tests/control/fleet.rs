@@ -217,6 +217,18 @@ impl Fleet {
         );
     }
 
+    /// A call of a client that states how long its last success took.
+    pub(crate) fn report_timed(&mut self, client: u128, outcome: Outcome, ms: u64) {
+        let details = ReportDetails {
+            load: Some(brama_core::report::Load {
+                success_us: 1000 * ms,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        self.report_with(client, None, Summary::of(outcome), Some(Box::new(details)));
+    }
+
     fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {
         let class = self.class.filter(|_| summary.failures > 0);
         let details = class.map(|class| ReportDetails {
