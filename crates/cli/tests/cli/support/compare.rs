@@ -2,12 +2,11 @@
 
 use serde_json::Value;
 
-/// Removes from a circuit what a node measures from recent calls. No restart keeps that.
+/// Makes a failing circuit healthy. No restart keeps the recent calls that decide between them.
 pub(crate) fn remove_measured(circuit: &mut Value) {
     let Some(fields) = circuit.as_object_mut() else {
         return;
     };
-    fields.remove("admitted_share");
     if fields
         .get("condition")
         .is_some_and(|condition| condition == "failing")
