@@ -231,7 +231,11 @@ pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
         writeln!(out, "{}  cut           {text}", event_time(cut_at))?;
     }
     for note in &response.notes {
-        writeln!(out, "note: {}", crate::unicode::escape_text(note))?;
+        // The JSON keeps the released word for a suspension.
+        let note = note
+            .replace("model stopped clients", "model suspensions")
+            .replace("only stop the clients", "only suspend the clients");
+        writeln!(out, "note: {}", crate::unicode::escape_text(&note))?;
     }
     let extent = match (&response.cut_at, response.gaps.is_empty()) {
         (Some(_), _) => " before the answer is cut",

@@ -43,8 +43,8 @@ pub(super) struct Period {
 }
 
 /// The history does not say which client has made a call.
-const SUSPENSIONS: &str = "the trial does not model suspensions: where it opens the circuit, the cluster \
-                               may only suspend the clients that fail";
+const SUSPENSIONS: &str = "the trial does not model stopped clients: where it opens the circuit, the cluster \
+                               may only stop the clients that fail";
 const SHORT_PERIODS: &str = "the trial does not model the short open periods of a fleet: set an expiry to get \
                              the periods that it assumes";
 const WINDOW_PER_CLIENT: &str = "the trial does not model window_per_client: it counts all calls as those of one \
