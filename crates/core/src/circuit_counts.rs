@@ -45,7 +45,8 @@ impl CircuitCounts {
 
     /// Calls `change` for each count that the circuit is part of.
     fn change(&mut self, circuit: &Circuit, change: impl Fn(&mut u64, u64)) {
-        let state = match circuit.shown_name() {
+        let signs = circuit.signs();
+        let state = match signs.state {
             StateName::Closed => &mut self.closed,
             StateName::Open => &mut self.open,
             StateName::HalfOpen => &mut self.half_open,
@@ -54,16 +55,17 @@ impl CircuitCounts {
         if let State::HalfOpen { probes, .. } = &circuit.state {
             change(&mut self.permits, probes.permits.len() as u64);
         }
-        match Condition::of(circuit.signs()) {
+        match Condition::of(signs) {
             Condition::Down => change(&mut self.down, 1),
             Condition::Limited => change(&mut self.limited, 1),
             _ => {}
         }
-        match circuit.mode() {
+        match signs.mode {
             Mode::Normal
-                if circuit
-                    .shedding()
-                    .is_some_and(|shedding| shedding.rejects_calls()) =>
+                if signs.is_limited
+                    && circuit
+                        .shedding()
+                        .is_some_and(|shedding| shedding.rejects_calls()) =>
             {
                 change(&mut self.shedding, 1);
             }

@@ -11,7 +11,7 @@ use crate::condition::Signs;
 use crate::decision::Shed;
 use crate::event::EventSubkind;
 use crate::limits::{MAX_LEASE_MS, SESSION_IDLE_MS};
-use crate::rules::fleet::Controlled;
+use crate::rules::fleet::{Controlled, FleetState};
 use crate::shedding::{RunningLimit, Shedding, SheddingCause};
 
 /// For this long after a success, in milliseconds, a `retry_after` means a quota and no outage.
@@ -40,10 +40,13 @@ impl Circuit {
 
     /// Also underneath a mode.
     pub(crate) fn shedding(&self) -> Option<Shedding> {
-        self.shed()
-            .map(|shed| shed.shedding)
-            .or_else(|| self.controlled()?.outage.as_deref().copied())
-            .or_else(|| self.shedding_8())
+        match self.fleet()? {
+            FleetState::Controlled(fleet) => match &fleet.shed {
+                Some(shed) => Some(shed.0.shedding),
+                None => fleet.outage.as_deref().copied(),
+            },
+            FleetState::Level8(_) => self.shedding_8(),
+        }
     }
 
     /// Whether it admits only a trickle, also underneath a mode.
@@ -56,11 +59,13 @@ impl Circuit {
 
     /// The facts for its condition, without a ramp and without failures.
     pub(crate) fn signs(&self) -> Signs {
+        let is_limited = self.shedding().is_some();
+        let awaits_success = || self.controlled().is_some_and(|fleet| fleet.outage.is_some());
         Signs {
             mode: self.mode(),
             state: self.shown_name(),
-            is_stopped: self.has_trickle() || self.controlled().is_some_and(|fleet| fleet.outage.is_some()),
-            is_limited: self.shedding().is_some(),
+            is_stopped: is_limited && (self.has_trickle() || awaits_success()),
+            is_limited,
             is_failing: false,
         }
     }

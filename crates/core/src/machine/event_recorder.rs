@@ -60,9 +60,9 @@ impl<'a> EventRecorder<'a> {
         {
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
         }
-        if self.level.records_conditions()
+        if event.subkind.is_some()
+            && self.level.records_conditions()
             && circuit.shedding().is_some()
-            && event.subkind.is_some()
             && event.condition().is_some()
         {
             event.details.get_or_insert_default().condition = Some(Condition::of(circuit.signs()));
