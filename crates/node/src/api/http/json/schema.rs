@@ -372,6 +372,8 @@ fn limits() -> BTreeMap<String, Value> {
         ("TryPolicyRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
         ("ListRequest.page_size", json!({ "maximum": 1000 })),
         ("ListRequest.states[]", specified.clone()),
+        ("ListRequest.conditions[]", specified.clone()),
+        ("ListTrafficRequest.conditions[]", specified.clone()),
         ("AcquireRequest.permit_id", permit.clone()),
         ("SuccessRequest.permit_id", permit.clone()),
         ("FailureRequest.permit_id", permit.clone()),
