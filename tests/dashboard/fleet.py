@@ -36,7 +36,10 @@ class Dependency:
         if self.behaviour == "uncalled":
             return
         self.tokens = min(self.tokens + CAPACITY, BURST)
-        with contextlib.suppress(brama.Rejected), self.circuits[replica].guard() as call:
+        with (
+            contextlib.suppress(brama.Rejected),
+            self.circuits[replica].guard() as call,
+        ):
             if failure := self.answer(replica):
                 call.fail(failure[0], error_class=failure[1])
 
@@ -68,13 +71,18 @@ def main(address: str, *circuits: str) -> None:
     logging.getLogger("brama").setLevel(logging.ERROR)
     # A slow node must not make the clients decide alone.
     clients = [
-        brama.Client(address, service="shop", timeout=30, unreachable_after=30) for _ in range(REPLICAS)
+        brama.Client(address, service="shop", timeout=30, unreachable_after=30)
+        for _ in range(REPLICAS)
     ]
     dependencies = {}
     for name, kind in (circuit.split("=") for circuit in circuits):
         policy = brama.Policy(adaptive=True) if kind == "adaptive" else brama.Policy()
-        dependencies[name] = Dependency([client.circuit(name, policy) for client in clients])
-    threading.Thread(target=call_for_ever, args=([*dependencies.values()],), daemon=True).start()
+        dependencies[name] = Dependency(
+            [client.circuit(name, policy) for client in clients]
+        )
+    threading.Thread(
+        target=call_for_ever, args=([*dependencies.values()],), daemon=True
+    ).start()
     for line in sys.stdin:
         name, behaviour = line.split()
         dependencies[name].behaviour = behaviour
