@@ -158,7 +158,7 @@ test("every surface gives the same account of a circuit, with each policy", asyn
   const { url } = cluster.nodes[0];
   const context = await browser.newContext();
   const surfaces = new Surfaces(cluster, await context.newPage());
-  const flags = ["-B", path("fleet.py"), new URL(url).host, ...Object.entries(POLICIES).map((pair) => pair.join("="))];
+  const flags = ["-B", path("replicas.py"), new URL(url).host, ...Object.entries(POLICIES).map((pair) => pair.join("="))];
   const env = { PATH: process.env.PATH, PYTHONPATH: path("../../clients/python/src") };
   const fleet = spawn("python3", flags, { env, stdio: ["pipe", "inherit", "inherit"] });
   t.after(async () => {

@@ -1,6 +1,6 @@
 """Replicas of a service, as real clients in one process, and the dependencies that they call.
 
-    python3 fleet.py HOST:PORT CIRCUIT=POLICY..
+    python3 replicas.py HOST:PORT CIRCUIT=POLICY..
 
 POLICY is `built-in` or `adaptive`. Each line of the input is `CIRCUIT BEHAVIOUR`, with a behaviour
 of `Dependency.answer`, or `uncalled`. The program ends with its input.
