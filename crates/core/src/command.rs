@@ -12,7 +12,7 @@ pub use crate::ids::{CircuitId, ClusterId, PermitId};
 use crate::access::{Credential, Rights};
 use crate::bulk::{Bulk, BulkAction};
 use crate::decision::Decision;
-use crate::deployment::Declare;
+use crate::deployment::Process;
 use crate::entries::Apply;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, Name};
@@ -556,4 +556,13 @@ impl Due {
             Self::Expiry { .. } | Self::Probe { .. } | Self::Sessions | Self::Cleanup => FeatureLevel::FIRST,
         }
     }
+}
+
+/// See [`Command::Declare`](crate::Command::Declare).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Declare {
+    /// Registers a missing circuit. For an existing one, only its policy and its caller matter.
+    pub register: Register,
+    /// Who declares the policy.
+    pub process: Process,
 }

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::Register;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName, Name};
 use crate::policy::Policy;
@@ -77,15 +76,6 @@ pub struct Process {
     pub instance: Name,
     /// When it started.
     pub started_at: ClusterTime,
-}
-
-/// See [`Command::Declare`](crate::Command::Declare).
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Declare {
-    /// Registers a missing circuit. For an existing one, only its policy and its caller matter.
-    pub register: Register,
-    /// Who declares the policy.
-    pub process: Process,
 }
 
 /// A circuit with several releases.

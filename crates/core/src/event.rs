@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 mod details;
 mod names;
+pub mod relevance;
 
 pub use self::details::{DecidingRule, EventDetails, ModeChange, RuleKind, ShadowStates};
 pub use self::names::{EventName, EventSelector};

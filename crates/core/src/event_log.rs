@@ -11,7 +11,6 @@ use imbl::Vector;
 use self::older_changes::OlderChanges;
 use crate::event::Event;
 use crate::limits::Limits;
-use crate::query::Compacted;
 use crate::tables::recent_changes::RecentChanges;
 
 /// Events in a chunk, which fills a page of memory. If events were allocated one by one, the memory
@@ -294,6 +293,14 @@ impl fmt::Debug for KeptEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         (**self).fmt(f)
     }
+}
+
+/// The event log no longer has the requested events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("events up to revision {} are no longer kept", oldest - 1)]
+pub struct Compacted {
+    /// The revision of the oldest event in the log. Events after `oldest - 1` can be read.
+    pub oldest: u64,
 }
 
 #[cfg(test)]

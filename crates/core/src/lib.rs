@@ -70,3 +70,4 @@ pub use reply::{Refusal, Reply};
 pub use report::Summary;
 pub use shared_metadata::SharedMetadata;
 pub use time::ClusterTime;
+pub use validation::check_reason;

@@ -1,7 +1,4 @@
-//! Names of circuits, and texts of users.
-
-pub use crate::ids::{CircuitName, Name};
-pub use crate::validation::check_reason;
+//! Texts of users.
 
 /// The longest start of `text` that has at most `max_bytes` bytes and ends between two characters.
 pub fn cut(text: &str, max_bytes: usize) -> &str {

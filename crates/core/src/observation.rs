@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::circuit::Circuit;
 use crate::ids::{CircuitId, Name};
 use crate::policy::Window;
 use crate::report::{Load, Sample, Summary};
@@ -106,27 +105,12 @@ impl Observations {
         self.end += replaced.end;
     }
 
-    /// Does nothing for a circuit that needs no controller.
-    pub(crate) fn add(
-        &mut self,
-        id: CircuitId,
-        circuit: &Circuit,
-        calls: Option<ReportedCalls>,
-        at: ClusterTime,
-    ) {
-        let Some(fleet) = circuit.controlled() else { return };
+    /// Drops the oldest observation if there is no room.
+    pub(crate) fn push(&mut self, observation: Observation) {
         if self.kept.len() == MAX_OBSERVATIONS {
             self.kept.pop_front();
         }
         self.end += 1;
-        self.kept.push_back(Observation {
-            circuit: id,
-            at,
-            generation: circuit.generation,
-            state: circuit.state_name(),
-            is_waiting: fleet.wait.is_some(),
-            is_shedding: fleet.shed.is_some(),
-            calls,
-        });
+        self.kept.push_back(observation);
     }
 }

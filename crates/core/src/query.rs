@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::event_log::Compacted;
 pub use crate::report::Totals;
 
 use crate::access::Rights;
@@ -176,12 +177,4 @@ pub struct Availability {
     pub reason: Option<Arc<str>>,
     /// When the circuit opened.
     pub opened_at: Option<ClusterTime>,
-}
-
-/// The event log no longer has the requested events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("events up to revision {} are no longer kept", oldest - 1)]
-pub struct Compacted {
-    /// The revision of the oldest event in the log. Events after `oldest - 1` can be read.
-    pub oldest: u64,
 }

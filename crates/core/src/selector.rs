@@ -4,7 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::event::Event;
 use crate::ids::{CircuitName, Name};
 use crate::metadata::Metadata;
 use crate::mode::Mode;
@@ -165,18 +164,6 @@ impl Selector {
     pub fn matches_state(&self, state: StateName, mode: Mode) -> bool {
         (self.states.is_empty() || self.states.contains(&state))
             && (self.modes.is_empty() || self.modes.contains(&mode))
-    }
-
-    /// Whether the event is of a selected circuit. Its state before or after the event must match.
-    /// Conditions for modes are ignored: events do not have the mode.
-    pub fn selects(&self, event: &Event) -> bool {
-        let Some(name) = &event.name else {
-            return false;
-        };
-        let mut states = [event.previous_state, event.new_state].into_iter().flatten();
-        self.matches_name(name)
-            && self.matches_metadata(&event.metadata)
-            && (self.states.is_empty() || states.any(|state| self.states.contains(&state)))
     }
 
     /// No name before this one matches. `None`: the first names can match.

@@ -13,6 +13,7 @@ mod backlog;
 mod change;
 mod follow;
 mod outage;
+pub(crate) mod progress;
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backlog::Webhook;
 pub use self::change::{Change, Gap, Notice, Subject};
-pub(crate) use self::outage::Outage;
+pub(crate) use self::progress::Outage;
 use crate::caller::Caller;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, Name};
@@ -227,5 +228,17 @@ impl Webhooks {
 
     pub(crate) fn remove(&mut self, name: &str) {
         Arc::make_mut(&mut self.sorted).retain(|webhook| webhook.name != name);
+    }
+}
+
+impl Settings {
+    /// How long a circuit must be calm to end its outage, in milliseconds. `None`: the receiver
+    /// gets each incident.
+    pub fn resolves_after_ms(&self, level: FeatureLevel) -> Option<u64> {
+        let is_pager = self.format == Format::PagerDuty || self.min_duration_ms > 0;
+        let wanted = self
+            .resolve_after_ms
+            .or(is_pager.then_some(DEFAULT_RESOLVE_AFTER_MS));
+        wanted.filter(|_| level.has_outages())
     }
 }

@@ -16,7 +16,9 @@ use super::rules::{MetRule, NewPause, RuleEffect};
 use super::{Circuit, Rules, State, Transition, level_8};
 use crate::decision::MAX_CLIENTS;
 use crate::event::DecidingRule;
+use crate::ids::CircuitId;
 use crate::limits::MAX_EXPIRY_MS;
+use crate::observation::{Observation, Observations, ReportedCalls};
 use crate::report::Summary;
 use crate::rules::fleet::{Controlled, FleetState, Grace, Wait};
 use crate::rules::suspended::Suspended;
@@ -336,5 +338,27 @@ impl Circuit {
             }
             None => {}
         }
+    }
+}
+
+impl Observations {
+    /// Does nothing for a circuit that needs no controller.
+    pub(crate) fn add(
+        &mut self,
+        id: CircuitId,
+        circuit: &Circuit,
+        calls: Option<ReportedCalls>,
+        at: ClusterTime,
+    ) {
+        let Some(fleet) = circuit.controlled() else { return };
+        self.push(Observation {
+            circuit: id,
+            at,
+            generation: circuit.generation,
+            state: circuit.state_name(),
+            is_waiting: fleet.wait.is_some(),
+            is_shedding: fleet.shed.is_some(),
+            calls,
+        });
     }
 }

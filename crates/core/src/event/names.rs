@@ -1,6 +1,7 @@
 //! The names by which subscribers select events.
 
 use super::{Cause, Event, EventKind, EventSubkind};
+use crate::selector::Selector;
 
 const CONDITION_CHANGE: &str = "condition_change";
 
@@ -99,6 +100,20 @@ impl EventName {
             Self::Expiry => event.kind == EventKind::CircuitHalfOpened && event.cause == Cause::Expiry,
             Self::Cleanup => event.kind == EventKind::ConnectionRemoved,
         }
+    }
+}
+
+impl Selector {
+    /// Whether the event is of a selected circuit. Its state before or after the event must match.
+    /// Conditions for modes are ignored: events do not have the mode.
+    pub fn selects(&self, event: &Event) -> bool {
+        let Some(name) = &event.name else {
+            return false;
+        };
+        let mut states = [event.previous_state, event.new_state].into_iter().flatten();
+        self.matches_name(name)
+            && self.matches_metadata(&event.metadata)
+            && (self.states.is_empty() || states.any(|state| self.states.contains(&state)))
     }
 }
 

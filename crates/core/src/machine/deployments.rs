@@ -1,8 +1,8 @@
 //! Lets the registered policy of a circuit follow [deployments](crate::deployment).
 
 use super::Machine;
-use crate::command::Caller;
-use crate::deployment::{Declare, Declarer, Process, ReleaseChoice, Rollout, Standing};
+use crate::command::{Caller, Declare};
+use crate::deployment::{Declarer, Process, ReleaseChoice, Rollout, Standing};
 use crate::ids::{CircuitId, CircuitName, Name};
 use crate::layers::{Field, LayerChange, LayerKind, Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};

@@ -1,7 +1,8 @@
 //! The commands of feature level 8 for deployments and policy files.
 
 use super::*;
-use crate::deployment::{Declare, Process};
+use crate::command::Declare;
+use crate::deployment::Process;
 use crate::entries::{Apply, Entry};
 use crate::layers::{Settings, Target};
 

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
-use super::follow::{Held, Sweep};
-use super::outage::Schedule;
+use super::progress::{Held, Schedule, Sweep};
 use super::{Change, Format, Gap, MAX_MESSAGE_CHANGES, Message, Settings, Step};
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
@@ -52,11 +51,11 @@ pub struct Webhook {
     #[serde(with = "crate::feature_level::since_8")]
     kept_ends: Queue,
     #[serde(with = "crate::feature_level::since_8")]
-    pub(super) held: Held,
+    pub(crate) held: Held,
     #[serde(with = "crate::feature_level::since_8")]
-    pub(super) sweep: Option<Sweep>,
+    pub(crate) sweep: Option<Sweep>,
     #[serde(with = "crate::feature_level::since_9")]
-    pub(super) schedule: Schedule,
+    pub(crate) schedule: Schedule,
 }
 
 /// Changes in their order, and their cost.
@@ -113,7 +112,7 @@ impl Webhook {
     }
 
     /// The ids of the incidents whose starts are not delivered yet.
-    pub(super) fn pending_starts(&self) -> BTreeSet<u64> {
+    pub(crate) fn pending_starts(&self) -> BTreeSet<u64> {
         let sealed = self.message.iter().flat_map(|message| &message.changes);
         let incidents = sealed
             .chain(&self.waiting.changes)
@@ -123,7 +122,7 @@ impl Webhook {
     }
 
     /// A full backlog drops its oldest changes: the newest ones say what is failing now.
-    pub(super) fn push(&mut self, change: Arc<Change>, level: FeatureLevel) {
+    pub(crate) fn push(&mut self, change: Arc<Change>, level: FeatureLevel) {
         self.waiting.push(change);
         while self.waiting.bytes.saturating_add(self.kept_ends.bytes) > MAX_BACKLOG_BYTES
             && let Some(oldest) = self.waiting.pop()
@@ -185,7 +184,7 @@ impl Webhook {
     }
 
     /// Applies a step that needs no circuits.
-    pub(super) fn deliver(&mut self, step: &Step, now: ClusterTime) {
+    pub(crate) fn deliver(&mut self, step: &Step, now: ClusterTime) {
         match (step, self.message.clone()) {
             (Step::Seal, None) if self.is_due() => self.seal(now),
             (Step::Delivered, Some(message)) => {

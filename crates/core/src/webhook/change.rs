@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::circuit::Circuit;
 use crate::event::ModeChange;
 use crate::ids::CircuitName;
 use crate::incident::Incident;
@@ -77,29 +76,6 @@ pub enum Notice {
 }
 
 impl Change {
-    /// The start of the incident that a circuit has, for a receiver that gets it late.
-    pub(super) fn start_of(circuit: &Circuit) -> Option<Self> {
-        Some(Self::start(circuit, circuit.incident()?))
-    }
-
-    /// The start of an incident of a circuit. Only its event has its actor.
-    pub(super) fn start(circuit: &Circuit, incident: Incident) -> Self {
-        Self {
-            revision: incident.id,
-            time: incident.started_at,
-            name: circuit.name.clone(),
-            metadata: circuit.metadata.clone(),
-            mode: circuit.mode(),
-            reason: incident.reason.clone(),
-            subject: Subject::Incident(Incident {
-                ended_at: None,
-                ..incident
-            }),
-            actor: None,
-            is_shortened: false,
-        }
-    }
-
     /// The incident that begins or ends with it.
     pub fn incident(&self) -> Option<&Incident> {
         match &self.subject {
@@ -129,7 +105,7 @@ impl Change {
     }
 
     /// More than the size of its encoding.
-    pub(super) fn cost_bytes(&self) -> u64 {
+    pub(crate) fn cost_bytes(&self) -> u64 {
         let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
         let name = self.name.scope.as_ref().map_or(0, |scope| scope.len()) + self.name.identifier.len();
         let metadata = self

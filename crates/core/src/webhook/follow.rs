@@ -9,8 +9,7 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
+use super::progress::{Held, RELEASE_INTERVAL_MS, Sweep};
 use super::{Change, Format, Step, Subject, Webhook, Webhooks};
 use crate::circuit::Circuit;
 use crate::event::Event;
@@ -20,40 +19,9 @@ use crate::metadata::Metadata;
 use crate::tables::circuit_table::Circuits;
 use crate::time::ClusterTime;
 
-/// The shortest time between two releases of a webhook: each reads all circuits.
-pub(super) const RELEASE_INTERVAL_MS: u64 = 500;
-/// Clients register the circuits of a lost time again. A sweep waits this long for them.
-const SWEEP_MS: u64 = 3_600_000;
 /// The most circuits that a step of a sweep reads, and that it names.
 const MAX_SWEEP_READS: usize = 2000;
 const MAX_SWEEP_NAMES: usize = 20;
-
-/// The incidents that wait for the minimum duration.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Held {
-    /// Incidents that began until then wait no longer.
-    released_until: Option<ClusterTime>,
-    /// No incident that waits began earlier. `None`: none waits.
-    oldest: Option<ClusterTime>,
-}
-
-/// PagerDuty takes no notice. Instead, a sweep resolves the alert of each circuit that has no
-/// incident.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Sweep {
-    next: CircuitId,
-    /// It ends with the first circuit that was registered later.
-    until: ClusterTime,
-}
-
-impl Sweep {
-    pub(super) fn begin(now: ClusterTime) -> Self {
-        Self {
-            next: CircuitId(0),
-            until: now.plus_ms(SWEEP_MS),
-        }
-    }
-}
 
 impl Webhook {
     /// When the leader must propose [`Step::Release`]. `None`: it is paused, or nothing waits.

@@ -9,10 +9,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use super::follow::RELEASE_INTERVAL_MS;
-use super::{Change, DEFAULT_RESOLVE_AFTER_MS, Format, Settings, Subject, Webhook, Webhooks};
+use super::progress::{Outage, Schedule};
+use super::{Change, Format, Subject, Webhook, Webhooks};
 use crate::circuit::Circuit;
 use crate::event::{Event, EventSubkind};
 use crate::feature_level::FeatureLevel;
@@ -21,49 +19,28 @@ use crate::incident::{Incident, OngoingIncident};
 use crate::mode::Mode;
 use crate::time::ClusterTime;
 
-/// The outage of a circuit, as one webhook sees it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Outage {
-    /// [`Webhook::id`].
-    pub(crate) webhook: u64,
-    first: Arc<OngoingIncident>,
-    /// The minimum duration counts from then. For PagerDuty, this can be the end of a mode.
-    pub(crate) began_at: ClusterTime,
-    /// Whether the start has gone into the backlog.
-    pub(crate) is_sent: bool,
-    /// Set while the circuit is calm: what the receiver gets if that lasts.
-    pub(crate) end: Option<Arc<Change>>,
-}
-
-/// When the outages of a webhook need the next [`Step::Release`](super::Step::Release).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Schedule {
-    /// No outage starts or ends earlier, unless its circuit changes.
-    due_at: Option<ClusterTime>,
-    released_at: ClusterTime,
-    /// Set while a release has not examined all circuits: the first one of its next step.
-    #[serde(with = "crate::feature_level::since_10")]
-    continues_at: Option<CircuitId>,
-}
-
-impl Schedule {
-    pub(super) fn release_at(&self) -> Option<ClusterTime> {
-        if self.continues_at.is_some() {
-            return Some(self.released_at);
-        }
-        Some(self.due_at?.max(self.released_at.plus_ms(RELEASE_INTERVAL_MS)))
+impl Change {
+    /// The start of the incident that a circuit has, for a receiver that gets it late.
+    pub(super) fn start_of(circuit: &Circuit) -> Option<Self> {
+        Some(Self::start(circuit, circuit.incident()?))
     }
-}
 
-impl Settings {
-    /// How long a circuit must be calm to end its outage, in milliseconds. `None`: the receiver
-    /// gets each incident.
-    pub fn resolves_after_ms(&self, level: FeatureLevel) -> Option<u64> {
-        let is_pager = self.format == Format::PagerDuty || self.min_duration_ms > 0;
-        let wanted = self
-            .resolve_after_ms
-            .or(is_pager.then_some(DEFAULT_RESOLVE_AFTER_MS));
-        wanted.filter(|_| level.has_outages())
+    /// The start of an incident of a circuit. Only its event has its actor.
+    pub(super) fn start(circuit: &Circuit, incident: Incident) -> Self {
+        Self {
+            revision: incident.id,
+            time: incident.started_at,
+            name: circuit.name.clone(),
+            metadata: circuit.metadata.clone(),
+            mode: circuit.mode(),
+            reason: incident.reason.clone(),
+            subject: Subject::Incident(Incident {
+                ended_at: None,
+                ..incident
+            }),
+            actor: None,
+            is_shortened: false,
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! A circuit remembers the policies that processes have declared, and the leader chooses one.
 
+use brama_core::command::Declare;
 use brama_core::decision::{Action, Decision};
-use brama_core::deployment::{Declare, MAX_RELEASES, Process, ReleaseChoice, Rollout};
+use brama_core::deployment::{MAX_RELEASES, Process, ReleaseChoice, Rollout};
 use brama_core::policy::Policy;
 use brama_core::{Command, FeatureLevel};
 

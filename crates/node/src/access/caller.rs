@@ -21,9 +21,9 @@ use brama_core::command::Caller as StatedCaller;
 use brama_core::event::Event;
 use brama_core::layers::Target;
 use brama_core::limits::MAX_CALLER_BYTES;
-use brama_core::name::{CircuitName, cut};
+use brama_core::name::cut;
 use brama_core::selector::Pattern;
-use brama_core::{ClusterTime, Command};
+use brama_core::{CircuitName, ClusterTime, Command};
 use brama_proto::reason::ErrorReason;
 use brama_raft::TokenId;
 

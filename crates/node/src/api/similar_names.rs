@@ -16,10 +16,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use brama_core::Machine;
 use brama_core::event::EventKind;
-use brama_core::name::{CircuitName, Name};
 use brama_core::query::ListQuery;
+use brama_core::{CircuitName, Machine, Name};
 use brama_raft::Replica;
 
 /// Normalizes a scope or an identifier: texts that look the same have the same normalized form. A

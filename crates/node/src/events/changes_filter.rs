@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use brama_core::event::Event;
-use brama_core::name::CircuitName;
+use brama_core::CircuitName;
+use brama_core::event::{Event, relevance};
 use brama_core::query::CircuitStatus;
-use brama_core::relevance;
 
 /// The circuits of which a success can change a decision, by the events that the watcher has
 /// received. Clones share this state: first the snapshot updates it, then the events.

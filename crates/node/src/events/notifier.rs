@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use brama_core::name::CircuitName;
+use brama_core::CircuitName;
 use brama_raft::Replica;
 use brama_raft::failpoints::{self, Point};
 

@@ -14,13 +14,12 @@ use tokio::sync::watch;
 use tokio::time::{Duration, Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
-use brama_core::Machine;
 use brama_core::event::{Event, EventSelector};
 use brama_core::event_log::KeptEvent;
 use brama_core::mutants::{self, Mutant};
-use brama_core::name::{CircuitName, Name};
 use brama_core::query::Compacted;
 use brama_core::selector::Selector;
+use brama_core::{CircuitName, Machine, Name};
 use brama_raft::Replica;
 
 use super::changes_filter::ChangesFilter;

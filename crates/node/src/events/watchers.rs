@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use brama_core::CircuitName;
+use brama_core::event::relevance;
 use brama_core::event_log::KeptEvent;
-use brama_core::name::CircuitName;
-use brama_core::relevance;
 
 /// The number of recent events cached for one circuit.
 const MAX_RECENT_EVENTS: usize = 256;

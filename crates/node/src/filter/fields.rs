@@ -12,9 +12,8 @@ use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates,
 };
 use brama_core::mode::Mode;
-use brama_core::name::{CircuitName, Name};
 use brama_core::report::{ReportDetails, Summary};
-use brama_core::{ClusterTime, SharedMetadata};
+use brama_core::{CircuitName, ClusterTime, Name, SharedMetadata};
 
 /// The names of the fields of `event`.
 pub(super) const NAMES: [&str; 26] = [

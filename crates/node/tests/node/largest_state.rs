@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brama_core::command::{
-    Caller, ClientName, IfExists, Register, ReportBatch, ReportItem, SessionStamp, SetMode,
+    Caller, ClientName, Declare, IfExists, Register, ReportBatch, ReportItem, SessionStamp, SetMode,
 };
 use brama_core::decision::{Action, Decision, MAX_CLIENTS};
-use brama_core::deployment::{Declare, MAX_RELEASES, Process};
+use brama_core::deployment::{MAX_RELEASES, Process};
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::*;
 use brama_core::mode::Mode;

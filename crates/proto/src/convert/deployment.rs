@@ -1,7 +1,7 @@
 //! Converts registrations that follow a deployment, and says why a policy does not apply.
 
-use brama_core::command::Command;
-use brama_core::deployment::{Declare, Process, Standing};
+use brama_core::command::{Command, Declare};
+use brama_core::deployment::{Process, Standing};
 use brama_core::layers::{Field, LayerKind, Settings, Target};
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::name::cut;

@@ -5,10 +5,11 @@
 
 use brama_core::bulk::{Bulk, BulkAction};
 use brama_core::command::{
-    Caller, CircuitId, Configure, IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp,
+    Caller, CircuitId, Configure, Declare, IfExists, PermitId, Register, ReportBatch, ReportItem,
+    SessionStamp,
 };
 use brama_core::decision::{Action, Decision, ProbeOrder, Shed};
-use brama_core::deployment::{Declare, Process, ReleaseChoice};
+use brama_core::deployment::{Process, ReleaseChoice};
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::machine::ControlledCircuit;
 use brama_core::policy::{Policy, PolicyOption};

@@ -6,12 +6,11 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::command::{Caller, PermitId};
-use brama_core::name::Name;
 use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
 use brama_core::report::{ReportDetails, Sample};
-use brama_core::{FeatureLevel, Metadata, Summary};
+use brama_core::{FeatureLevel, Metadata, Name, Summary};
 use goldenscript::ArgumentConsumer;
 
 use crate::support::outcomes;

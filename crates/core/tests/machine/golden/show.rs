@@ -7,14 +7,13 @@ use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventDetails, EventKind};
 use brama_core::machine::{SuspendedClient, Suspension};
 use brama_core::mode::ModeStatus;
-use brama_core::name::Name;
 use brama_core::policy::{
     AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, Policy, PolicyOption, Window,
 };
 use brama_core::profile::ProfileStatus;
 use brama_core::query::{Availability, CircuitStatus};
 use brama_core::reply::{Admission, ItemReply, Reply};
-use brama_core::{ClusterTime, Metadata};
+use brama_core::{ClusterTime, Metadata, Name};
 
 use crate::support::START;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use brama_core::command::{Caller, Configure, IfExists, PutProfile, RemoveProfile};
-use brama_core::deployment::{Declare, Process};
+use brama_core::command::{Caller, Configure, Declare, IfExists, PutProfile, RemoveProfile};
+use brama_core::deployment::Process;
 use brama_core::entries::{Action, Apply, Entry, EntryChange, ExportQuery};
 use brama_core::layers::{LayerKind, Settings, Target};
 use brama_core::policy::{Policy, PolicyOption};

@@ -19,13 +19,12 @@ use brama_core::circuit::StateName;
 use brama_core::command::{CircuitId, Due, IfExists, PermitId};
 use brama_core::event::{Cause, Event, EventDetails, EventKind};
 use brama_core::layers::{LayerChange, LayerKind};
-use brama_core::name::Name;
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, Policy, Window};
 use brama_core::profile::ProfileStatus;
 use brama_core::query::{CircuitStatus, Totals};
 use brama_core::reply::{Admission, ItemReply};
 use brama_core::report::{Outcome, ReportDetails, Sample};
-use brama_core::{CircuitName, ClusterTime, FeatureLevel, Metadata, Summary};
+use brama_core::{CircuitName, ClusterTime, FeatureLevel, Metadata, Name, Summary};
 
 pub(crate) use self::control::kind_without_mode;
 use self::control::{SetMode, through_mode};

@@ -11,20 +11,17 @@ use brama_core::circuit::StateName;
 use brama_core::command::{Command, PermitId};
 use brama_core::layers::{Field, Target};
 use brama_core::machine::CircuitHealth;
-use brama_core::name::CircuitName;
 use brama_core::query::{Availability, CircuitStatus, ListQuery};
 use brama_core::reply::{Admission, BatchReply, ItemReply, Reply};
-use brama_core::{ClusterTime, Machine, Refusal, ramp};
-use brama_proto::convert;
-use brama_proto::v1;
+use brama_core::{CircuitName, ClusterTime, Machine, Refusal, ramp};
 use brama_proto::v1::circuits_server::Circuits;
+use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
 use super::{open, pagination, read_frozen, report_stream, selector};
-use crate::access;
 use crate::api::warnings::session_id;
 use crate::api::{Api, unexpected};
-use crate::errors;
+use crate::{access, errors};
 
 #[tonic::async_trait]
 impl Circuits for Api {

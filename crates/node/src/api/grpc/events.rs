@@ -11,32 +11,28 @@ use tonic::{Request, Response, Status};
 
 use brama_core::access::Rights;
 use brama_core::command::ClusterId;
-use brama_core::cursor;
 use brama_core::event::{Event, EventSelector};
 use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_core::mutants::{self, Mutant};
-use brama_core::name::CircuitName;
 use brama_core::query::{CircuitStatus, ListQuery};
 use brama_core::selector::Selector;
 use brama_core::snapshot::Frozen;
-use brama_core::{Machine, Refusal};
-use brama_proto::convert;
+use brama_core::{CircuitName, Machine, Refusal, cursor};
 use brama_proto::encoded::Encoded;
 use brama_proto::encoded::events_server::Events;
 use brama_proto::reason::ErrorReason;
-use brama_proto::v1;
+use brama_proto::{convert, v1};
 use brama_raft::Replica;
 
 use super::event_message_cache::{self, EventMessageCache};
 use super::{open, read_frozen, selector};
-use crate::access;
 use crate::api::Api;
-use crate::errors;
 use crate::events::changes_filter::ChangesFilter;
 use crate::events::subscriber_limit::{SharedPosition, SubscriberSlot};
 use crate::events::subscription::{Delivery, EndReason, EventFilters, Selection, Subscription};
 use crate::events::watchers::Interest;
 use crate::filter::Filter;
+use crate::{access, errors};
 
 /// The number of circuits in one message of a snapshot.
 const SNAPSHOT_PAGE: usize = 100;

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message as _;
 use tonic::Status;
 
-use brama_core::name::CircuitName;
+use brama_core::CircuitName;
 use brama_proto::{convert, v1};
 
 use crate::errors;

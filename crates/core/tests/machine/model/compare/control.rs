@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use brama_core::Name;
 use brama_core::bulk::{Bulk, BulkAction, BulkStatus};
 use brama_core::circuit::StateName;
 use brama_core::command::{Command, PutProfile, RemoveProfile, SetMode};
 use brama_core::event::{Cause, EventKind};
 use brama_core::mode::Mode;
-use brama_core::name::Name;
 use brama_core::reply::{Answer, Refusal, Reply};
 
 use super::Pair;
