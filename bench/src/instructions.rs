@@ -9,8 +9,9 @@ use std::hint::black_box;
 use brama_client::testing::FakeCluster;
 use brama_client::{Decision, Policy};
 use brama_core::command::{Batch, Bootstrap, IfExists, Register, ReportBatch, ReportItem, SessionStamp};
+use brama_core::format::codec;
 use brama_core::report::{Outcome, Summary};
-use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Machine, codec};
+use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Machine};
 
 /// The recorded counts on x86-64. Lower them after an improvement. Raise them only with a reason:
 /// a feature that is worth its cost, or a new compiler.

@@ -1,11 +1,11 @@
 //! How long the steps of bulk commands take, also with selectors that are expensive to compare.
 
 use anyhow::Context;
-use brama_core::bulk::{Bulk, BulkAction};
 use brama_core::command::Due;
-use brama_core::mode::Mode;
+use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::policy::Policy;
 use brama_core::selector::{Pattern, Selector};
+use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, Command, Metadata};
 
 use crate::timed::{Quantiles, TERM, TimedMachine, register};

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::ensure;
 use brama_core::command::ClusterId;
 use brama_core::event::{Event, EventKind};
-use brama_core::state::StateName;
+use brama_core::status::state::StateName;
 use brama_core::{CircuitName, ClusterTime};
 use brama_harness::process_stats;
 use brama_history::{History, MINUTE_MS, Timeline, minute_of};

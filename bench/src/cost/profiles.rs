@@ -3,7 +3,7 @@
 use brama_core::command::{Due, PutProfile};
 use brama_core::limits::{MAX_ALL_BINDINGS, MAX_PROFILES, MAX_REPORT_ITEMS};
 use brama_core::policy::Policy;
-use brama_core::profile::Profile;
+use brama_core::policy::profile::Profile;
 use brama_core::report::Outcome;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Command, Metadata, Name};

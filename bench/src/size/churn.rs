@@ -6,9 +6,9 @@
 
 use anyhow::{Context, ensure};
 use brama_core::command::{Batch, IfExists, Register, ReportBatch, ReportItem};
+use brama_core::format::snapshot::Frozen;
 use brama_core::policy::Policy;
 use brama_core::report::{Outcome, Summary};
-use brama_core::snapshot::Frozen;
 use brama_core::{CircuitName, ClusterTime, Command, Machine};
 use brama_harness::findings::Findings;
 use brama_harness::process_stats;

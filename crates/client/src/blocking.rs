@@ -26,7 +26,7 @@ use std::fmt::Display;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use brama_core::query::CircuitStatus;
+use brama_core::command::query::CircuitStatus;
 use brama_core::{CircuitName, Name};
 use tokio::runtime::{Builder, Runtime};
 

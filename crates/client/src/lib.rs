@@ -76,27 +76,26 @@ pub mod fuzzing;
 #[cfg(feature = "testing")]
 pub mod testing;
 
-pub use brama_core::bulk::BulkAction;
 pub use brama_core::circuit::StateName;
+pub use brama_core::command::bulk::BulkAction;
+pub use brama_core::command::query::{Availability, CircuitStatus, Totals, WindowFigures};
+pub use brama_core::command::reply::{Admission, BatchReply, ItemReply, Kept};
 pub use brama_core::command::{Caller, ClientName, IfExists, PermitId};
-pub use brama_core::condition::Condition;
+/// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
+pub use brama_core::event::incident::{Incident, Trigger};
 pub use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
-/// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
-pub use brama_core::incident::{Incident, Trigger};
-pub use brama_core::mode::Mode as CircuitMode;
-pub use brama_core::mode::{ModeStatus, ReplacedMode, UnderlyingState};
+pub use brama_core::policy::profile::{Profile, ProfileStatus};
 pub use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions,
     InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window,
 };
-pub use brama_core::profile::{Profile, ProfileStatus};
-pub use brama_core::query::{Availability, CircuitStatus, Totals, WindowFigures};
-pub use brama_core::reply::{Admission, BatchReply, ItemReply, Kept};
 pub use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
 pub use brama_core::selector::{Pattern, Selector};
-pub use brama_core::shedding::{RunningLimit, Shedding, SheddingCause};
+pub use brama_core::status::condition::Condition;
+pub use brama_core::status::mode::{Mode as CircuitMode, ModeStatus, ReplacedMode, UnderlyingState};
+pub use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
 pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};
 
 pub use crate::cache::connectivity::{Health, HealthEvent, Mode};

@@ -40,9 +40,9 @@ mod tests;
 mod traffic;
 
 use brama_core::ClusterTime;
-use brama_core::decision::{Action, Shed};
-use brama_core::observation::{AdaptiveCalls, ReportedCalls};
-use brama_core::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Shedding, SheddingCause};
+use brama_core::controller::decision::{Action, Shed};
+use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::status::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Shedding, SheddingCause};
 
 use self::check::Check;
 pub(crate) use self::demand::ClientLoad;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use brama_core::controller::observation::ReportedCalls;
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::MAX_CLASSES;
-use brama_core::observation::ReportedCalls;
 use brama_core::{ClusterTime, Name};
 
 use crate::Tuning;

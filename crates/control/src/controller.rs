@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use brama_core::command::CircuitId;
-use brama_core::decision::{Decision, MAX_CLIENTS};
+use brama_core::controller::decision::{Decision, MAX_CLIENTS};
 use brama_core::{ClusterTime, Machine};
 
 use crate::judge::Judge;

@@ -2,7 +2,7 @@
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
-use brama_core::decision::Action;
+use brama_core::controller::decision::Action;
 use brama_core::machine::ControlledCircuit;
 
 use crate::adaptive::{Adaptive, REPORT_TIME};

@@ -1,6 +1,6 @@
 //! Decides whether a closed circuit opens, and for how long.
 
-use brama_core::decision::{Action, Waiting};
+use brama_core::controller::decision::{Action, Waiting};
 use brama_core::event::{DecidingRule, RuleKind};
 
 use crate::Rule;

@@ -1,7 +1,7 @@
 //! Orders the probes of a half-open circuit, and chooses the open period after them.
 
 use brama_core::ClusterTime;
-use brama_core::decision::{Action, ProbeOrder};
+use brama_core::controller::decision::{Action, ProbeOrder};
 use brama_core::limits::MAX_EXPIRY_MS;
 
 use crate::Rule;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use brama_core::ClusterTime;
-use brama_core::decision::{Action, Waiting};
+use brama_core::controller::decision::{Action, Waiting};
+use brama_core::controller::observation::ReportedCalls;
 use brama_core::event::{DecidingRule, RuleKind};
-use brama_core::observation::ReportedCalls;
 use brama_core::policy::Window;
 
 use crate::client::Client;

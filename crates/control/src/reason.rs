@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use brama_core::decision::Decision;
+use brama_core::controller::decision::Decision;
 
 /// Declares [`Rule`] with the name of each variant.
 macro_rules! rules {

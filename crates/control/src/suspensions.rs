@@ -1,11 +1,11 @@
 //! Suspends sick clients, and chooses their pauses.
 
 use brama_core::ClusterTime;
-use brama_core::decision::{Action, MAX_CLIENTS};
+use brama_core::controller::decision::{Action, MAX_CLIENTS};
 use brama_core::event::DecidingRule;
 use brama_core::limits::MAX_EXPIRY_MS;
-use brama_core::name::cut;
-use brama_core::shedding::MAX_PAUSE_MS;
+use brama_core::status::shedding::MAX_PAUSE_MS;
+use brama_core::types::text::cut;
 
 use crate::Rule;
 use crate::client::Client;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
+use brama_core::controller::observation::{Observation, ReportedCalls};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
-use brama_core::observation::{Observation, ReportedCalls};
 
 use self::failure_rate::{EndedRun, FailureRate};
 use self::room::ProvenClients;

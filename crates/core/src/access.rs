@@ -6,9 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::Name;
 use crate::selector::Pattern;
-use crate::time::ClusterTime;
+use crate::types::ids::Name;
+use crate::types::time::ClusterTime;
 
 /// What the owner of a token may do. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -20,12 +20,12 @@
 //! transition is recognised as late.
 //!
 //! [`counting`] counts outcomes, and [`rules`] applies the rules beyond `max_attempts`.
-//! [`controlled`] and [`decisions`] let the controller judge the circuit of a fleet.
+//! [`fleet`] lets the controller judge the circuit of a fleet.
 
-mod controlled;
+pub mod circuit_counts;
 pub(crate) mod controls;
 mod counting;
-mod decisions;
+pub(crate) mod fleet;
 mod incidents;
 mod layers;
 pub(crate) mod level_8;
@@ -33,36 +33,34 @@ mod policy_changes;
 pub(crate) mod policy_source;
 pub(crate) mod probe_rules;
 mod rule_input;
-mod rules;
-mod shedding;
+pub(crate) mod rules;
 mod shown;
 mod window_rules;
-mod worst_clients;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::state::StateName;
+pub use crate::status::state::StateName;
 
 pub(crate) use self::counting::ReportEffect;
 pub(crate) use self::rule_input::Reporter;
+use self::rules::jitter::{Draw, lengthened};
+use self::rules::rule_set::RuleSet;
+use self::rules::rule_state::{Ramp, RuleState};
 pub(crate) use self::rules::{MetRule, RuleEffect};
 pub(crate) use self::shown::ShownState;
 use crate::circuit::controls::Controls;
 use crate::circuit::policy_source::PolicySource;
+use crate::command::query::WindowFigures;
 use crate::event::{Cause, EventKind};
 use crate::feature_level::FeatureLevel;
-use crate::ids::{CircuitName, PermitId};
 use crate::policy::{EffectivePolicy, Expiry, Policy};
-use crate::query::WindowFigures;
 use crate::report::Totals;
-use crate::rules::jitter::{Draw, lengthened};
-use crate::rules::rule_set::RuleSet;
-use crate::rules::rule_state::{Ramp, RuleState};
-use crate::shared_metadata::SharedMetadata;
-use crate::time::{ClusterTime, OptionalTime};
+use crate::types::ids::{CircuitName, PermitId};
+use crate::types::shared_metadata::SharedMetadata;
+use crate::types::time::{ClusterTime, OptionalTime};
 
 /// The state of a circuit, with the data of the state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -2,27 +2,32 @@
 //!
 //! They are written to the Raft log. [`crate::feature_level`] says how to change them.
 
+pub mod bulk;
+mod picked;
+pub mod query;
+pub mod reply;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::caller::{Caller, ClientName};
-pub use crate::ids::{CircuitId, ClusterId, PermitId};
+pub use crate::types::caller::{Caller, ClientName};
+pub use crate::types::ids::{CircuitId, ClusterId, PermitId};
 
+use self::bulk::{Bulk, BulkAction};
 use crate::access::{Credential, Rights};
-use crate::bulk::{Bulk, BulkAction};
-use crate::decision::Decision;
-use crate::deployment::Process;
-use crate::entries::Apply;
+use crate::controller::decision::Decision;
 use crate::feature_level::FeatureLevel;
-use crate::ids::{CircuitName, Name};
 use crate::limits::{Limits, NewLimits};
-use crate::metadata::Metadata;
-use crate::mode::Mode;
+use crate::policy::deployment::Process;
+use crate::policy::entries::Apply;
+use crate::policy::profile::Profile;
 use crate::policy::{AddedOption, Expiry, GlobalOptions, Policy, PolicyOption};
-use crate::profile::Profile;
 use crate::report::{ReportDetails, Summary};
-use crate::time::ClusterTime;
+use crate::status::mode::Mode;
+use crate::types::ids::{CircuitName, Name};
+use crate::types::metadata::Metadata;
+use crate::types::time::ClusterTime;
 use crate::webhook::WebhookCommand;
 
 /// The content of a log entry: commands that waited at the same time, and the cluster time at which

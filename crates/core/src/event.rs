@@ -4,21 +4,25 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub mod cursor;
 mod details;
+pub mod event_log;
+pub mod incident;
 mod names;
+pub(crate) mod recent_changes;
 pub mod relevance;
 
 pub use self::details::{DecidingRule, EventDetails, ModeChange, RuleKind, ShadowStates};
 pub use self::names::{EventName, EventSelector};
 
-use crate::condition::{Condition, Signs};
 use crate::feature_level::FeatureLevel;
-use crate::ids::{CircuitName, PermitId};
-use crate::mode::Mode;
-use crate::named_enum::named_enum;
-use crate::shared_metadata::SharedMetadata;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::condition::{Condition, Signs};
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::ids::{CircuitName, PermitId};
+use crate::types::named_enum::named_enum;
+use crate::types::shared_metadata::SharedMetadata;
+use crate::types::time::ClusterTime;
 
 /// An event of a circuit, or of the cluster's configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

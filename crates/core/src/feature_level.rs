@@ -16,7 +16,7 @@
 //!    change without a level.
 //!
 //! So the same types read and write every level, and the encodings of earlier levels never change
-//! (`src/pinned.rs` checks them). A build rejects data of a level that it does not support, instead
+//! (`src/format/pinned.rs` checks them). A build rejects data of a level that it does not support, instead
 //! of ignoring fields that it does not know.
 
 use std::cell::Cell;
@@ -56,11 +56,11 @@ impl FeatureLevel {
     pub const THIRD: Self = Self(3);
     /// Differences to the third level:
     ///
-    /// - [`Mode`](crate::mode::Mode)s, [`Profile`](crate::profile::Profile)s, and
-    ///   [`Bulk`](crate::bulk::Bulk) commands, with their events.
+    /// - [`Mode`](crate::status::mode::Mode)s, [`Profile`](crate::policy::profile::Profile)s, and
+    ///   [`Bulk`](crate::command::bulk::Bulk) commands, with their events.
     /// - Policies have revisions, and a change can name the revision that it expects.
     /// - Effective policies say where each value comes from.
-    /// - [`idempotency_key`](crate::idempotency_key)s.
+    /// - [`idempotency_key`](crate::types::idempotency_key)s.
     pub const FOURTH: Self = Self(4);
     /// Differences to the fourth level:
     ///
@@ -78,7 +78,7 @@ impl FeatureLevel {
     /// - A longer `retry_after` extends an opening, and a changed ramp applies at once.
     /// - Circuits remember which options `Configure` has set, and which modes a timed one replaced.
     /// - Events have the values of changed options. Rejected and ignored calls have an event.
-    /// - [`Incident`](crate::incident::Incident)s and [`Webhook`](crate::webhook::Webhook)s.
+    /// - [`Incident`](crate::event::incident::Incident)s and [`Webhook`](crate::webhook::Webhook)s.
     pub const SEVENTH: Self = Self(7);
     /// Differences to the seventh level:
     ///
@@ -90,24 +90,24 @@ impl FeatureLevel {
     /// - Webhooks have a minimum duration and the format of PagerDuty, and send the end of each
     ///   start.
     /// - A bulk command can unregister circuits.
-    /// - Policies have [layers](crate::layers), follow [deployments](crate::deployment), and can be
-    ///   kept in [files](crate::entries).
+    /// - Policies have [layers](crate::policy::layers), follow [deployments](crate::policy::deployment), and can be
+    ///   kept in [files](crate::policy::entries).
     pub const EIGHTH: Self = Self(8);
     /// Differences to the eighth level:
     ///
     /// - The success of a probe counts also [after its permit has
     ///   expired](crate::circuit::probe_rules), and a returned permit is not granted.
-    /// - The [decisions](crate::decision) of a controller replace the rules for fleets.
+    /// - The [decisions](crate::controller::decision) of a controller replace the rules for fleets.
     /// - The controller also runs `adaptive`, which can limit the running calls.
     /// - The option `window_per_client`.
     /// - Pagers get outages, and events of suspensions have service and host.
-    /// - A circuit remembers its [releases](crate::deployment::Release).
+    /// - A circuit remembers its [releases](crate::policy::deployment::Release).
     /// - Each change of a layer is audited, and `Configure` can clear only values set by hand.
     pub const NINTH: Self = Self(9);
     /// Differences to the ninth level:
     ///
     /// - One log entry examines the outages of a limited number of circuits.
-    /// - A [release that has lost](crate::deployment::Release::has_lost) waits before it applies
+    /// - A [release that has lost](crate::policy::deployment::Release::has_lost) waits before it applies
     ///   again.
     /// - The classes `4xx` and `5xx` are [ranges of statuses](crate::policy::class_entry).
     /// - The incident of an adaptive circuit's outage outlasts silence, and ends with a success.

@@ -5,69 +5,60 @@
 //! state, the same events and the same hash. So this crate reads no clock, does no I/O, uses no
 //! random numbers, and never iterates in an order that can differ between nodes.
 //!
-//! Start with [`machine`] and [`circuit`], which has the state diagram.
+//! Start with [`machine`] and [`circuit`], which has the state diagram. The modules are declared
+//! below from the lowest layer to the highest, and each imports only those before it.
 
-pub mod access;
-pub mod apply_counters;
-pub mod bulk;
-mod caller;
-pub mod circuit;
-pub mod circuit_counts;
-pub mod codec;
-pub mod command;
-pub mod condition;
-pub mod cursor;
-pub mod decision;
-pub mod deployment;
-pub mod effects;
-pub mod entries;
-pub mod event;
-pub mod event_log;
+// Values and switches that all parts use.
 pub mod feature_level;
-pub mod idempotency_key;
-pub mod ids;
-pub mod incident;
-pub mod layers;
 pub mod limits;
-pub mod machine;
-pub mod metadata;
-pub mod mode;
 pub mod mutants;
-pub mod name;
-mod named_enum;
-pub mod observation;
-#[cfg(test)]
-mod pinned;
-pub mod policy;
-pub mod profile;
-pub mod query;
-pub mod ramp;
-pub mod relevance;
-mod renamed;
-pub mod reply;
+pub mod types;
+
+// What a circuit shows, and what callers report.
 pub mod report;
-pub mod restore;
-mod rules;
+pub mod status;
+
+// Which circuits are meant.
 pub mod selector;
-pub mod session;
-mod shared_metadata;
-pub mod shedding;
-pub mod snapshot;
-pub mod state;
-mod tables;
-pub mod time;
-mod validation;
+
+// Who may do what, and which options apply.
+pub mod access;
+pub mod policy;
+
+// What has happened.
+pub mod event;
+
+// What the controller and the receivers of webhooks get.
+pub mod controller;
 pub mod webhook;
 
+// What callers ask for, and what they get back.
+pub mod command;
+
+// The rules of one circuit, and the checks of commands.
+pub mod circuit;
+mod validation;
+
+// The whole state.
+mod tables;
+
+// Its encodings.
+pub mod format;
+
+// Applies commands to the state.
+pub mod machine;
+
+mod old_paths;
+
+pub use command::reply::{Refusal, Reply};
 pub use command::{Batch, Command};
 pub use feature_level::FeatureLevel;
-pub use ids::{CircuitName, Name};
 pub use machine::Machine;
-pub use metadata::Metadata;
 #[doc(hidden)]
-pub use renamed::{census, tally};
-pub use reply::{Refusal, Reply};
+pub use old_paths::*;
 pub use report::Summary;
-pub use shared_metadata::SharedMetadata;
-pub use time::ClusterTime;
+pub use types::ids::{CircuitName, Name};
+pub use types::metadata::Metadata;
+pub use types::shared_metadata::SharedMetadata;
+pub use types::time::ClusterTime;
 pub use validation::check_reason;

@@ -1,6 +1,6 @@
 //! Policies of circuits, and how they are inherited.
 //!
-//! An option that is not set on the circuit is inherited: from its [profile](crate::profile), then
+//! An option that is not set on the circuit is inherited: from its [profile](crate::policy::profile), then
 //! from the runtime global policy, then from the bootstrap defaults, then from the
 //! [built-in](built_in) values.
 
@@ -11,8 +11,14 @@ use serde::{Deserialize, Serialize};
 pub mod built_in;
 mod change;
 mod classes;
+pub mod deployment;
 mod effective;
+pub mod effects;
+pub mod entries;
+pub mod layers;
 mod origin;
+pub mod profile;
+pub mod relevance;
 mod setters;
 #[doc(hidden)]
 pub mod spec;
@@ -30,8 +36,8 @@ pub use self::table::{AddedOption, PolicyOption};
 use self::table::{FIRST_OPTIONS, OPTIONS};
 
 use crate::feature_level::FeatureLevel;
-use crate::ids::Name;
-use crate::state::StateName;
+use crate::status::state::StateName;
+use crate::types::ids::Name;
 
 /// How long a circuit stays open before it half-opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,7 +167,7 @@ pub struct Policy {
     /// `max_expiry_ms`.
     #[serde(with = "crate::feature_level::since_3")]
     pub honor_retry_after: Option<bool>,
-    /// Whether the closed circuit [sheds](crate::shedding) calls by the results of the whole fleet,
+    /// Whether the closed circuit [sheds](crate::status::shedding) calls by the results of the whole fleet,
     /// instead of opening at `max_attempts`.
     #[serde(with = "crate::feature_level::since_8")]
     pub adaptive: Option<bool>,

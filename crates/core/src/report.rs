@@ -10,13 +10,12 @@
 //! Pearls*, column 8).
 
 mod order;
-mod picked;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::order::Order;
-use crate::ids::Name;
 use crate::limits::{MAX_CALL_MS, MAX_RUNNING_CALLS};
+use crate::types::ids::Name;
 
 /// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{CircuitName, Name};
-use crate::metadata::Metadata;
-use crate::mode::Mode;
-use crate::state::StateName;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::ids::{CircuitName, Name};
+use crate::types::metadata::Metadata;
 
 /// Conditions for circuits. All of them must be met, and those that are not set always are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

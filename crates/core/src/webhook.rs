@@ -11,8 +11,6 @@
 
 mod backlog;
 mod change;
-mod follow;
-mod outage;
 pub(crate) mod progress;
 
 use std::fmt;
@@ -23,11 +21,11 @@ use serde::{Deserialize, Serialize};
 pub use self::backlog::Webhook;
 pub use self::change::{Change, Gap, Notice, Subject};
 pub(crate) use self::progress::Outage;
-use crate::caller::Caller;
 use crate::feature_level::FeatureLevel;
-use crate::ids::{CircuitId, Name};
 use crate::selector::Selector;
-use crate::time::ClusterTime;
+use crate::types::caller::Caller;
+use crate::types::ids::{CircuitId, Name};
+use crate::types::time::ClusterTime;
 
 /// The most webhooks of a cluster.
 pub const MAX_WEBHOOKS: usize = 16;

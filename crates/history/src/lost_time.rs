@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use brama_core::ClusterTime;
-use brama_core::restore::LOST_AFTER_KEY;
+use brama_core::format::restore::LOST_AFTER_KEY;
 use brama_proto::v1;
 
 use crate::store::StoreError;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use brama_core::event::{Event, EventKind};
 use brama_core::limits::MAX_CLASSES;
 use brama_core::report::{CallResults, Sample, Summary};
-use brama_core::state::StateName;
+use brama_core::status::state::StateName;
 use brama_core::{ClusterTime, Name};
 
 use crate::slices::{Slice, Slices};

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 pub use brama_control::Tuning;
 use brama_control::{Controller, Explained};
 use brama_core::command::{CircuitId, Due, ReportBatch};
-use brama_core::decision::Action;
+use brama_core::controller::decision::Action;
 use brama_core::{ClusterTime, Machine};
 use brama_raft::{ProposeError, Replica};
 

@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use brama_core::Refusal;
-use brama_core::cursor::CursorError;
+use brama_core::event::cursor::CursorError;
 use brama_core::limits::MAX_REQUEST_BYTES;
 
 use crate::reason::{ERROR_DOMAIN, ErrorReason};

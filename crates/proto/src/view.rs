@@ -9,11 +9,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use prost::Message as _;
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
 use brama_core::event::Event;
 use brama_core::machine::Suspension;
-use brama_core::policy::{ClassRule, EffectivePolicy, Window};
-use brama_core::query::CircuitStatus;
-use brama_core::{CircuitName, ClusterTime, Machine, relevance};
+use brama_core::policy::{ClassRule, EffectivePolicy, Window, relevance};
+use brama_core::{CircuitName, ClusterTime, Machine};
 
 use crate::v1;
 

@@ -1,6 +1,6 @@
 //! The errors of a replica.
 
-use brama_core::reply::Refusal;
+use brama_core::command::reply::Refusal;
 
 use crate::storage::data_dir::DataDirError;
 use crate::storage::log_store::errors::LogError;

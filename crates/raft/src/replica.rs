@@ -16,10 +16,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use brama_core::command::reply::Reply;
 use brama_core::command::{ClusterId, Due};
-use brama_core::decision::Decision;
+use brama_core::controller::decision::Decision;
 use brama_core::mutants::{self, Mutant};
-use brama_core::reply::Reply;
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine};
 use brama_proto::internal as pb;
 use pb::membership_change::Kind;

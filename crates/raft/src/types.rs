@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use brama_core::reply::Answer;
+use brama_core::command::reply::Answer;
 
 use crate::storage::state_store::StateStore;
 

@@ -3,8 +3,8 @@
 
 mod scenarios;
 
-use brama_core::codec::{self, BatchBuilder, CodecError};
-use brama_core::snapshot::Frozen;
+use brama_core::format::codec::{self, BatchBuilder, CodecError};
+use brama_core::format::snapshot::Frozen;
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine};
 
 use crate::{Input, Target, assert_readable, input, part, pinned, split};

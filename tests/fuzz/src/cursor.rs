@@ -1,7 +1,7 @@
 //! Decodes cursors, with which subscribers resume.
 
 use brama_core::command::ClusterId;
-use brama_core::cursor;
+use brama_core::event::cursor;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Input, Target, assert_readable, input};

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use brama_core::circuit::StateName;
 use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange, ShadowStates};
-use brama_core::mode::Mode;
+use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, Metadata};
 use brama_node::filter::Filter;
 

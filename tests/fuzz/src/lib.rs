@@ -94,7 +94,7 @@ fn part(bytes: &[u8]) -> Vec<u8> {
 /// The recorded bytes of this kind that releases have written, for all feature levels.
 fn pinned(kind: &str) -> Vec<Vec<u8>> {
     let levels = 1..=FeatureLevel::NEWEST.number();
-    let levels = levels.map(|level| project_file(&format!("crates/core/src/pinned/level_{level}")));
+    let levels = levels.map(|level| project_file(&format!("crates/core/src/format/pinned/level_{level}")));
     let levels: Vec<String> = levels.collect();
     let lines = levels.iter().flat_map(|level| level.lines());
     let of_kind = lines.filter(|line| line.split(' ').next() == Some(kind));

@@ -1,8 +1,9 @@
 //! Decodes snapshots: the state in the format of the core, and the file that nodes send to each
 //! other.
 
-use brama_core::snapshot::Frozen;
-use brama_core::{ClusterTime, Machine, query::ListQuery};
+use brama_core::command::query::ListQuery;
+use brama_core::format::snapshot::Frozen;
+use brama_core::{ClusterTime, Machine};
 use brama_raft::fuzzing as raft;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -4,12 +4,13 @@
 use std::sync::{Arc, LazyLock};
 
 use brama_client::fuzzing as client;
-use brama_core::bulk::{Bulk, BulkAction};
+use brama_core::command::bulk::{Bulk, BulkAction};
+use brama_core::command::reply::Reply;
 use brama_core::command::{Bootstrap, Caller, Configure, PutProfile, Register, RemoveProfile, SetMode};
+use brama_core::format::codec;
+use brama_core::policy::profile::ProfileStatus;
 use brama_core::policy::{AddedOption, PolicyOption};
-use brama_core::profile::ProfileStatus;
-use brama_core::reply::Reply;
-use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Refusal, codec};
+use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Refusal};
 use brama_proto::{DESCRIPTORS, VOCABULARY, convert, internal, v1};
 use brama_raft::fuzzing as raft;
 use prost::Message;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind, EventSubkind};
-use brama_core::mode::Mode;
+use brama_core::status::mode::Mode;
 
 use crate::{Nodes, ShownCircuit};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use brama_core::Summary;
-use brama_core::bulk::{BulkAction, BulkStatus};
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::{BulkAction, BulkStatus};
+use brama_core::command::query::Totals;
 use brama_core::event::EventKind;
-use brama_core::mode::Mode;
-use brama_core::query::Totals;
+use brama_core::status::mode::Mode;
 
 use crate::Ms;
 

@@ -5,10 +5,10 @@ mod controls;
 use std::collections::{BTreeMap, BTreeSet};
 
 use brama_core::ClusterTime;
-use brama_core::bulk::BulkAction;
+use brama_core::command::bulk::BulkAction;
+use brama_core::command::query::Totals;
 use brama_core::event::{Cause, Event, EventKind, EventSubkind};
 use brama_core::policy::Expiry;
-use brama_core::query::Totals;
 
 use self::controls::Profile;
 use crate::circuits::{Circuits, name, transition};

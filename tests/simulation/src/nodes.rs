@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use brama_core::Machine;
-use brama_core::event_log::KeptEvent;
+use brama_core::event::event_log::KeptEvent;
 
 use crate::{Broken, Ms};
 
@@ -136,8 +136,9 @@ impl Nodes {
 #[allow(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use brama_core::command::{IfExists, Register};
+    use brama_core::format::codec;
     use brama_core::policy::Policy;
-    use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Metadata, codec};
+    use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Metadata};
 
     use super::*;
 

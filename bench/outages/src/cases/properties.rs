@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use brama_core::shedding;
+use brama_core::status::shedding;
 
 use super::run::{Record, Run, Step};
 use super::{Case, Kind, LONGEST_CALL};

@@ -5,10 +5,10 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use brama_control::{Controller, Explained};
+use brama_core::command::reply::Reply;
 use brama_core::command::{Bootstrap, Caller, IfExists, Register};
-use brama_core::decision::Decision;
+use brama_core::controller::decision::Decision;
 use brama_core::limits::MAX_FIRE;
-use brama_core::reply::Reply;
 use brama_core::{Batch, ClusterTime, Command, Machine, Metadata};
 use brama_node::fleet::LocalState;
 use rand::Rng;

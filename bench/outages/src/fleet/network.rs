@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use brama_core::command::reply::Admission;
 use brama_core::command::{PermitId, ReportBatch};
-use brama_core::reply::Admission;
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
 use rand::Rng;

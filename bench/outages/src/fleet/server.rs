@@ -8,7 +8,7 @@ use std::time::Duration;
 use brama_core::Command;
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
-use brama_core::reply::{Admission, Reply};
+use brama_core::command::reply::{Admission, Reply};
 use brama_node::fleet::{
     BatchOptions, FAST_TICK, FleetLogic, Group, LocalState, Queued, Stream, StreamOptions, TICK, Wanted,
 };

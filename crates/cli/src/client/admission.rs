@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use brama_core::condition::Condition;
+use brama_core::status::condition::Condition;
 use brama_proto::{convert, v1};
 use clap::Args;
 

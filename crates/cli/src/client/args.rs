@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use brama_core::Name;
-use brama_core::condition::Condition;
 use brama_core::policy::ClassRule;
+use brama_core::status::condition::Condition;
 use brama_proto::convert::{OFF, has_months};
 pub(crate) use brama_proto::convert::{parse_mode, parse_state};
 use brama_proto::{convert, v1};

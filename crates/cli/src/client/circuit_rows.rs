@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use brama_core::condition::Condition;
+use brama_core::status::condition::Condition;
 use brama_proto::{convert, v1};
 use unicode_width::UnicodeWidthStr as _;
 

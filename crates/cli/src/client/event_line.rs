@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use brama_core::condition::Condition;
+use brama_core::status::condition::Condition;
 use brama_proto::{convert, v1};
 use prost_types::Timestamp;
 use v1::{Cause, EventType, RuleKind};

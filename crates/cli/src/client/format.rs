@@ -7,7 +7,7 @@ mod time;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use brama_core::condition::Condition;
+use brama_core::status::condition::Condition;
 pub(crate) use brama_proto::convert::{mode_text as mode, state_text as state};
 use brama_proto::{convert, v1};
 

@@ -7,7 +7,7 @@ mod overview;
 use std::io::{self, IsTerminal as _, Read as _, Write};
 use std::time::Duration;
 
-use brama_core::condition::Condition;
+use brama_core::status::condition::Condition;
 use clap::Args;
 use crossterm::style::{Color, PrintStyledContent, StyledContent, Stylize as _};
 use crossterm::terminal::ClearType;

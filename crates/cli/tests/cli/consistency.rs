@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use brama_core::snapshot::Frozen;
+use brama_core::format::snapshot::Frozen;
 use brama_core::{Batch, CircuitName, Machine};
 use brama_harness::processes::Cluster;
 

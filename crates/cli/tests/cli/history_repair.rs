@@ -7,14 +7,15 @@ use std::fs::{self, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::support::{eventually, one_node, run, three_nodes, three_nodes_with_elections, try_run};
 use brama_core::command::ClusterId;
 use brama_core::event::{Event, EventKind};
-use brama_core::state::StateName;
+use brama_core::status::state::StateName;
 use brama_core::{CircuitName, ClusterTime};
 use brama_harness::processes::Cluster;
 use brama_harness::size::size;

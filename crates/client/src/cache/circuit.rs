@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
 use brama_core::command::ReportItem;
-use brama_core::query::CircuitStatus;
+use brama_core::command::query::CircuitStatus;
 use brama_core::{CircuitName, ClusterTime};
 use crossbeam_utils::CachePadded;
 use parking_lot::Mutex;

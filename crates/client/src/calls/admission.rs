@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use brama_core::command::PermitId;
-use brama_core::reply::Admission;
+use brama_core::command::reply::Admission;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 

@@ -1,7 +1,7 @@
 //! Requests of a client without a cluster. Its local breaker answers them.
 
+use brama_core::command::query::CircuitStatus;
 use brama_core::policy::Policy;
-use brama_core::query::CircuitStatus;
 use brama_proto::convert::escaped;
 
 use crate::cache::CachedCircuit;

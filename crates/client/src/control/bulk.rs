@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use brama_core::bulk::BulkAction;
-use brama_core::query::CircuitStatus;
+use brama_core::command::bulk::BulkAction;
+use brama_core::command::query::CircuitStatus;
 use brama_core::selector::Selector;
 use brama_proto::v1;
 
 use crate::client::Client;
 use crate::process::random;
 use crate::types::error::Error;
-use crate::types::selection;
-use crate::types::{from_proto, to_proto};
+use crate::types::{from_proto, selection, to_proto};
 
 /// Circuits on a page of a preview. Nodes do not send more.
 const PREVIEW_SIZE: u32 = 1000;

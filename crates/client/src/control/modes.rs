@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use brama_core::mode::Mode;
-use brama_core::query::CircuitStatus;
+use brama_core::command::query::CircuitStatus;
+use brama_core::status::mode::Mode;
 use brama_proto::v1;
 
 use crate::client::circuit::Circuit;

@@ -1,14 +1,13 @@
 //! Profiles: policies for all circuits that match.
 
 use brama_core::Name;
-use brama_core::profile::{Profile, ProfileStatus};
+use brama_core::policy::profile::{Profile, ProfileStatus};
 use brama_proto::v1;
 
 use crate::client::Client;
 use crate::session::policy_notes;
 use crate::types::error::Error;
-use crate::types::from_proto;
-use crate::types::selection;
+use crate::types::{from_proto, selection};
 
 impl Client {
     /// All profiles, sorted by name.

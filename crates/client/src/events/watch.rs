@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use brama_core::command::query::CircuitStatus;
 use brama_core::event::Event;
-use brama_core::query::CircuitStatus;
 use brama_proto::rpc::Idempotency;
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::watch_response::Message;
@@ -22,8 +22,7 @@ use crate::transport::pool::Pool;
 use crate::transport::retry;
 use crate::types::cursor::Cursor;
 use crate::types::error::Error;
-use crate::types::from_proto;
-use crate::types::selection;
+use crate::types::{from_proto, selection};
 
 /// The pause before another attempt to read a snapshot.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);

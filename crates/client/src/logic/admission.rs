@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
-use brama_core::reply::Admission;
+use brama_core::command::reply::Admission;
 use rand::Rng;
 
 use super::call::{Call, HeldPermit};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use brama_core::command::PermitId;
-use brama_core::reply::Admission;
+use brama_core::command::reply::Admission;
 use brama_core::report::Outcome;
 
 use super::admission::Inside;

@@ -15,16 +15,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::{Admission, Reply};
 use brama_core::command::{
     Batch, Bootstrap, Caller, Command, Due, IfExists, PermitId, Register, ReportBatch, SetMode,
 };
 use brama_core::limits::{Limits, MAX_INACTIVE_THRESHOLD_MS, MAX_MODE_MS};
-use brama_core::mode::Mode;
-use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, GlobalOptions, Policy, Window};
-use brama_core::query::CircuitStatus;
-use brama_core::relevance;
-use brama_core::reply::{Admission, Reply};
+use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, GlobalOptions, Policy, Window, relevance};
 use brama_core::report::Summary;
+use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Metadata, Refusal};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use brama_core::command::PermitId;
-use brama_core::policy::{EffectivePolicy, Window};
-use brama_core::relevance;
+use brama_core::policy::{EffectivePolicy, Window, relevance};
 use brama_core::report::Summary;
 
 use super::circuit::Effects;

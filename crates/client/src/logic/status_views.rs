@@ -6,13 +6,14 @@
 
 use std::sync::Arc;
 
+use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::ItemReply;
 use brama_core::event::{Event, EventKind, EventSubkind};
-use brama_core::mode::{Mode, ModeStatus, UnderlyingState};
-use brama_core::query::CircuitStatus;
-use brama_core::reply::ItemReply;
-use brama_core::{ClusterTime, relevance};
+use brama_core::policy::relevance;
+use brama_core::status::mode::{Mode, ModeStatus, UnderlyingState};
 use brama_proto::{convert, v1, view};
 
 use super::circuit::{CircuitLogic, Phase};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::{CircuitStatus, Totals};
+use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::event::{Event, EventKind};
 use brama_core::policy::EffectivePolicy;
-use brama_core::query::{CircuitStatus, Totals};
-use brama_core::reply::{Admission, ItemReply};
 use brama_core::report::Outcome;
 use brama_core::{CircuitName, ClusterTime, SharedMetadata};
 

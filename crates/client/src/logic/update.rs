@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use brama_core::Refusal;
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
 use brama_core::policy::Policy;
-use brama_core::query::CircuitStatus;
 use brama_proto::v1;
 use rand::Rng;
 

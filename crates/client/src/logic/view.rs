@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
-use brama_core::mode::Mode;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::Admission;
 use brama_core::policy::{EffectivePolicy, class_entry};
-use brama_core::query::CircuitStatus;
-use brama_core::reply::Admission;
-use brama_core::{ClusterTime, Name, ramp};
+use brama_core::status::mode::Mode;
+use brama_core::status::ramp;
+use brama_core::{ClusterTime, Name};
 use brama_proto::v1;
 
 use crate::types::call_error::{Rejection, RejectionCause};

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
 use brama_core::limits::MAX_REASON_BYTES;
-use brama_core::name::cut;
+use brama_core::types::text::cut;
 use regex_lite::{Captures, Regex};
 
 use crate::outcome::url_secrets;

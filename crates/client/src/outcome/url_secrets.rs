@@ -5,7 +5,7 @@
 //! Error texts have URLs in quotes and brackets, several of them without a space, percent-encoded
 //! in other URLs, or as a path alone. In doubt, more is removed.
 
-use brama_core::name::cut;
+use brama_core::types::text::cut;
 
 /// Only this much of a text is read, so that a long one costs little. A reason has at most 1 KiB.
 const MAX_TEXT_BYTES: usize = 64 * 1024;

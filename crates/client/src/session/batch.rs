@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use brama_core::command::reply::ItemReply;
 use brama_core::limits::MAX_REPORT_ITEMS;
-use brama_core::reply::ItemReply;
 use tokio::sync::oneshot;
 
 use crate::cache::CachedCircuit;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use brama_core::CircuitName;
 use brama_core::command::PermitId;
-use brama_core::reply::Admission;
+use brama_core::command::reply::Admission;
 use brama_proto::rpc::Rpc as _;
 use brama_proto::v1;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brama_core::command::IfExists;
+use brama_core::command::reply::Kept;
 use brama_core::policy::Policy;
-use brama_core::reply::Kept;
 use brama_proto::convert::{circuit_name, escaped, metadata_message, option_names, policy};
 use brama_proto::rpc::Rpc as _;
 use brama_proto::v1::circuits_client::CircuitsClient;

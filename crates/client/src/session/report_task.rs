@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use brama_core::reply::ItemReply;
+use brama_core::command::reply::ItemReply;
 use brama_proto::convert::escaped;
 use brama_proto::v1;
 use parking_lot::Mutex;
@@ -27,8 +27,7 @@ use crate::cache::CachedCircuit;
 use crate::cache::client_state::ClientState;
 use crate::cache::registry::Registry;
 use crate::logic::{CircuitLogic, Due, ReportKind, ReportSchedule, needs_views};
-use crate::process::random;
-use crate::process::time;
+use crate::process::{random, time};
 use crate::session::registration::register_for_report;
 use crate::session::reporter::{ReportError, Reporter};
 use crate::transport::retry::pauses;

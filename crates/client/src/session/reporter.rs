@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use brama_core::command::reply::{BatchReply, ItemReply};
 use brama_core::limits::SESSION_IDLE_MS;
-use brama_core::reply::{BatchReply, ItemReply};
 use brama_proto::reason::ErrorReason;
 use brama_proto::rpc::Rpc as _;
 use brama_proto::v1;
@@ -22,9 +22,8 @@ use tokio::time::Instant;
 
 use crate::cache::client_state::SessionIds;
 use crate::process::random;
-use crate::transport::fleet;
 use crate::transport::pool::Pool;
-use crate::transport::retry;
+use crate::transport::{fleet, retry};
 use crate::types::error::Error;
 use crate::types::from_proto;
 use crate::types::item::{Item, merge};

@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use brama_core::command::reply::Reply;
 use brama_core::command::{Batch, Bootstrap, ClusterId, Command};
+use brama_core::event::event_log::KeptEvent;
 use brama_core::event::{Event, EventSubkind};
-use brama_core::event_log::KeptEvent;
 use brama_core::limits::MAX_FIRE;
-use brama_core::reply::Reply;
 use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Refusal};
 use brama_proto::{convert, v1, view};
 use parking_lot::Mutex;

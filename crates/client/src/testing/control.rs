@@ -1,7 +1,7 @@
 //! The service `Control` of the fake cluster.
 
 use brama_core::command::Command;
-use brama_core::reply::Reply;
+use brama_core::command::reply::Reply;
 use brama_proto::status::refusal;
 use brama_proto::v1::control_server::Control;
 use brama_proto::{convert, v1};

@@ -64,11 +64,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::Reply;
 use brama_core::command::{Caller, Command, PermitId, ReportBatch, ReportItem, SetMode};
 use brama_core::event::Event;
 use brama_core::policy::Expiry;
-use brama_core::query::CircuitStatus;
-use brama_core::reply::Reply;
 use brama_core::report::{Outcome, Summary};
 use brama_core::{CircuitName, Metadata};
 use brama_proto::v1::circuits_server::CircuitsServer;

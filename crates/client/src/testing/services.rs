@@ -4,12 +4,11 @@ use std::collections::{HashSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 
+use brama_core::command::query::ListQuery;
+use brama_core::command::reply::{Admission, BatchReply, Reply};
 use brama_core::command::{ClusterId, Command, PermitId};
-use brama_core::cursor;
-use brama_core::event::{Event, EventSelector};
+use brama_core::event::{Event, EventSelector, cursor};
 use brama_core::policy::Policy;
-use brama_core::query::ListQuery;
-use brama_core::reply::{Admission, BatchReply, Reply};
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Refusal};
 use brama_proto::reason::ErrorReason;

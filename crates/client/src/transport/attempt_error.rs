@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use brama_core::query::CircuitStatus;
+use brama_core::command::query::CircuitStatus;
 use brama_proto::reason::{self, ERROR_DOMAIN, Effect, ErrorReason};
 use brama_proto::transport::{was_cut, was_never_sent};
 use brama_proto::v1;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
-use brama_core::reply::Admission;
+use brama_core::command::reply::Admission;
 
 use crate::outcome::blame;
 use crate::types::error::Error;

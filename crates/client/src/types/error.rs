@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use brama_core::CircuitName;
-use brama_core::query::CircuitStatus;
+use brama_core::command::query::CircuitStatus;
 use tonic::Status;
 
 use crate::types::cursor::Cursor;

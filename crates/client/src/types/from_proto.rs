@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
+use brama_core::command::query::{Availability, CircuitStatus, Totals};
+use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::event::{Cause, Event, EventKind, EventSubkind};
+use brama_core::policy::profile::{Profile, ProfileStatus};
 use brama_core::policy::{EffectivePolicy, Policy};
-use brama_core::profile::{Profile, ProfileStatus};
-use brama_core::query::{Availability, CircuitStatus, Totals};
-use brama_core::reply::{Admission, ItemReply};
 use brama_core::{CircuitName, ClusterTime, Metadata, Name, Refusal};
 use brama_proto::{convert, v1};
 use prost_types::Timestamp;

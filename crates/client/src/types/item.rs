@@ -7,8 +7,8 @@ use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{
     MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_REASON_BYTES,
 };
-use brama_core::name::cut;
 use brama_core::report::{Order, Outcome, Summary};
+use brama_core::types::text::cut;
 use brama_core::{CircuitName, Metadata, Name, Refusal, check_reason};
 use brama_proto::convert::class_name;
 

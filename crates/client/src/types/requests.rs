@@ -2,9 +2,9 @@
 
 use brama_core::circuit::StateName;
 use brama_core::command::IfExists;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::Kept;
 use brama_core::policy::{EffectivePolicy, GlobalOptions, Policy, PolicyOption};
-use brama_core::query::CircuitStatus;
-use brama_core::reply::Kept;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Metadata};
 use brama_proto::v1;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use brama_core::Refusal;
-use brama_core::query::CircuitStatus;
+use brama_core::command::query::CircuitStatus;
 use brama_core::selector::Selector;
 use brama_proto::v1;
 

@@ -1,8 +1,8 @@
 //! Conversions from core types to messages, where `brama_proto` has none.
 
 use brama_core::Refusal;
-use brama_core::bulk::BulkAction;
 use brama_core::command::PermitId;
+use brama_core::command::bulk::BulkAction;
 use brama_core::policy::{AddedOption, PolicyOption};
 use brama_proto::v1;
 use brama_proto::v1::bulk_request::Action;

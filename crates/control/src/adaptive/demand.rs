@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use brama_core::observation::{AdaptiveCalls, ReportedCalls};
-use brama_core::shedding::RunningLimit;
+use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::status::shedding::RunningLimit;
 
 use super::numbers::{FEW, OUTLIER};
 use super::seconds;

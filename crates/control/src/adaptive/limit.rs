@@ -3,7 +3,7 @@
 //! A limit is *pressed* while the sign of too much load lasts. Its rate then falls.
 
 use brama_core::ClusterTime;
-use brama_core::shedding::RunningLimit;
+use brama_core::status::shedding::RunningLimit;
 
 use super::check::{Check, Claim};
 use super::numbers::{BELOW_CAPACITY, LAG, MANY_PICKS, OUTLIER, PAUSE, PICKS};

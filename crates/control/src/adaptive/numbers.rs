@@ -1,6 +1,6 @@
 //! The numbers that several laws share. Each law has its other numbers at its head.
 
-use brama_core::shedding::MAX_PAUSE_MS;
+use brama_core::status::shedding::MAX_PAUSE_MS;
 
 /// Fewer calls of one kind are chance.
 pub(super) const FEW: f64 = 3.0;

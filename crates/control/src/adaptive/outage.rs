@@ -1,10 +1,10 @@
 //! Lets a trickle of calls look for the recovery of a dependency that is down.
 
 use brama_core::ClusterTime;
-use brama_core::decision::{Action, ProbeOrder};
-use brama_core::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::controller::decision::{Action, ProbeOrder};
+use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::report::Load;
-use brama_core::shedding::RunningLimit;
+use brama_core::status::shedding::RunningLimit;
 
 use super::check::Claim;
 use super::numbers::{FEW, OUTLIER, PAUSE};

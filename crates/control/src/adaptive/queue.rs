@@ -4,7 +4,7 @@
 //! dependency with a queue answers at its capacity, so the rate follows the answers. By Little's
 //! law, the fleet may then run that rate times the target latency.
 
-use brama_core::shedding::RunningLimit;
+use brama_core::status::shedding::RunningLimit;
 
 use super::limit::{Change, Law, Limit, Start};
 use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, MOST_GROWTH, PICKS, QUEUE_TIMEOUTS};

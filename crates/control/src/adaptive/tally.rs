@@ -1,7 +1,7 @@
 //! Exact counts of the calls of a fleet. They arrive later than picked calls, but have no error of
 //! sampling.
 
-use brama_core::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
 /// The calls of some time. A wrong request counts as ignored.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,6 +1,6 @@
 //! Each law and the check, with made-up calls. `bench/outages` judges them together.
 
-use brama_core::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::report::{Load, Outcome};
 use brama_core::{ClusterTime, Summary};
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use brama_core::ClusterTime;
-use brama_core::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
 use super::answers::{LastAnswers, Pace};
 use super::demand::ClientLoad;

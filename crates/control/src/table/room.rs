@@ -144,7 +144,7 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use brama_core::decision::MAX_CLIENTS;
+    use brama_core::controller::decision::MAX_CLIENTS;
 
     use super::ProvenClients;
 

@@ -5,7 +5,7 @@ use brama_core::Machine;
 use brama_core::circuit::StateName;
 use brama_core::policy::{ClassRule, Policy};
 use brama_core::report::Outcome;
-use brama_core::shedding::SheddingCause;
+use brama_core::status::shedding::SheddingCause;
 
 use crate::fleet::Fleet;
 

@@ -1,6 +1,6 @@
 //! Rules 1 to 4: who is suspended, and whether the circuit opens.
 
-use brama_core::decision::Action;
+use brama_core::controller::decision::Action;
 use brama_core::policy::{Expiry, Policy, Window};
 
 use crate::fleet::Fleet;

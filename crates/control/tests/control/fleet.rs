@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use brama_control::{Controller, Reason};
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::Reply;
 use brama_core::command::{IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp};
-use brama_core::decision::Action;
+use brama_core::controller::decision::Action;
 use brama_core::event::EventKind;
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::Policy;
-use brama_core::query::CircuitStatus;
-use brama_core::reply::Reply;
 use brama_core::report::{Outcome, ReportDetails};
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Summary};
 

@@ -2,7 +2,7 @@
 
 use brama_control::{Controller, Tuning};
 use brama_core::circuit::StateName;
-use brama_core::decision::{Action, MAX_CLIENTS};
+use brama_core::controller::decision::{Action, MAX_CLIENTS};
 use brama_core::limits::{MAX_REASON_BYTES, SESSION_IDLE_MS};
 use brama_core::policy::Policy;
 use brama_core::{CircuitName, Machine};

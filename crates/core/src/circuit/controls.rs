@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::deployment::Declarer;
-use crate::incident::OngoingIncident;
-use crate::mode::ModeSetting;
+use crate::event::incident::OngoingIncident;
+use crate::policy::deployment::Declarer;
 use crate::policy::{OptionSet, Policy};
+use crate::status::mode::ModeSetting;
 use crate::webhook::Outage;
 
 /// Most circuits have none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Controls {
-    /// `None`: [`Mode::Normal`](crate::mode::Mode::Normal).
+    /// `None`: [`Mode::Normal`](crate::status::mode::Mode::Normal).
     pub(crate) mode: Option<Arc<ModeSetting>>,
     /// The revision of the event that last changed the options of the circuit. 0: it has those with
     /// which it was registered.

@@ -14,12 +14,12 @@ use super::rule_input::{Reporter, RuleInput, longest_expiry};
 use super::rules::{RuleEffect, run_limit};
 use super::{Circuit, OpenedBy, Rules, State, Transition};
 use crate::command::ReportItem;
+use crate::controller::observation::Observations;
 use crate::event::Cause;
 use crate::mutants::{self, Mutant};
-use crate::observation::Observations;
 use crate::policy::Expiry;
 use crate::report::Summary;
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// The effect of a report item on a circuit.
 #[derive(Debug)]

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use super::Circuit;
+use crate::event::incident::{Incident, OngoingIncident, Trigger};
 use crate::event::{Cause, Event, EventSubkind};
-use crate::incident::{Incident, OngoingIncident, Trigger};
-use crate::state::StateName;
+use crate::status::state::StateName;
 use crate::webhook::Outage;
 
 impl Circuit {

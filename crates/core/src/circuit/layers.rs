@@ -1,10 +1,10 @@
-//! How a circuit stores the [layers](crate::layers) of its policy.
+//! How a circuit stores the [layers](crate::policy::layers) of its policy.
 
 use std::sync::Arc;
 
 use super::Circuit;
-use crate::deployment::Declarer;
-use crate::layers::{Layers, Settings};
+use crate::policy::deployment::Declarer;
+use crate::policy::layers::{Layers, Settings};
 
 impl Circuit {
     /// `file`: the values of its entry.

@@ -6,7 +6,7 @@
 
 use super::{Circuit, OpenedBy, State, half_open_end};
 use crate::policy::EffectivePolicy;
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 impl Circuit {
     /// Whether the expiry of the current open period changes with the policy.

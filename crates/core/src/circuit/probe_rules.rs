@@ -10,9 +10,9 @@
 use super::{Circuit, Probes, Rules, State};
 use crate::command::ReportItem;
 use crate::feature_level::FeatureLevel;
-use crate::ids::PermitId;
 use crate::limits::MAX_PROBES;
-use crate::time::ClusterTime;
+use crate::types::ids::PermitId;
+use crate::types::time::ClusterTime;
 
 /// The most overdue probes that a circuit remembers.
 const MAX_OVERDUE: usize = MAX_PROBES as usize;

@@ -3,17 +3,17 @@
 use std::borrow::Cow;
 
 use super::Rules;
+use super::fleet::Controlled;
+use super::rules::classes::{FailuresCount, without_failures};
 use super::rules::run_limit;
 use crate::command::ReportItem;
+use crate::controller::observation::{AdaptiveCalls, ReportedCalls};
 use crate::feature_level::FeatureLevel;
-use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
-use crate::observation::{AdaptiveCalls, ReportedCalls};
+use crate::policy::relevance::has_rate_rules;
 use crate::policy::{EffectivePolicy, Expiry, class_entry};
-use crate::relevance::has_rate_rules;
 use crate::report::{Load, Order, Sample, Summary};
-use crate::rules::classes::{FailuresCount, without_failures};
-use crate::rules::fleet::Controlled;
+use crate::types::ids::Name;
 
 /// The classes of the answers that blame one request. A 401 or a 403 can hit all requests.
 const INVALID_REQUESTS: [&str; 18] = [
@@ -40,7 +40,7 @@ const INVALID_REQUESTS: [&str; 18] = [
 /// Who sends a report.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reporter {
-    /// See [`crate::rules::reporters`].
+    /// See [`crate::circuit::rules::reporters`].
     pub(crate) id: u128,
     /// Whether it is a deciding client, and the feature level has the rules for fleets.
     pub(crate) decides: bool,

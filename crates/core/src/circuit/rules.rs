@@ -5,25 +5,32 @@
 //! 1. **Count** it in the window and in its run of failures.
 //! 2. **Find** the first rule that is met, in the order of [`RuleKind`]. With `min_reporters`, a
 //!    rule that too few reporters have met only suspends those reporters.
-//! 3. **Open** the circuit. The circuit of a fleet [waits](super::controlled) for the controller
+//! 3. **Open** the circuit. The circuit of a fleet [waits](super::fleet::controlled) for the controller
 //!    instead, unless the dependency has said when to try again.
+
+pub(crate) mod classes;
+pub(crate) mod jitter;
+pub(crate) mod reporters;
+pub(crate) mod rule_set;
+pub(crate) mod rule_state;
+pub(crate) mod window;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use self::classes::FailuresCount;
+use self::reporters::{RunReporters, WITHOUT_SESSION, distinct};
 use super::counting::{EnoughReporters, Run, saturating_u32};
+use super::fleet::shedding::SheddingChange;
+use super::fleet::suspended::Suspended;
 use super::rule_input::{RuleInput, longest_expiry};
-use super::shedding::SheddingChange;
 use super::{Circuit, Rules, Transition};
 use crate::event::{Cause, DecidingRule, RuleKind};
-use crate::ids::Name;
 use crate::policy::{ClassRule, EffectivePolicy, Expiry};
 use crate::report::Summary;
-use crate::rules::classes::FailuresCount;
-use crate::rules::reporters::{RunReporters, WITHOUT_SESSION, distinct};
-use crate::rules::suspended::Suspended;
-use crate::time::{ClusterTime, OptionalTime};
+use crate::types::ids::Name;
+use crate::types::time::{ClusterTime, OptionalTime};
 
 /// What the rules found, besides the transition.
 #[derive(Debug, Default)]

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use super::{Circuit, State};
 use crate::circuit::controls::Controls;
 use crate::limits::MAX_REPLACED_MODES;
-use crate::mode::{Mode, ModeSetting, ModeStatus, ReplacedMode, UnderlyingState};
 use crate::policy::OptionSet;
 use crate::selector::Selector;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::mode::{Mode, ModeSetting, ModeStatus, ReplacedMode, UnderlyingState};
+use crate::status::state::StateName;
+use crate::types::time::ClusterTime;
 
 /// The state that clients obey.
 #[derive(Clone, Debug)]

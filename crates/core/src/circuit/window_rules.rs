@@ -4,18 +4,18 @@
 //! A window of time is checked after each item, and once more when its wait for reporters ends. A
 //! window of calls is checked after each call, as far as the item gives the order of its calls.
 
+use super::fleet::worst_clients::sick_among_worst;
 use super::rule_input::{Calls, RuleInput};
-use super::worst_clients::sick_among_worst;
+use super::rules::reporters::distinct;
+use super::rules::rule_state::RuleState;
+use super::rules::window::{WindowCounts, WindowOptions};
 use super::{MetRule, Rules};
+use crate::command::query::WindowFigures;
 use crate::event::{DecidingRule, RuleKind};
 use crate::policy::Window;
-use crate::query::WindowFigures;
-use crate::relevance::has_rate_rules;
+use crate::policy::relevance::has_rate_rules;
 use crate::report::{Sample, Summary};
-use crate::rules::reporters::distinct;
-use crate::rules::rule_state::RuleState;
-use crate::rules::window::{WindowCounts, WindowOptions};
-use crate::time::OptionalTime;
+use crate::types::time::OptionalTime;
 
 /// The rules for the calls in the window, in the order in which they are checked.
 const WINDOW_RULES: [RuleKind; 3] = [

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::incident::Incident;
 use crate::access::TokenInfo;
-use crate::caller::{Caller, ClientName};
-use crate::condition::Condition;
-use crate::ids::Name;
-use crate::incident::Incident;
-use crate::layers::LayerChange;
-use crate::mode::Mode;
-use crate::named_enum::named_enum;
 use crate::policy::PolicyChange;
+use crate::policy::layers::LayerChange;
 use crate::report::{ReportDetails, Summary};
-use crate::shedding::Shedding;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::condition::Condition;
+use crate::status::mode::Mode;
+use crate::status::shedding::Shedding;
+use crate::status::state::StateName;
+use crate::types::caller::{Caller, ClientName};
+use crate::types::ids::Name;
+use crate::types::named_enum::named_enum;
+use crate::types::time::ClusterTime;
 
 /// The details of an event. Most events have none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //! only make decisions.
 
 use super::Event;
-use crate::relevance::success_matters;
+use crate::policy::relevance::success_matters;
 
 /// Whether a success after this event can change a decision.
 pub fn success_matters_after(event: &Event) -> bool {
@@ -22,7 +22,7 @@ pub fn event_matters(event: &Event, success_mattered: bool) -> bool {
 mod tests {
     use super::*;
     use crate::event::EventKind;
-    use crate::state::StateName;
+    use crate::status::state::StateName;
 
     fn event(kind: EventKind, failure_count: u32) -> Event {
         Event {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::Machine;
 use crate::access::{Credential, Rights, Token, TokenInfo, Tokens};
+use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, CreateToken, RecordAction, RevokeToken};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
-use crate::ids::Name;
 use crate::limits::MAX_TOKENS;
-use crate::reply::{Answer, Refusal, Reply};
+use crate::types::ids::Name;
 
 /// The name of the token that a new cluster has.
 const FIRST_TOKEN: &str = "first";

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::{Machine, prefetch};
-use crate::codec::{self, CodecError};
+use crate::command::reply::{Answer, Reply};
 use crate::command::{Batch, Bootstrap, Command};
 use crate::event::{Cause, Event, EventKind, EventSubkind};
 use crate::feature_level::FeatureLevel;
-use crate::ids::CircuitId;
-use crate::reply::{Answer, Reply};
+use crate::format::codec::{self, CodecError};
+use crate::types::ids::CircuitId;
 use crate::validation::validate;
 
 impl Machine {

@@ -1,18 +1,18 @@
-//! Applies bulk commands, in steps. See [`crate::bulk`].
+//! Applies bulk commands, in steps. See [`crate::command::bulk`].
 
 use std::sync::Arc;
 
 use super::Machine;
 use super::modes::mode_setting;
-use crate::bulk::{Bulk, BulkAction, BulkStatus, Preview};
 use crate::circuit::{Circuit, State};
+use crate::command::bulk::{Bulk, BulkAction, BulkStatus, Preview};
+use crate::command::reply::{Answer, Refusal, Reply};
 use crate::event::Cause;
-use crate::ids::{CircuitId, CircuitName};
 use crate::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
-use crate::mode::Mode;
-use crate::reply::{Answer, Refusal, Reply};
+use crate::status::mode::Mode;
 use crate::tables::bulk_queue::PendingBulk;
-use crate::time::ClusterTime;
+use crate::types::ids::{CircuitId, CircuitName};
+use crate::types::time::ClusterTime;
 
 /// The work of one step. A unit takes about 0.1 µs: a comparison of a circuit with a binding of a
 /// profile.
@@ -128,7 +128,7 @@ impl Machine {
     /// part ended. A part has at most `limit` circuits.
     ///
     /// It examines circuits until it has found these, which can take long: for many circuits, use a
-    /// [reader](crate::snapshot::Frozen::reader) of a frozen state.
+    /// [reader](crate::format::snapshot::Frozen::reader) of a frozen state.
     pub fn preview(&self, bulk: &Bulk, after: Option<&CircuitName>, limit: usize) -> Preview {
         let end = CircuitId(self.circuits.next_id());
         let part = self.examine(bulk, after, end, [usize::MAX, limit.max(1)]);

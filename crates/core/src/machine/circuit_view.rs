@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use crate::circuit::{Circuit, Transition};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ShadowStates};
-use crate::ids::CircuitName;
-use crate::mode::Mode;
-use crate::shared_metadata::SharedMetadata;
-use crate::state::StateName;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::ids::CircuitName;
+use crate::types::shared_metadata::SharedMetadata;
 
 /// What events say about the state of a circuit.
 #[derive(Clone, Copy, Debug)]

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{EventRecorder, Machine, PolicyResolver};
-use crate::caller::Caller;
+use crate::circuit::rules::jitter::Draw;
 use crate::circuit::{Circuit, Rules, State, Transition};
+use crate::command::reply::{Admission, Answer, Refusal, Reply};
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::ids::{CircuitId, CircuitName, PermitId};
-use crate::mode::Mode;
 use crate::mutants::{self, Mutant};
 use crate::policy::EffectivePolicy;
-use crate::reply::{Admission, Answer, Refusal, Reply};
-use crate::rules::jitter::Draw;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::caller::Caller;
+use crate::types::ids::{CircuitId, CircuitName, PermitId};
+use crate::types::time::ClusterTime;
 
 impl Machine {
     pub(super) fn unregister(

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::Machine;
 use super::profiles::check_revision;
+use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::ids::{CircuitId, CircuitName};
-use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
+use crate::policy::layers::{LayerChange, LayerKind, Layers, Settings, Target};
 use crate::policy::{AddedOption, EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
-use crate::reply::{Answer, Refusal, Reply};
+use crate::types::ids::{CircuitId, CircuitName};
 
 impl Machine {
     pub(super) fn configure(&mut self, configure: &Configure) -> Answer {

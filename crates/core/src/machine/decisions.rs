@@ -1,18 +1,18 @@
-//! Shows circuits to the controller, and applies its [decisions](crate::decision).
+//! Shows circuits to the controller, and applies its [decisions](crate::controller::decision).
 
 use std::collections::BTreeMap;
 
 use super::Machine;
 use super::policy_resolver::ResolvedPolicy;
 use super::report_events::record_decisions;
-use crate::decision::{Action, Decision, ProbeOrder, Shed, Waiting};
-use crate::ids::{CircuitId, CircuitName};
-use crate::observation::Observations;
+use crate::circuit::fleet::suspended::Suspended;
+use crate::circuit::rules::jitter::Draw;
+use crate::controller::decision::{Action, Decision, ProbeOrder, Shed, Waiting};
+use crate::controller::observation::Observations;
 use crate::policy::EffectivePolicy;
-use crate::rules::jitter::Draw;
-use crate::rules::suspended::Suspended;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::state::StateName;
+use crate::types::ids::{CircuitId, CircuitName};
+use crate::types::time::ClusterTime;
 
 /// What the controller reads of the replicated state of a circuit.
 #[derive(Debug)]

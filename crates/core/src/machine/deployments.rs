@@ -1,13 +1,13 @@
-//! Lets the registered policy of a circuit follow [deployments](crate::deployment).
+//! Lets the registered policy of a circuit follow [deployments](crate::policy::deployment).
 
 use super::Machine;
+use crate::command::reply::Answer;
 use crate::command::{Caller, Declare};
-use crate::deployment::{Declarer, Process, ReleaseChoice, Rollout, Standing};
-use crate::ids::{CircuitId, CircuitName, Name};
-use crate::layers::{Field, LayerChange, LayerKind, Layers, Target};
+use crate::policy::deployment::{Declarer, Process, ReleaseChoice, Rollout, Standing};
+use crate::policy::layers::{Field, LayerChange, LayerKind, Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
-use crate::reply::Answer;
-use crate::time::ClusterTime;
+use crate::types::ids::{CircuitId, CircuitName, Name};
+use crate::types::time::ClusterTime;
 
 impl Machine {
     pub(super) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
@@ -57,7 +57,7 @@ impl Machine {
         self.registered(id, false)
     }
 
-    /// Applies [`Action::FollowRelease`](crate::decision::Action::FollowRelease).
+    /// Applies [`Action::FollowRelease`](crate::controller::decision::Action::FollowRelease).
     pub(super) fn follow_release(&mut self, id: CircuitId, choice: &ReleaseChoice) {
         let declarer = self.circuits.get(id).and_then(|circuit| circuit.declarer());
         let judged = declarer.filter(|declarer| declarer.process.started_at == choice.newest_start);
@@ -137,7 +137,7 @@ impl Machine {
     }
 
     /// Whether a process declares the policy of a [release that has
-    /// lost](crate::deployment::Release::has_lost), and is too young to replace the registered one.
+    /// lost](crate::policy::deployment::Release::has_lost), and is too young to replace the registered one.
     pub fn must_settle(&self, name: &CircuitName, policy: &Policy, process: &Process) -> bool {
         let declarer = self.declarer(name);
         declarer.is_some_and(|declarer| declarer.must_settle(process, policy, self.state.time))

@@ -14,16 +14,16 @@ use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::circuit::controls::Controls;
+use crate::circuit::fleet::FleetState;
+use crate::circuit::rules::rule_state::RuleState;
 use crate::circuit::{Circuit, State};
+use crate::command::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use crate::event::Event;
 use crate::feature_level::{self, FeatureLevel};
-use crate::ids::CircuitId;
-use crate::mode::ModeSetting;
-use crate::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use crate::report::Totals;
-use crate::rules::fleet::FleetState;
-use crate::rules::rule_state::RuleState;
-use crate::time::ClusterTime;
+use crate::status::mode::ModeSetting;
+use crate::types::ids::CircuitId;
+use crate::types::time::ClusterTime;
 
 /// The largest buffer that is reused for the next entry.
 const MAX_REUSED_BYTES: usize = 4 * 1024 * 1024;
@@ -390,19 +390,19 @@ fn micros(at: Option<ClusterTime>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caller::Caller;
     use crate::circuit::policy_source::PolicySource;
+    use crate::circuit::rules::rule_state::Ramp;
+    use crate::circuit::rules::window::{WindowCounts, WindowOptions};
     use crate::circuit::{self};
     use crate::event::{Cause, EventKind, EventSubkind};
-    use crate::ids::{CircuitName, PermitId};
-    use crate::metadata::Metadata;
-    use crate::mode::Mode;
     use crate::policy::EffectivePolicy;
     use crate::report::Sample;
-    use crate::rules::rule_state::Ramp;
-    use crate::rules::window::{WindowCounts, WindowOptions};
-    use crate::shared_metadata::SharedMetadata;
-    use crate::state::StateName;
+    use crate::status::mode::Mode;
+    use crate::status::state::StateName;
+    use crate::types::caller::Caller;
+    use crate::types::ids::{CircuitName, PermitId};
+    use crate::types::metadata::Metadata;
+    use crate::types::shared_metadata::SharedMetadata;
 
     fn rule_state(circuit: &mut Circuit) -> &mut RuleState {
         circuit.rule_state.get_or_insert_default()

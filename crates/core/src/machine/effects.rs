@@ -1,4 +1,4 @@
-//! Finds the [effects](crate::effects) of planned entries: resolves the policy of each circuit as
+//! Finds the [effects](crate::policy::effects) of planned entries: resolves the policy of each circuit as
 //! it is and as it would be. This module changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,14 +8,14 @@ use std::sync::Arc;
 use super::Machine;
 use super::entry_plan::is_within;
 use crate::circuit::Circuit;
-use crate::effects::{Effects, Groups, ManualValues, ValueChange};
-use crate::entries::{Apply, EntryChange};
 use crate::feature_level::FeatureLevel;
-use crate::layers::{Settings, Target};
-use crate::metadata::Metadata;
+use crate::policy::effects::{Effects, Groups, ManualValues, ValueChange};
+use crate::policy::entries::{Apply, EntryChange};
+use crate::policy::layers::{Settings, Target};
 use crate::policy::{EffectivePolicy, ExpiryStrategy, OptionSet, Policy, PolicyChange};
 use crate::selector::Selector;
 use crate::tables::cluster_state::ClusterState;
+use crate::types::metadata::Metadata;
 
 /// The number of comparisons that are remembered. Most circuits share a few policies.
 const MAX_CACHED: usize = 1024;
@@ -23,7 +23,7 @@ const MAX_CACHED: usize = 1024;
 impl Machine {
     /// The effects of the changes that [`Machine::try_entries`] has returned for a request.
     ///
-    /// It can examine all circuits, so use a [reader](crate::snapshot::Frozen::reader).
+    /// It can examine all circuits, so use a [reader](crate::format::snapshot::Frozen::reader).
     pub fn effects(&self, apply: &Apply, changes: &[EntryChange]) -> Effects {
         let mut outlook = Outlook::new(self, apply, changes);
         let named = outlook.named.clone();

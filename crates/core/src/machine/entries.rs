@@ -1,14 +1,14 @@
-//! Stores the [entries](crate::entries) of files. [`super::entry_plan`] has checked them before.
+//! Stores the [entries](crate::policy::entries) of files. [`super::entry_plan`] has checked them before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Machine;
 use crate::command::Caller;
-use crate::entries::{Action, Apply, EntryChange};
+use crate::command::reply::Refusal;
 use crate::event::{Event, EventDetails, EventSubkind};
-use crate::layers::{Hiding, LayerChange, LayerKind, Target};
-use crate::reply::Refusal;
+use crate::policy::entries::{Action, Apply, EntryChange};
+use crate::policy::layers::{Hiding, LayerChange, LayerKind, Target};
 use crate::tables::entry_table::StoredEntry;
 
 impl Machine {
@@ -76,7 +76,7 @@ impl Machine {
     /// What a command that has passed [`Machine::precheck`] would reply, and which values of its
     /// profiles and defaults circuits would hide afterwards.
     ///
-    /// It can examine all circuits, so use a [reader](crate::snapshot::Frozen::reader).
+    /// It can examine all circuits, so use a [reader](crate::format::snapshot::Frozen::reader).
     ///
     /// # Errors
     /// The refusal of the command.

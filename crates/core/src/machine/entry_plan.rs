@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Machine;
 use super::profiles::{check_bases, check_bindings};
-use crate::entries::{Action, Apply, Entry, EntryChange};
-use crate::ids::Name;
-use crate::layers::{Settings, Target};
+use crate::command::reply::Refusal;
 use crate::limits::{MAX_OWNED, MAX_PROFILES};
-use crate::profile::ProfileStatus;
-use crate::reply::Refusal;
+use crate::policy::entries::{Action, Apply, Entry, EntryChange};
+use crate::policy::layers::{Settings, Target};
+use crate::policy::profile::ProfileStatus;
 use crate::selector::Pattern;
 use crate::tables::profile_table::Profiles;
+use crate::types::ids::Name;
 
 impl Machine {
     /// The entries that change or have values that are hidden by hand, ordered by target.

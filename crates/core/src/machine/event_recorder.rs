@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use super::apply_counters::ApplyCounters;
 use super::digest::Digest;
-use crate::apply_counters::ApplyCounters;
-use crate::caller::ClientName;
 use crate::circuit::Circuit;
-use crate::condition::Condition;
+use crate::event::event_log::EventLog;
 use crate::event::{Event, EventSubkind};
-use crate::event_log::EventLog;
 use crate::feature_level::FeatureLevel;
 use crate::limits::Limits;
-use crate::metadata::Metadata;
+use crate::status::condition::Condition;
 use crate::tables::cluster_state::ClusterState;
 use crate::tables::session_table::SessionTable;
-use crate::time::ClusterTime;
+use crate::types::caller::ClientName;
+use crate::types::metadata::Metadata;
+use crate::types::time::ClusterTime;
 use crate::webhook::Webhooks;
 
 /// Appends events to the event log, and updates everything that depends on them: the counters, the

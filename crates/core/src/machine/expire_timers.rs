@@ -12,14 +12,14 @@ use super::{Machine, PolicyResolver};
 use crate::circuit::{Circuit, State};
 use crate::command::Due;
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::ids::{CircuitId, PermitId};
 use crate::limits::{MAX_FIRE, SESSION_IDLE_MS};
-use crate::mode::Mode;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::ids::{CircuitId, PermitId};
+use crate::types::time::ClusterTime;
 
 /// The shortest time between two sweeps over sessions, in milliseconds. It has no influence on when
-/// a session ends: see [`crate::session`].
+/// a session ends: see [`crate::tables::session`].
 const SESSION_SWEEP_MS: u64 = 10_000;
 
 impl Machine {

@@ -13,12 +13,12 @@
 
 use super::{Machine, PolicyResolver};
 use crate::circuit::Circuit;
-use crate::ids::CircuitId;
 use crate::limits::MAX_FIRE;
-use crate::state::StateName;
+use crate::status::state::StateName;
 use crate::tables::cluster_state::ClusterState;
 use crate::tables::policy_interner::PolicyInterner;
-use crate::time::ClusterTime;
+use crate::types::ids::CircuitId;
+use crate::types::time::ClusterTime;
 
 /// The work of one step: a circuit counts as 1, as does each comparison of a circuit with a binding
 /// of a profile. Most circuits are closed, which is fast to see.

@@ -1,4 +1,4 @@
-//! Exports the options that are set as the [entries](crate::entries) of a policy file. Applying the
+//! Exports the options that are set as the [entries](crate::policy::entries) of a policy file. Applying the
 //! result to the same state changes nothing.
 
 use std::collections::BTreeSet;
@@ -6,15 +6,15 @@ use std::ops::Bound;
 
 use super::Machine;
 use super::entry_plan::is_within;
-use crate::entries::{ExportQuery, Exported};
-use crate::ids::CircuitName;
-use crate::layers::Target;
+use crate::policy::entries::{ExportQuery, Exported};
+use crate::policy::layers::Target;
 use crate::selector::Selector;
+use crate::types::ids::CircuitName;
 
 impl Machine {
     /// The cluster and the profiles, then circuits by name.
     ///
-    /// It can examine all circuits, so use a [reader](crate::snapshot::Frozen::reader).
+    /// It can examine all circuits, so use a [reader](crate::format::snapshot::Frozen::reader).
     pub fn export(&self, query: &ExportQuery) -> Vec<Exported> {
         let has_scope = |target: &Target| {
             query.scope.as_deref().is_none_or(|scope| {

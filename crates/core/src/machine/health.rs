@@ -2,16 +2,16 @@
 
 use super::Machine;
 use crate::circuit::Circuit;
-use crate::condition::{Condition, Signs};
+use crate::event::incident::Incident;
 use crate::event::{Event, EventSubkind};
-use crate::ids::CircuitName;
-use crate::incident::Incident;
-use crate::mode::Mode;
 use crate::report::Totals;
 use crate::selector::Selector;
-use crate::shedding::{RETRY_AFTER_MS, Rejection, RunningLimit, Shedding};
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::condition::{Condition, Signs};
+use crate::status::mode::Mode;
+use crate::status::shedding::{RETRY_AFTER_MS, Rejection, RunningLimit, Shedding};
+use crate::status::state::StateName;
+use crate::types::ids::CircuitName;
+use crate::types::time::ClusterTime;
 
 /// A failure this many milliseconds before an incident can still have caused it.
 const BEFORE_INCIDENT_MS: u64 = 30_000;

@@ -1,4 +1,4 @@
-//! Reads and stores the [layers](crate::layers) of circuits, profiles and the cluster.
+//! Reads and stores the [layers](crate::policy::layers) of circuits, profiles and the cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::Machine;
 use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::ids::{CircuitId, CircuitName};
-use crate::layers::{Field, Hiding, Layer, LayerChange, LayerKind, Layers, Settings, Target};
+use crate::policy::layers::{Field, Hiding, Layer, LayerChange, LayerKind, Layers, Settings, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
+use crate::types::ids::{CircuitId, CircuitName};
 
 impl Machine {
     /// The layers of a target, also of one that does not exist.
@@ -128,7 +128,7 @@ impl Machine {
     /// The options of these profiles, or of the cluster, for which circuits have other values from
     /// an earlier layer.
     ///
-    /// It examines all circuits, so use a [reader](crate::snapshot::Frozen::reader).
+    /// It examines all circuits, so use a [reader](crate::format::snapshot::Frozen::reader).
     pub fn hidings(&self, wanted: &BTreeMap<Target, Policy>) -> Vec<Hiding> {
         if wanted.values().all(Policy::is_empty) {
             return Vec::new();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::Machine;
 use crate::access::Rights;
-use crate::caller::Caller;
+use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{RecordAction, SetLimits};
-use crate::reply::{Answer, Refusal, Reply};
 use crate::selector::Pattern;
+use crate::types::caller::Caller;
 
 impl Machine {
     pub(super) fn set_limits(&mut self, set: &SetLimits) -> Answer {
@@ -89,7 +89,7 @@ mod tests {
     use crate::access::{Credential, Role};
     use crate::circuit::{self, Circuit};
     use crate::command::CreateToken;
-    use crate::ids::CircuitName;
+    use crate::types::ids::CircuitName;
 
     const SCOPES: &[Option<&str>] = &[None, Some("a"), Some("ab"), Some("aé"), Some("b")];
     const PATTERNS: &[&str] = &["", "*", "a", "a*", "ab", "ab*", "aé*", "b"];

@@ -22,6 +22,7 @@
 
 mod access;
 mod apply;
+pub mod apply_counters;
 mod bulk;
 mod circuit_view;
 mod circuits;
@@ -55,6 +56,7 @@ mod webhooks;
 
 use std::sync::Arc;
 
+use self::apply_counters::ApplyCounters;
 pub use self::decisions::ControlledCircuit;
 use self::digest::Digest;
 use self::event_recorder::EventRecorder;
@@ -64,18 +66,17 @@ use self::shared_reports::SharedReports;
 #[doc(hidden)]
 pub use self::suspensions::SuspendedClient as StoppedClient;
 pub use self::suspensions::{SuspendedClient, Suspension};
-use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
+pub use crate::circuit::fleet::suspended::Suspended;
+use crate::controller::observation::Observations;
 use crate::event::Event;
 use crate::feature_level::FeatureLevel;
-use crate::ids::{CircuitId, CircuitName, ClusterId};
-use crate::observation::Observations;
-pub use crate::rules::suspended::Suspended;
-use crate::snapshot::Frozen;
+use crate::format::snapshot::Frozen;
 use crate::tables::circuit_table::{CircuitTable, Circuits};
 use crate::tables::cluster_state::ClusterState;
 use crate::tables::policy_interner::PolicyInterner;
-use crate::time::ClusterTime;
+use crate::types::ids::{CircuitId, CircuitName, ClusterId};
+use crate::types::time::ClusterTime;
 
 /// The replicated state of a cluster, and what a node derives from it.
 #[derive(Debug)]

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use super::Machine;
+use crate::command::reply::{Answer, Reply};
 use crate::command::{Caller, SetMode};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange};
-use crate::ids::CircuitId;
-use crate::mode::{Mode, ModeSetting};
-use crate::reply::{Answer, Reply};
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::mode::{Mode, ModeSetting};
+use crate::status::state::StateName;
+use crate::types::ids::CircuitId;
+use crate::types::time::ClusterTime;
 
 impl Machine {
     pub(super) fn set_mode(&mut self, command: &SetMode) -> Answer {

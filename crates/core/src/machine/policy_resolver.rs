@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use crate::circuit::policy_source::PolicySource;
+use crate::circuit::rules::jitter::Draw;
+use crate::circuit::rules::rule_set::RuleSet;
 use crate::circuit::{Circuit, Rules};
 use crate::feature_level::FeatureLevel;
 use crate::policy::{EffectivePolicy, Policy};
-use crate::rules::jitter::Draw;
-use crate::rules::rule_set::RuleSet;
 use crate::tables::cluster_state::ClusterState;
 use crate::tables::policy_interner::PolicyInterner;
 use crate::tables::profile_table::Profiles;
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// The number of results that are cached. Reports of circuits with different policies alternate.
 const MAX_CACHED: usize = 16;

@@ -5,8 +5,8 @@
 
 use super::Machine;
 use crate::command::Command;
-use crate::idempotency_key;
-use crate::reply::Refusal;
+use crate::command::reply::Refusal;
+use crate::types::idempotency_key;
 use crate::validation::validate;
 
 impl Command {

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use super::Machine;
 use crate::circuit::Circuit;
 use crate::command::{Command, ReportBatch, ReportItem};
-use crate::ids::CircuitId;
 use crate::tables::name_index::hash;
+use crate::types::ids::CircuitId;
 
 /// Prefetching fewer items or commands costs more than it saves.
 const MIN_ITEMS: usize = 4;

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 
 use super::Machine;
+use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, PutProfile, RemoveProfile};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
-use crate::ids::{CircuitId, Name};
-use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
 use crate::limits::{MAX_ALL_BINDINGS, MAX_BASES, MAX_PROFILES};
+use crate::policy::layers::{LayerChange, LayerKind, Layers, Settings, Target};
+use crate::policy::profile::{Profile, ProfileStatus};
 use crate::policy::{EffectivePolicy, Policy, PolicyChange};
-use crate::profile::{Profile, ProfileStatus};
-use crate::reply::{Answer, Refusal, Reply};
 use crate::tables::profile_table::Profiles;
+use crate::types::ids::{CircuitId, Name};
 
 impl Machine {
     pub(super) fn put_profile(&mut self, put: &PutProfile) -> Answer {

@@ -1,17 +1,17 @@
 //! Reads the state.
 
 use super::{CircuitHealth, Machine};
+use crate::circuit::circuit_counts::CircuitCounts;
 use crate::circuit::{Circuit, ShownState, State};
-use crate::circuit_counts::CircuitCounts;
-use crate::event_log::KeptEvent;
-use crate::ids::{CircuitId, CircuitName, PermitId};
+use crate::command::query::{Availability, CircuitStatus, Compacted, ListQuery};
+use crate::command::reply::Refusal;
+use crate::event::event_log::KeptEvent;
 use crate::limits::Limits;
-use crate::mode::Mode;
 use crate::policy::{EffectivePolicy, GlobalOptions, Policy};
-use crate::query::{Availability, CircuitStatus, Compacted, ListQuery};
-use crate::reply::Refusal;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::ids::{CircuitId, CircuitName, PermitId};
+use crate::types::time::ClusterTime;
 
 impl Machine {
     /// The current status of a circuit.

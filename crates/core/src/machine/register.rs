@@ -2,15 +2,15 @@
 
 use super::Machine;
 use crate::circuit::{Circuit, State};
+use crate::command::reply::{Answer, Kept, Refusal, Reply};
 use crate::command::{IfExists, Register};
-use crate::deployment::Declarer;
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::ids::CircuitId;
-use crate::layers::{LayerChange, LayerKind, Layers, Target};
+use crate::policy::deployment::Declarer;
+use crate::policy::layers::{LayerChange, LayerKind, Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
-use crate::reply::{Answer, Kept, Refusal, Reply};
 use crate::report::Totals;
-use crate::time::OptionalTime;
+use crate::types::ids::CircuitId;
+use crate::types::time::OptionalTime;
 
 impl Machine {
     pub(super) fn register(&mut self, register: &Register) -> Answer {

@@ -12,14 +12,14 @@ use super::report_events::{record_outcomes, record_report};
 use super::shared_reports::{SharedReport, can_share};
 use super::{EventRecorder, Machine, PolicyResolver, prefetch};
 use crate::circuit::Reporter;
+use crate::circuit::rules::jitter::Draw;
+use crate::circuit::rules::reporters::WITHOUT_SESSION;
+use crate::command::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use crate::command::{ClientName, ReportBatch, ReportItem, SessionStamp};
-use crate::idempotency_key::{NEEDED_LEVEL, is_key};
-use crate::ids::CircuitId;
 use crate::mutants::{self, Mutant};
-use crate::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
-use crate::rules::jitter::Draw;
-use crate::rules::reporters::WITHOUT_SESSION;
-use crate::session::Session;
+use crate::tables::session::Session;
+use crate::types::idempotency_key::{NEEDED_LEVEL, is_key};
+use crate::types::ids::CircuitId;
 
 impl Machine {
     /// `likely_ids`: see [`Machine::apply_command`].
@@ -184,11 +184,11 @@ impl Machine {
 mod tests {
     use super::*;
     use crate::command::{Batch, Caller, Command, IfExists, Register};
-    use crate::ids::CircuitName;
-    use crate::metadata::Metadata;
     use crate::policy::Policy;
     use crate::report::{Outcome, Summary};
-    use crate::time::ClusterTime;
+    use crate::types::ids::CircuitName;
+    use crate::types::metadata::Metadata;
+    use crate::types::time::ClusterTime;
 
     /// For items in one batch, in several batches of an entry, and in entries of their own.
     #[test]

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use super::EventRecorder;
 use super::circuit_view::CircuitView;
+use crate::circuit::rules::reporters::WITHOUT_SESSION;
 use crate::circuit::{Circuit, MetRule, ReportEffect, RuleEffect, Rules, Transition};
 use crate::command::ReportItem;
 use crate::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, RuleKind, ShadowStates,
 };
 use crate::feature_level::FeatureLevel;
-use crate::metadata::Metadata;
-use crate::mode::Mode;
 use crate::policy::EffectivePolicy;
 use crate::report::{Order, ReportDetails, Summary};
-use crate::rules::reporters::WITHOUT_SESSION;
-use crate::shared_metadata::SharedMetadata;
-use crate::state::StateName;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::metadata::Metadata;
+use crate::types::shared_metadata::SharedMetadata;
 
 /// Records the events of a report item: its outcomes, then the transitions that they caused.
 /// `views`: the circuit before and after the item.

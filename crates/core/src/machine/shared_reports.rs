@@ -13,7 +13,7 @@ use super::event_recorder::EventRecorder;
 use super::report_events::{Counted, record_outcomes};
 use crate::circuit::ReportEffect;
 use crate::command::ReportItem;
-use crate::ids::{CircuitId, Name};
+use crate::types::ids::{CircuitId, Name};
 
 /// The reports whose events are not recorded yet.
 pub(super) type SharedReports = BTreeMap<CircuitId, SharedReport>;

@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::Machine;
+use crate::circuit::fleet::FleetState;
+use crate::circuit::fleet::suspended::Suspended;
+use crate::command::query::Availability;
 use crate::event::DecidingRule;
-use crate::ids::CircuitName;
-use crate::mode::Mode;
-use crate::query::Availability;
-use crate::rules::fleet::FleetState;
-use crate::rules::suspended::Suspended;
-use crate::state::StateName;
-use crate::time::ClusterTime;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
+use crate::types::ids::CircuitName;
+use crate::types::time::ClusterTime;
 
 /// The most sessions in a suspension for a reader whose session is not known.
 const MAX_NAMED_SESSIONS: usize = 64;

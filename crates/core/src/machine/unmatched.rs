@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Machine;
 use super::entry_plan::is_within;
 use crate::access::include_scope;
-use crate::effects::{IdleBinding, MAX_GROUPS, MAX_UNREGISTERED};
-use crate::entries::Apply;
-use crate::ids::{CircuitName, Name};
-use crate::layers::Target;
+use crate::policy::effects::{IdleBinding, MAX_GROUPS, MAX_UNREGISTERED};
+use crate::policy::entries::Apply;
+use crate::policy::layers::Target;
 use crate::selector::Selector;
 use crate::tables::profile_table::Profiles;
+use crate::types::ids::{CircuitName, Name};
 
 impl Machine {
     /// The number of the request's circuits that are not registered, and the first of them, each

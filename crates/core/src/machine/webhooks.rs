@@ -1,13 +1,16 @@
 //! Applies the commands of webhooks.
 
+mod follow;
+mod outage;
+
 use super::Machine;
 use crate::circuit::Circuit;
 use crate::command::RecordAction;
+use crate::command::reply::{Answer, Refusal, Reply};
 use crate::event::Event;
 use crate::feature_level::FeatureLevel;
-use crate::ids::{CircuitId, CircuitName};
 use crate::limits::MAX_FIRE;
-use crate::reply::{Answer, Refusal, Reply};
+use crate::types::ids::{CircuitId, CircuitName};
 use crate::webhook::{Action, Change, MAX_WEBHOOKS, Outage, Step, Webhook, WebhookCommand, Webhooks};
 
 /// The circuits that one step of a release reads. It examines at most [`MAX_FIRE`] of them that

@@ -1,7 +1,7 @@
 //! The values of options that are not set anywhere.
 
 use super::{Expiry, ExpiryStrategy, Window};
-use crate::state::StateName;
+use crate::status::state::StateName;
 
 /// See [`Policy::max_attempts`](super::Policy::max_attempts).
 pub const MAX_ATTEMPTS: u32 = 5;

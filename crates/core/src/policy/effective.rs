@@ -7,10 +7,10 @@ use super::{
     AddedOption, ClassRules, Expiry, ExpiryStrategy, InheritedOptions, Policy, PolicyOption, Window, built_in,
 };
 use crate::feature_level::FeatureLevel;
-use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
-use crate::shedding::MAX_PAUSE_MS;
-use crate::state::StateName;
+use crate::status::shedding::MAX_PAUSE_MS;
+use crate::status::state::StateName;
+use crate::types::ids::Name;
 
 /// The effective value of every option.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{AddedOption, EffectivePolicy, Policy, PolicyOption};
-use crate::ids::Name;
+use crate::types::ids::Name;
 
 /// Where the value of an option comes from. The first that sets the option decides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

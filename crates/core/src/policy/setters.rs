@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::ids::Name;
 use crate::policy::{ClassRule, Expiry, Policy, Window};
+use crate::types::ids::Name;
 
 impl From<Duration> for Expiry {
     /// In milliseconds, rounded up.
@@ -73,7 +73,7 @@ fn whole_ms(duration: Duration) -> u64 {
 mod tests {
     use super::*;
     use crate::policy::ExpiryStrategy;
-    use crate::state::StateName;
+    use crate::status::state::StateName;
 
     #[test]
     fn every_option_can_be_set() {

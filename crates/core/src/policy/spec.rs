@@ -4,7 +4,7 @@
 
 use super::{ClassRules, Expiry, ExpiryStrategy, Policy, Window};
 use crate::feature_level::FeatureLevel;
-use crate::state::StateName;
+use crate::status::state::StateName;
 
 pub use super::table::OPTIONS;
 

@@ -10,8 +10,8 @@ use super::spec::{Kind, OptionSpec, Value, options};
 use super::{ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, OptionSet, Policy, Window, built_in};
 use crate::feature_level::{FeatureLevel, deserialize_since, serialize_since};
 use crate::limits::{MAX_HALF_OPEN_SUCCESSES, MAX_PROBES, MAX_REPORTERS};
-use crate::named_enum::named_enum;
-use crate::state::StateName;
+use crate::status::state::StateName;
+use crate::types::named_enum::named_enum;
 
 // Variant, name(argument of a generated setter), kind, feature level,
 //     field: type = built-in value;

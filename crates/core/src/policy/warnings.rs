@@ -2,8 +2,8 @@
 //! places, and change one after the other.
 
 use super::classes::looks_like_pattern;
+use super::relevance::{failure_matters, has_rate_rules};
 use super::{AddedOption, EffectivePolicy, Window, built_in};
-use crate::relevance::{failure_matters, has_rate_rules};
 
 impl EffectivePolicy {
     /// A sentence for each rule that can never be met as it is written. The texts can change.

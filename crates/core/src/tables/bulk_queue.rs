@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bulk::{Bulk, BulkStatus};
-use crate::ids::{CircuitId, CircuitName};
-use crate::time::ClusterTime;
+use crate::command::bulk::{Bulk, BulkStatus};
+use crate::types::ids::{CircuitId, CircuitName};
+use crate::types::time::ClusterTime;
 
 /// Results that are kept for callers that wait for them.
 const MAX_RESULTS: usize = 64;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use crate::circuit::Circuit;
-use crate::ids::CircuitId;
+use crate::types::ids::CircuitId;
 
 /// Circuits in a page. Larger pages make the map of pages smaller. Smaller pages waste less memory
 /// when most of their circuits were removed, and are cheaper to copy: the first change of a page

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use crate::circuit::Circuit;
-use crate::circuit_counts::CircuitCounts;
+use crate::circuit::circuit_counts::CircuitCounts;
 use crate::event::Event;
-use crate::ids::{CircuitId, CircuitName};
 use crate::selector::{Pattern, Selector};
 use crate::tables::circuit_map::CircuitMap;
 use crate::tables::name_index::{NameIndex, hash};
 use crate::tables::scope_counts::ScopeCounts;
 use crate::tables::timers::Timers;
+use crate::types::ids::{CircuitId, CircuitName};
 
 /// The registered circuits by id and by name. Its clone is O(1).
 #[derive(Clone, Debug, Default)]

@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use crate::access::Tokens;
 use crate::circuit::Circuit;
 use crate::command::Bootstrap;
-use crate::event_log::EventLog;
+use crate::event::event_log::EventLog;
 use crate::feature_level::FeatureLevel;
-use crate::ids::CircuitId;
 use crate::limits::Limits;
 use crate::policy::{EffectivePolicy, GlobalOptions, Origin, Policy, inherited_options};
 use crate::tables::bulk_queue::BulkQueue;
 use crate::tables::entry_table::EntryTable;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session_table::SessionTable;
-use crate::time::ClusterTime;
+use crate::types::ids::CircuitId;
+use crate::types::time::ClusterTime;
 use crate::webhook::Webhooks;
 
 /// The replicated state, except the circuits. Its clone is O(1).

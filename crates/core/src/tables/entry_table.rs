@@ -1,12 +1,12 @@
-//! The [entries](crate::entries) of a cluster.
+//! The [entries](crate::policy::entries) of a cluster.
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::Name;
-use crate::layers::{Settings, Target};
+use crate::policy::layers::{Settings, Target};
+use crate::types::ids::Name;
 
 /// All entries. Its clone is O(1).
 pub(crate) type EntryTable = OrdMap<Target, Arc<StoredEntry>>;

@@ -13,8 +13,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use hashbrown::HashTable;
 use imbl::OrdMap;
 
-use crate::ids::{CircuitId, CircuitName};
 use crate::tables::circuit_map::CircuitMap;
+use crate::types::ids::{CircuitId, CircuitName};
 
 /// The ids of all registered names.
 #[derive(Debug, Default)]

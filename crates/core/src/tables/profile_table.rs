@@ -9,11 +9,11 @@ use std::cmp::Reverse;
 
 use crate::circuit::Circuit;
 use crate::circuit::policy_source::PolicySource;
-use crate::ids::CircuitName;
 use crate::limits::MAX_BASES;
-use crate::metadata::Metadata;
 use crate::policy::Policy;
-use crate::profile::ProfileStatus;
+use crate::policy::profile::ProfileStatus;
+use crate::types::ids::CircuitName;
+use crate::types::metadata::Metadata;
 
 /// All profiles. Part of the replicated state, except the version.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::ids::CircuitName;
 use crate::selector::Pattern;
+use crate::types::ids::CircuitName;
 
 /// Counts for the names and prefixes of scopes, as tokens have them.
 #[derive(Debug, Default)]

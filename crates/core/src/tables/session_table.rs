@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::idempotency_key::is_key;
-use crate::session::Session;
+use super::session::Session;
+use crate::types::idempotency_key::is_key;
 
 /// The sessions. Cloning is O(1).
 #[derive(Clone, Debug, Default)]

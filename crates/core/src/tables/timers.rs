@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use crate::circuit::{Circuit, State};
 use crate::command::Due;
-use crate::ids::{CircuitId, PermitId};
-use crate::time::ClusterTime;
+use crate::types::ids::{CircuitId, PermitId};
+use crate::types::time::ClusterTime;
 
 /// The deadlines of all circuits, sorted by time.
 #[derive(Debug, Default)]

@@ -1,9 +1,9 @@
 //! Checks changes of access rights.
 
 use crate::access::{Rights, Role};
+use crate::command::reply::Refusal;
 use crate::command::{CreateToken, RecordAction, RevokeToken};
 use crate::limits::{MAX_TOKEN_NAME_BYTES, MAX_TOKEN_SCOPES};
-use crate::reply::Refusal;
 use crate::validation::check_reason;
 use crate::validation::text::check_name;
 

@@ -1,15 +1,15 @@
 //! Checks modes, selectors and bulk commands.
 
-use crate::bulk::{Bulk, BulkAction};
 use crate::command::SetMode;
+use crate::command::bulk::{Bulk, BulkAction};
+use crate::command::reply::Refusal;
 use crate::limits::{
     MAX_METADATA_KEY_BYTES, MAX_MODE_MS, MAX_PATTERN_BYTES, MAX_SELECTOR_METADATA, MAX_WILDCARDS,
 };
-use crate::mode::Mode;
 use crate::policy::GlobalOptions;
-use crate::reply::Refusal;
 use crate::selector::{Pattern, Selector};
-use crate::state::StateName;
+use crate::status::mode::Mode;
+use crate::status::state::StateName;
 use crate::validation::check_reason;
 use crate::validation::command::{check_clear, check_clears_no_global};
 use crate::validation::option::check_duration;

@@ -1,11 +1,11 @@
 //! Checks commands, apart from the state.
 
+use crate::command::reply::Refusal;
 use crate::command::{Caller, Command, Configure, Register, SetLimits};
-use crate::decision::{Action, Decision, MAX_CLIENTS};
-use crate::deployment::MAX_RELEASES;
+use crate::controller::decision::{Action, Decision, MAX_CLIENTS};
 use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_FIRE};
+use crate::policy::deployment::MAX_RELEASES;
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
-use crate::reply::Refusal;
 use crate::validation::check_reason;
 
 /// Checks the values of a command.

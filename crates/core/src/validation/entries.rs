@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::text::check_name;
-use crate::entries::{Apply, Entry};
-use crate::layers::{Settings, Target};
+use crate::command::reply::Refusal;
 use crate::limits::{MAX_APPLIED, MAX_PROFILES, MAX_TOKEN_SCOPES};
-use crate::profile::Profile;
-use crate::reply::Refusal;
+use crate::policy::entries::{Apply, Entry};
+use crate::policy::layers::{Settings, Target};
+use crate::policy::profile::Profile;
 
 impl Apply {
     /// Checks the number of circuits and profiles in one request.

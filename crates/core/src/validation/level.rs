@@ -1,9 +1,9 @@
 //! Refuses commands that the feature level of the cluster does not have.
 
-use crate::bulk::BulkAction;
 use crate::command::Command;
+use crate::command::bulk::BulkAction;
+use crate::command::reply::Refusal;
 use crate::feature_level::FeatureLevel;
-use crate::reply::Refusal;
 
 impl Command {
     /// Checks that a cluster of this feature level has everything that the command needs. The

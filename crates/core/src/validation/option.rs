@@ -1,10 +1,10 @@
 //! Checks the value of one option of a policy.
 
+use crate::command::reply::Refusal;
 use crate::limits::{MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, WINDOW_CALLS, WINDOW_MS};
 use crate::policy::spec::{Kind, OptionSpec, Value};
 use crate::policy::{ClassRule, ClassRules, Window};
-use crate::reply::Refusal;
-use crate::state::StateName;
+use crate::status::state::StateName;
 
 impl OptionSpec {
     pub(super) fn check(&self, value: Value<'_>) -> Result<(), Refusal> {

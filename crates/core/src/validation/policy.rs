@@ -1,10 +1,10 @@
 //! Checks policies.
 
 use super::option::check_duration;
+use crate::command::reply::Refusal;
 use crate::limits::{MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS, MIN_CLEANUP_INTERVAL_MS};
 use crate::policy::spec::OPTIONS;
 use crate::policy::{EffectivePolicy, Expiry, GlobalOptions, Policy, PolicyOption};
-use crate::reply::Refusal;
 
 impl Policy {
     /// Checks each value, and that the values of this policy fit each other.

@@ -1,9 +1,9 @@
 //! Checks profiles.
 
+use crate::command::reply::Refusal;
 use crate::command::{PutProfile, RemoveProfile};
 use crate::limits::MAX_BINDINGS;
-use crate::profile::Profile;
-use crate::reply::Refusal;
+use crate::policy::profile::Profile;
 use crate::validation::text::check_name;
 
 impl PutProfile {

@@ -1,10 +1,10 @@
 //! Checks reports and summaries.
 
+use crate::command::reply::Refusal;
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
-use crate::ids::{Name, PermitId};
 use crate::limits::{MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_OUTCOMES, MAX_REPORT_ITEMS};
-use crate::reply::Refusal;
 use crate::report::{CallResults, Order, ReportDetails, Sample, Summary};
+use crate::types::ids::{Name, PermitId};
 use crate::validation::check_reason;
 use crate::validation::option::check_class;
 

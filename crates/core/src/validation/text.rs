@@ -1,11 +1,11 @@
 //! Checks names, reasons and metadata.
 
-use crate::ids::{CircuitName, Name};
+use crate::command::reply::Refusal;
 use crate::limits::{
     MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_NAME_BYTES, MAX_REASON_BYTES,
 };
-use crate::metadata::Metadata;
-use crate::reply::Refusal;
+use crate::types::ids::{CircuitName, Name};
+use crate::types::metadata::Metadata;
 
 impl CircuitName {
     /// Creates a name from texts that it checks.

@@ -2,7 +2,7 @@
 
 use super::access::check_plain_name;
 use super::check_reason;
-use crate::reply::Refusal;
+use crate::command::reply::Refusal;
 use crate::webhook::{
     Action, Format, MAX_MIN_DURATION_MS, MAX_ROUTING_KEY_BYTES, MAX_URL_BYTES, Settings, Step, WebhookCommand,
 };

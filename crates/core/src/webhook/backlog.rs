@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::progress::{Held, Schedule, Sweep};
 use super::{Change, Format, Gap, MAX_MESSAGE_CHANGES, Message, Settings, Step};
 use crate::feature_level::FeatureLevel;
-use crate::ids::Name;
-use crate::time::ClusterTime;
+use crate::types::ids::Name;
+use crate::types::time::ClusterTime;
 
 /// The size of the changes in a message, and of those that wait.
 const MAX_MESSAGE_BYTES: u64 = 512 * 1024;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::event::ModeChange;
-use crate::ids::CircuitName;
-use crate::incident::Incident;
-use crate::metadata::Metadata;
-use crate::mode::Mode;
-use crate::name::cut;
-use crate::shared_metadata::SharedMetadata;
-use crate::time::ClusterTime;
+use crate::event::incident::Incident;
+use crate::status::mode::Mode;
+use crate::types::ids::CircuitName;
+use crate::types::metadata::Metadata;
+use crate::types::shared_metadata::SharedMetadata;
+use crate::types::text::cut;
+use crate::types::time::ClusterTime;
 
 /// The longest reason and the longest value of metadata in a shortened change, in bytes.
 const MAX_SHORT_TEXT_BYTES: usize = 64;

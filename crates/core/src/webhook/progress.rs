@@ -5,9 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Change;
-use crate::ids::CircuitId;
-use crate::incident::OngoingIncident;
-use crate::time::ClusterTime;
+use crate::event::incident::OngoingIncident;
+use crate::types::ids::CircuitId;
+use crate::types::time::ClusterTime;
 
 /// The shortest time between two releases of a webhook: each reads all circuits.
 pub(crate) const RELEASE_INTERVAL_MS: u64 = 500;

@@ -1,10 +1,10 @@
 //! The counters of what a machine has applied.
 
+use brama_core::command::query::Totals;
 use brama_core::command::{PermitId, SetMode};
 use brama_core::event::{Cause, EventKind, EventSubkind, RuleKind};
-use brama_core::mode::Mode;
 use brama_core::policy::{Expiry, Policy};
-use brama_core::query::Totals;
+use brama_core::status::mode::Mode;
 use brama_core::{Batch, Command, FeatureLevel, Machine};
 
 use crate::support::{Driver, START, TERM, acquire, close, item, name, open, register, session_report};

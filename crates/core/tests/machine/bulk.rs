@@ -1,15 +1,15 @@
 //! Bulk commands for many circuits: they change them in steps, between other commands.
 
-use brama_core::bulk::{Bulk, BulkAction, BulkStatus};
 use brama_core::circuit::StateName;
-use brama_core::codec::encode_command;
 use brama_core::command::Due;
+use brama_core::command::bulk::{Bulk, BulkAction, BulkStatus};
+use brama_core::command::reply::{Refusal, Reply};
+use brama_core::format::codec::encode_command;
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
-use brama_core::mode::Mode;
 use brama_core::policy::Policy;
-use brama_core::reply::{Refusal, Reply};
 use brama_core::selector::Selector;
-use brama_core::snapshot::Frozen;
+use brama_core::status::mode::Mode;
 use brama_core::{Command, FeatureLevel, Machine};
 
 use crate::size::size;

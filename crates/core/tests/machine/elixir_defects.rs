@@ -7,11 +7,11 @@ use crate::support::{
     Driver, acquire, close, configure, configure_global, item, name, open, register, reset, unregister,
 };
 use brama_core::circuit::StateName;
+use brama_core::command::reply::{ItemReply, Refusal};
 use brama_core::command::{IfExists, Register, ReportItem};
+use brama_core::event::event_log::KeptEvent;
 use brama_core::event::{EventKind, EventName};
-use brama_core::event_log::KeptEvent;
 use brama_core::policy::{Expiry, ExpiryStrategy, GlobalOptions, Policy};
-use brama_core::reply::{ItemReply, Refusal};
 use brama_core::{CircuitName, ClusterTime, Command, Metadata, Summary};
 
 fn attempts(max_attempts: u32) -> Policy {

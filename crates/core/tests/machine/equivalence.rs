@@ -1,14 +1,14 @@
 //! Random commands for two clusters that differ only in one point, and must agree in the rest.
 
 use brama_core::Command;
-use brama_core::bulk::{Bulk, BulkAction};
+use brama_core::command::bulk::{Bulk, BulkAction};
+use brama_core::command::query::{CircuitStatus, ListQuery};
 use brama_core::command::{Configure, SetMode};
 use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
 use brama_core::limits::MAX_FIRE;
-use brama_core::mode::Mode;
 use brama_core::policy::{Expiry, Policy};
-use brama_core::query::{CircuitStatus, ListQuery};
 use brama_core::selector::Selector;
+use brama_core::status::mode::Mode;
 use proptest::collection::vec;
 use proptest::option::{of, weighted};
 use proptest::prelude::*;

@@ -4,9 +4,9 @@
 mod breaker;
 
 use brama_core::command::ReportItem;
+use brama_core::format::snapshot::Frozen;
 use brama_core::policy::{Expiry, Policy, Window};
 use brama_core::report::{CallResults, Order, ReportDetails, Sample};
-use brama_core::snapshot::Frozen;
 use brama_core::{Machine, Summary};
 use proptest::collection::vec;
 use proptest::prelude::*;

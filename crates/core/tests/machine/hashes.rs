@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use brama_core::access::{Credential, Rights};
-use brama_core::bulk::{Bulk, BulkAction};
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::{Bulk, BulkAction};
+use brama_core::command::query::ListQuery;
 use brama_core::command::{
     Bootstrap, Caller, CircuitId, Configure, CreateToken, Due, PermitId, PutProfile, RecordAction,
     RemoveProfile, ReportBatch, ReportItem, RevokeToken, SessionStamp, SetMode,
 };
-use brama_core::mode::Mode;
+use brama_core::policy::profile::Profile;
 use brama_core::policy::{AddedOption, ClassRule, Expiry, ExpiryStrategy, Policy, Window};
-use brama_core::profile::Profile;
-use brama_core::query::ListQuery;
 use brama_core::report::{ReportDetails, Sample};
 use brama_core::selector::Selector;
+use brama_core::status::mode::Mode;
 use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine};
 
 use crate::support::{

@@ -5,11 +5,11 @@ mod receivers;
 
 use crate::support::{Driver, close, item, name, open, register, unregister};
 use brama_core::command::{Caller, SetMode};
-use brama_core::incident::Incident;
-use brama_core::mode::Mode;
+use brama_core::event::incident::Incident;
+use brama_core::format::snapshot::Frozen;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::selector::{Pattern, Selector};
-use brama_core::snapshot::Frozen;
+use brama_core::status::mode::Mode;
 use brama_core::webhook::{
     Action, Format, MAX_WEBHOOKS, Receiver, Settings, Step, Subject, Webhook, WebhookCommand,
 };

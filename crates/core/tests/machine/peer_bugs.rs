@@ -5,10 +5,10 @@
 
 use brama_core::Machine;
 use brama_core::circuit::StateName;
+use brama_core::command::reply::ItemReply;
 use brama_core::command::{PermitId, ReportItem};
+use brama_core::format::snapshot::Frozen;
 use brama_core::policy::{Expiry, Policy, Window};
-use brama_core::reply::ItemReply;
-use brama_core::snapshot::Frozen;
 
 use crate::support::{Driver, item, register};
 

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
-use brama_core::codec::encode_command;
+use brama_core::command::query::ListQuery;
+use brama_core::command::reply::{Refusal, Reply};
 use brama_core::command::{IfExists, PutProfile, Register, RemoveProfile};
+use brama_core::format::codec::encode_command;
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::{MAX_ALL_BINDINGS, MAX_BINDINGS, MAX_PROFILES};
+use brama_core::policy::profile::Profile;
 use brama_core::policy::{Origin, Policy};
-use brama_core::profile::Profile;
-use brama_core::query::ListQuery;
-use brama_core::reply::{Refusal, Reply};
 use brama_core::selector::Selector;
-use brama_core::snapshot::Frozen;
 use brama_core::{Command, FeatureLevel, Machine, Metadata, Name};
 use proptest::collection::vec;
 use proptest::option::{of, weighted};

@@ -1,9 +1,9 @@
 //! A circuit remembers the policies that processes have declared, and the leader chooses one.
 
 use brama_core::command::Declare;
-use brama_core::decision::{Action, Decision};
-use brama_core::deployment::{MAX_RELEASES, Process, ReleaseChoice, Rollout};
+use brama_core::controller::decision::{Action, Decision};
 use brama_core::policy::Policy;
+use brama_core::policy::deployment::{MAX_RELEASES, Process, ReleaseChoice, Rollout};
 use brama_core::{Command, FeatureLevel};
 
 use crate::support::{Driver, TERM, name, register};

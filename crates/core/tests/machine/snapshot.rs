@@ -5,13 +5,13 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use brama_core::circuit::StateName;
-use brama_core::codec::{decode_batch, encode_batch};
 use brama_core::command::{Bootstrap, ClusterId, ReportItem};
 use brama_core::event::Event;
+use brama_core::format::codec::{decode_batch, encode_batch};
+use brama_core::format::snapshot::{Frozen, SnapshotError};
 use brama_core::limits::Limits;
 use brama_core::policy::{ClassRule, Expiry, ExpiryStrategy, Policy, Window};
 use brama_core::report::ReportDetails;
-use brama_core::snapshot::{Frozen, SnapshotError};
 use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine};
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -4,10 +4,10 @@
 use std::collections::HashSet;
 
 use brama_core::Summary;
+use brama_core::command::query::CircuitStatus;
 use brama_core::command::{Command, PermitId, ReportItem};
 use brama_core::limits::MAX_OUTCOMES;
 use brama_core::policy::{ClassRule, Expiry, Policy};
-use brama_core::query::CircuitStatus;
 use brama_core::report::{Outcome, ReportDetails};
 use proptest::collection::vec;
 use proptest::prelude::*;

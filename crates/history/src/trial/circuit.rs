@@ -6,7 +6,7 @@
 use brama_core::FeatureLevel;
 use brama_core::event::{Cause, DecidingRule, RuleKind};
 use brama_core::policy::EffectivePolicy;
-use brama_core::state::StateName;
+use brama_core::status::state::StateName;
 
 use super::answer::{Findings, SAME_MS};
 use super::bounds::Bounds;

@@ -1,8 +1,8 @@
 //! The policy that a circuit has now, as the options that are set somewhere.
 
-use brama_core::mode::Mode;
 use brama_core::policy::{AddedOption, Origin, Policy, PolicyOption};
-use brama_core::state::StateName;
+use brama_core::status::mode::Mode;
+use brama_core::status::state::StateName;
 use brama_core::{CircuitName, FeatureLevel, Machine};
 use brama_proto::v1::{self, EventType as Type};
 

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::iter::Peekable;
 
-use brama_core::state::StateName;
+use brama_core::status::state::StateName;
 use brama_proto::v1::{self, EventType as Type};
 
 use super::bounds::Bounds;

@@ -9,7 +9,7 @@ use brama_core::command::{
 use brama_core::limits::Limits;
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
-use brama_core::state::StateName;
+use brama_core::status::state::StateName;
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
 use brama_history::trial::{Answer, CurrentCircuit, Trial};
 use brama_history::{CircuitRecords, History, Recorder, StoredHistory, Timeline, minute_of};

@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use brama_core::Name;
 use brama_core::policy::{ClassRule, Expiry, ExpiryStrategy, Policy, Window};
 use brama_core::report::Outcome;
-use brama_core::state::StateName;
+use brama_core::status::state::StateName;
 
 pub(crate) struct Report {
     /// Since the report before.

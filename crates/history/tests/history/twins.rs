@@ -9,10 +9,10 @@ use rand::{Rng as _, SeedableRng as _};
 
 use brama_core::command::{ReportBatch, ReportItem, SetMode};
 use brama_core::event::EventKind;
-use brama_core::mode::Mode;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::report::{CallResults, Outcome, ReportDetails, Sample};
-use brama_core::state::StateName;
+use brama_core::status::mode::Mode;
+use brama_core::status::state::StateName;
 use brama_core::{ClusterTime, Command, FeatureLevel, Summary};
 use brama_history::trial::{Opening, Verdict};
 use brama_history::{CircuitMinute, Recorder, Slices};

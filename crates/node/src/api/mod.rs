@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use brama_core::command::ClusterId;
-use brama_core::reply::Reply;
+use brama_core::command::reply::Reply;
 use brama_core::{Command, Refusal};
 use brama_proto::reason::ErrorReason;
 use brama_proto::{convert, v1};
@@ -30,9 +30,7 @@ pub use self::similar_names::NormalizeName;
 use self::similar_names::SimilarNames;
 use self::warnings::Warnings;
 use crate::access::{self, AccessControl, Origin};
-use crate::backup;
 use crate::config::{Config, OriginConfig};
-use crate::errors;
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
@@ -40,7 +38,7 @@ use crate::history::NodeHistory;
 use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::server::request_stats::RequestStats;
-use crate::webhooks;
+use crate::{backup, errors, webhooks};
 
 /// How long the response to a change waits until this node has applied the change.
 const MAX_CATCH_UP: Duration = Duration::from_millis(200);

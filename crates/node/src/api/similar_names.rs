@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
+use brama_core::command::query::ListQuery;
 use brama_core::event::EventKind;
-use brama_core::query::ListQuery;
 use brama_core::{CircuitName, Machine, Name};
 use brama_raft::Replica;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use brama_core::snapshot::SnapshotError;
+use brama_core::format::snapshot::SnapshotError;
 use brama_history::StoreError;
 use brama_raft::DataDirError;
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use brama_core::ClusterTime;
-use brama_core::snapshot::Frozen;
+use brama_core::format::snapshot::Frozen;
 use brama_history::Part;
 use brama_raft::OldMember;
 

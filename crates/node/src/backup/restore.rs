@@ -1,13 +1,12 @@
 //! Prepares the data directory with which a node creates a new cluster.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
+use std::{fs, io};
 
 use brama_core::command::{Bootstrap, ClusterId};
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::NewLimits;
-use brama_core::snapshot::Frozen;
 use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine};
 use brama_history::{History, Import};
 use brama_raft::{NewDataDir, OldMember, RestorePlan, StoppedNode, TimeSource as _};

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use brama_core::Machine;
-use brama_core::snapshot::Frozen;
+use brama_core::format::snapshot::Frozen;
 use brama_history::History;
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1::BackupChunk;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use brama_core::CircuitName;
+use brama_core::command::query::CircuitStatus;
 use brama_core::event::{Event, relevance};
-use brama_core::query::CircuitStatus;
 
 /// The circuits of which a success can change a decision, by the events that the watcher has
 /// received. Clones share this state: first the snapshot updates it, then the events.
@@ -22,7 +22,7 @@ pub(crate) struct ChangesFilter {
 impl ChangesFilter {
     /// Records that the watcher receives this circuit in its snapshot.
     pub(crate) fn add_snapshot(&self, circuit: &CircuitStatus) {
-        if relevance::success_matters(circuit.failure_count) {
+        if brama_core::policy::relevance::success_matters(circuit.failure_count) {
             self.success_matters.lock().insert(circuit.name.clone());
         }
     }

@@ -14,10 +14,10 @@ use tokio::sync::watch;
 use tokio::time::{Duration, Instant, Sleep};
 use tokio_util::sync::CancellationToken;
 
+use brama_core::command::query::Compacted;
+use brama_core::event::event_log::KeptEvent;
 use brama_core::event::{Event, EventSelector};
-use brama_core::event_log::KeptEvent;
 use brama_core::mutants::{self, Mutant};
-use brama_core::query::Compacted;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Machine, Name};
 use brama_raft::Replica;

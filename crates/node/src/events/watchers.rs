@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use brama_core::CircuitName;
+use brama_core::event::event_log::KeptEvent;
 use brama_core::event::relevance;
-use brama_core::event_log::KeptEvent;
 
 /// The number of recent events cached for one circuit.
 const MAX_RECENT_EVENTS: usize = 256;

@@ -7,12 +7,12 @@ use cel::Value;
 
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
-use brama_core::condition::Condition;
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates,
 };
-use brama_core::mode::Mode;
 use brama_core::report::{ReportDetails, Summary};
+use brama_core::status::condition::Condition;
+use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, Name, SharedMetadata};
 
 /// The names of the fields of `event`.

@@ -1,7 +1,7 @@
 //! What an adaptive circuit admits. Most changes of that have no event, so the node compares it.
 
 use brama_core::CircuitName;
-use brama_core::shedding::RunningLimit;
+use brama_core::status::shedding::RunningLimit;
 use brama_proto::v1;
 
 use super::LocalState;

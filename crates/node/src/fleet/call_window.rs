@@ -4,8 +4,8 @@
 //! 50 reports a second for 500 calls and a window of 100. The order matters only while calls fail.
 //! So clients report as for a window of time, until the circuit is *strained*.
 
-use brama_core::policy::Window;
-use brama_core::{CircuitName, Machine, relevance};
+use brama_core::policy::{Window, relevance};
+use brama_core::{CircuitName, Machine};
 use brama_proto::v1;
 
 /// The interval of regular reports, as for a window of 10 seconds or more.

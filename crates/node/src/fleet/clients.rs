@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use brama_core::command::ReportBatch;
 use brama_core::limits::MAX_CALLER_BYTES;
-use brama_core::name::cut;
+use brama_core::types::text::cut;
 
 use super::feeds::StreamId;
 

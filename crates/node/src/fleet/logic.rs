@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use brama_core::command::reply::Admission;
 use brama_core::command::{PermitId, ReportBatch};
-use brama_core::reply::Admission;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 

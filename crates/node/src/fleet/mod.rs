@@ -32,8 +32,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
+use brama_core::command::reply::Admission;
 use brama_core::command::{PermitId, ReportBatch};
-use brama_core::reply::Admission;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 use brama_raft::Replica;

@@ -16,8 +16,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use brama_core::Command;
+use brama_core::command::reply::Reply;
 use brama_core::command::{ReportBatch, ReportItem};
-use brama_core::reply::Reply;
 use brama_raft::{Applied, ProposeError, Replica, TokenId};
 
 use super::Signal;

@@ -9,7 +9,7 @@ use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use brama_core::ClusterTime;
-use brama_core::event_log::KeptEvent;
+use brama_core::event::event_log::KeptEvent;
 use brama_history::{History, StoreError};
 use brama_raft::DiskState;
 

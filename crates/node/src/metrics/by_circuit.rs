@@ -8,9 +8,9 @@ use prometheus_client::registry::Registry;
 
 use brama_core::access::Rights;
 use brama_core::circuit::StateName;
-use brama_core::condition::Condition;
 use brama_core::machine::CircuitHealth;
-use brama_core::mode::Mode;
+use brama_core::status::condition::Condition;
+use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, Machine};
 
 use super::encoder::Encoder;

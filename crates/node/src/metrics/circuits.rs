@@ -3,10 +3,10 @@
 use std::fmt;
 
 use brama_core::FeatureLevel;
-use brama_core::apply_counters::ApplyCounters;
-use brama_core::circuit_counts::CircuitCounts;
-use brama_core::condition::Condition;
+use brama_core::circuit::circuit_counts::CircuitCounts;
 use brama_core::limits::Limits;
+use brama_core::machine::apply_counters::ApplyCounters;
+use brama_core::status::condition::Condition;
 use brama_raft::Replica;
 
 use super::encoder::{Encoder, Number, Scale};

@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 
-use brama_core::condition::Condition;
+use brama_core::command::query::CircuitStatus;
 use brama_core::machine::CircuitHealth;
-use brama_core::query::CircuitStatus;
+use brama_core::status::condition::Condition;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 use brama_raft::Replica;

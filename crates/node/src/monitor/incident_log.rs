@@ -2,7 +2,7 @@
 
 use brama_core::Machine;
 use brama_core::event::Event;
-use brama_core::incident::Incident;
+use brama_core::event::incident::Incident;
 use brama_proto::convert;
 use brama_raft::Replica;
 

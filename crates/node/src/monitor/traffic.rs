@@ -6,9 +6,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use brama_core::condition::Condition;
 use brama_core::event::{Event, EventKind};
 use brama_core::machine::CircuitHealth;
+use brama_core::status::condition::Condition;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 use brama_raft::Replica;

@@ -8,7 +8,7 @@ use tonic::Code;
 
 use crate::common::{ApiError, TestCluster, at_least, error_before, local, ms, name, scoped};
 use brama_core::command::ClusterId;
-use brama_core::cursor;
+use brama_core::event::cursor;
 use brama_proto::v1;
 
 const DAYS_30: u64 = 30 * 24 * 3600 * 1000;

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brama_core::command::reply::Reply;
 use brama_core::command::{
     Caller, ClientName, Declare, IfExists, Register, ReportBatch, ReportItem, SessionStamp, SetMode,
 };
-use brama_core::decision::{Action, Decision, MAX_CLIENTS};
-use brama_core::deployment::{MAX_RELEASES, Process};
+use brama_core::controller::decision::{Action, Decision, MAX_CLIENTS};
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::*;
-use brama_core::mode::Mode;
+use brama_core::policy::deployment::{MAX_RELEASES, Process};
 use brama_core::policy::{ClassRule, Policy, Window};
-use brama_core::reply::Reply;
 use brama_core::report::{CallResults, Order, Outcome, ReportDetails};
+use brama_core::status::mode::Mode;
 use brama_core::webhook::{self, Format, MAX_URL_BYTES, Receiver, Settings, WebhookCommand};
 use brama_core::{CircuitName, ClusterTime, Command, Machine, Metadata, Summary};
 use brama_harness::TIMEOUT;

@@ -10,7 +10,7 @@ use tonic::transport::Endpoint;
 use tonic_types::StatusExt as _;
 
 use crate::common::{ApiError, Subscriber, TestCluster, fragile, ms, name, never, next, scoped, within};
-use brama_core::cursor;
+use brama_core::event::cursor;
 use brama_harness::size::size;
 use brama_proto::v1;
 use v1::subscribe_request::From;

@@ -1,9 +1,9 @@
 //! Converts the conditions of circuits in both directions.
 
 use brama_core::Refusal;
-use brama_core::condition::{Condition, Signs};
-use brama_core::mode::Mode;
-use brama_core::state::StateName;
+use brama_core::status::condition::{Condition, Signs};
+use brama_core::status::mode::Mode;
+use brama_core::status::state::StateName;
 
 use super::{mode_named, shedding, state_named};
 use crate::v1;

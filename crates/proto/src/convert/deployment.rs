@@ -1,12 +1,12 @@
 //! Converts registrations that follow a deployment, and says why a policy does not apply.
 
 use brama_core::command::{Command, Declare};
-use brama_core::deployment::{Process, Standing};
-use brama_core::layers::{Field, LayerKind, Settings, Target};
 use brama_core::limits::MAX_CALLER_BYTES;
-use brama_core::name::cut;
+use brama_core::policy::deployment::{Process, Standing};
+use brama_core::policy::layers::{Field, LayerKind, Settings, Target};
 use brama_core::policy::spec::{OPTIONS, OptionSpec};
 use brama_core::policy::{EffectivePolicy, Policy};
+use brama_core::types::text::cut;
 use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Name};
 
 use super::{clear_command, escaped, field_text, origin};

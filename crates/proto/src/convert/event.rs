@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use brama_core::Name;
 use brama_core::circuit::StateName;
-use brama_core::command::Caller;
-use brama_core::command::ClientName;
-use brama_core::condition::Condition;
+use brama_core::command::{Caller, ClientName};
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
 use brama_core::report::{Order, ReportDetails};
+use brama_core::status::condition::Condition;
 
 use super::access::token_info;
 use super::policy::policy_change;

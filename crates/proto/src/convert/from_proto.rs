@@ -6,8 +6,8 @@ use std::sync::Arc;
 use brama_core::circuit::StateName;
 use brama_core::command::{Caller, Command, Configure, IfExists, PermitId, Register};
 use brama_core::limits::{MAX_CALLER_BYTES, MAX_REASON_BYTES};
-use brama_core::name::cut;
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
+use brama_core::types::text::cut;
 use brama_core::{CircuitName, Metadata, Refusal};
 
 use super::{expiry, global_options, policy};

@@ -1,9 +1,9 @@
 //! Converts incidents and shedding, and says why they began.
 
 use brama_core::Name;
+use brama_core::event::incident::{Incident, Trigger};
 use brama_core::event::{DecidingRule, RuleKind};
-use brama_core::incident::{Incident, Trigger};
-use brama_core::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
+use brama_core::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 
 use super::{cluster_time, timestamp};
 use crate::v1;

@@ -1,12 +1,13 @@
 //! Says where values come from, and what they hide.
 
-use brama_core::FeatureLevel;
-use brama_core::layers::{Field, FieldValue, Hiding, Layer, LayerChange, LayerKind, Settings, Target};
+use brama_core::policy::layers::{
+    Field, FieldValue, Hiding, Layer, LayerChange, LayerKind, Settings, Target,
+};
+use brama_core::policy::profile::ProfileStatus;
 use brama_core::policy::spec::OPTIONS;
 use brama_core::policy::{EffectivePolicy, Policy};
-use brama_core::profile::ProfileStatus;
 use brama_core::selector::Selector;
-use brama_core::{CircuitName, Machine, Name};
+use brama_core::{CircuitName, FeatureLevel, Machine, Name};
 
 use super::{escaped, option_text, policy_change};
 use crate::v1;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brama_core::command::Caller;
-use brama_core::mode::{Mode, ModeStatus, ReplacedMode, UnderlyingState};
+use brama_core::status::mode::{Mode, ModeStatus, ReplacedMode, UnderlyingState};
 use brama_core::{ClusterTime, Refusal};
 
 use super::{cluster_time, state_named, timestamp};

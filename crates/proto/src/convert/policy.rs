@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
+use brama_core::command::reply::Kept;
 use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions,
     InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window, built_in,
 };
-use brama_core::reply::Kept;
 use brama_core::{FeatureLevel, Name, Refusal};
 
 use crate::v1;

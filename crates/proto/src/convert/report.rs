@@ -7,8 +7,8 @@ use brama_core::limits::{
     MAX_CLASS_BYTES, MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES,
     MAX_METADATA_VALUE_BYTES,
 };
-use brama_core::name::cut;
 use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
+use brama_core::types::text::cut;
 use brama_core::{Metadata, Name, Refusal, Summary};
 
 use super::{circuit_name, metadata_message, permit_id, reason, within};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::{Availability, CircuitStatus, Totals, WindowFigures};
+use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::limits::Limits;
-use brama_core::query::{Availability, CircuitStatus, Totals, WindowFigures};
-use brama_core::reply::{Admission, ItemReply};
 use brama_core::{CircuitName, Metadata};
 
 use super::report::classes_message;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use brama_core::name::cut;
+use brama_core::types::text::cut;
 use serde_json::Value;
 
 use super::JsonError;

@@ -18,8 +18,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use brama_core::codec::{self, BatchBuilder};
-use brama_core::reply::{Answer, Refusal};
+use brama_core::command::reply::{Answer, Refusal};
+use brama_core::format::codec::{self, BatchBuilder};
 use brama_core::{ClusterTime, Command, Machine};
 
 use super::commit_delay::{CommitDelay, QueuedCommands};

@@ -25,7 +25,8 @@ use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use brama_core::{ClusterTime, Command, codec};
+use brama_core::format::codec;
+use brama_core::{ClusterTime, Command};
 use brama_proto::internal as pb;
 
 use crate::context::NodeContext;

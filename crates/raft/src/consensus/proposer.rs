@@ -8,9 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use brama_core::command::reply::Reply;
+use brama_core::format::codec;
 use brama_core::mutants::{self, Mutant};
-use brama_core::reply::Reply;
-use brama_core::{Command, FeatureLevel, codec};
+use brama_core::{Command, FeatureLevel};
 
 use super::batcher::{Batcher, EncodedCommand, ProposeResult};
 use super::leader::LeaderWatch;

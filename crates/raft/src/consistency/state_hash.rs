@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use brama_core::ClusterTime;
-use brama_core::snapshot::Frozen;
+use brama_core::format::snapshot::Frozen;
 
 use crate::environment::Environment;
 

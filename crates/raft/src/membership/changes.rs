@@ -9,7 +9,8 @@ use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::time::Instant;
 
-use brama_core::{Command, FeatureLevel, Machine, codec};
+use brama_core::format::codec;
+use brama_core::{Command, FeatureLevel, Machine};
 use brama_proto::internal as pb;
 use pb::membership_change::Kind;
 

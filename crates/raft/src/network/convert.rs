@@ -4,7 +4,7 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendError as Refusal, AppendResult};
 use openraft::vote::RaftLeaderId;
 
-use brama_core::codec::{self, CodecError};
+use brama_core::format::codec::{self, CodecError};
 use brama_proto::internal as pb;
 
 use crate::storage::formats;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use brama_core::{FeatureLevel, codec};
+use brama_core::FeatureLevel;
+use brama_core::format::codec;
 use brama_proto::internal as pb;
 use pb::answered::Answered;
 use pb::forward_request::Request;

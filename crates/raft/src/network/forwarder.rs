@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use brama_core::codec;
-use brama_core::reply::Answer;
+use brama_core::command::reply::Answer;
+use brama_core::format::codec;
 use brama_proto::internal as pb;
 use pb::answered::Answered;
 use pb::forward_request::Request as PbRequest;

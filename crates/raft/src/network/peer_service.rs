@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use brama_core::codec;
+use brama_core::format::codec;
 use brama_proto::internal as pb;
 use brama_proto::internal::peer_server::Peer;
 

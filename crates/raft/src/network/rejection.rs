@@ -1,6 +1,6 @@
 //! Rejections that a leader sends to a follower, and how they are written on the wire.
 
-use brama_core::reply::Refusal;
+use brama_core::command::reply::Refusal;
 use brama_proto::internal as pb;
 
 use crate::errors::ProposeError;

@@ -184,7 +184,7 @@ pub enum DataDirError {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
-        source: brama_core::snapshot::SnapshotError,
+        source: brama_core::format::snapshot::SnapshotError,
     },
     /// There is no state to read.
     #[error("{} has no data of a cluster: give the node.data_dir of a node that was a member", .path.display())]

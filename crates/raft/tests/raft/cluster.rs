@@ -4,9 +4,9 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use brama_core::command::reply::Reply;
 use brama_core::command::{ReportBatch, ReportItem, SessionStamp};
 use brama_core::policy::{Expiry, Policy};
-use brama_core::reply::Reply;
 use brama_core::{Command, Summary};
 use brama_raft::{AdminError, ProposeError, ReadError, Replica, Role, TimeSource};
 

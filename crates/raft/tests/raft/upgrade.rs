@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use brama_core::bulk::{Bulk, BulkAction};
+use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::{Configure, PutProfile, RemoveProfile, SetMode};
-use brama_core::mode::Mode;
 use brama_core::policy::Policy;
-use brama_core::profile::Profile;
+use brama_core::policy::profile::Profile;
 use brama_core::selector::Selector;
+use brama_core::status::mode::Mode;
 use brama_core::{Command, FeatureLevel, Machine};
 use brama_raft::{AdminError, ProposeError};
 use tokio::time::Instant;

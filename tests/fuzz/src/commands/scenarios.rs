@@ -3,22 +3,23 @@
 //! Random changes hardly find the right circuit, generation and sequence together. So each scenario
 //! reads them from a state machine, as a leader does, and checks that its commands have an effect.
 
-use brama_core::bulk::{Bulk, BulkAction};
+use brama_core::command::bulk::{Bulk, BulkAction};
+use brama_core::command::query::CircuitStatus;
 use brama_core::command::{
     Caller, CircuitId, Configure, Declare, IfExists, PermitId, Register, ReportBatch, ReportItem,
     SessionStamp,
 };
-use brama_core::decision::{Action, Decision, ProbeOrder, Shed};
-use brama_core::deployment::{Process, ReleaseChoice};
+use brama_core::controller::decision::{Action, Decision, ProbeOrder, Shed};
 use brama_core::event::{DecidingRule, RuleKind};
+use brama_core::format::codec;
 use brama_core::machine::ControlledCircuit;
+use brama_core::policy::deployment::{Process, ReleaseChoice};
 use brama_core::policy::{Policy, PolicyOption};
-use brama_core::query::CircuitStatus;
 use brama_core::report::{Load, Outcome, ReportDetails};
 use brama_core::selector::Selector;
-use brama_core::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
+use brama_core::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use brama_core::webhook::{self, Format, Receiver, Settings, Step, WebhookCommand};
-use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary, codec};
+use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
 
 use super::{START, TERM};
 use crate::part;

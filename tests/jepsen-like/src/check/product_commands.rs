@@ -1,12 +1,13 @@
 //! Converts modes, bulk commands and profiles to commands of the product's state machine.
 
-use brama_core::bulk::{Bulk, BulkAction};
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::{Caller, PutProfile, RemoveProfile, SetMode};
+use brama_core::policy::profile::Profile as ProductProfile;
 use brama_core::policy::{Expiry, Policy};
-use brama_core::profile::Profile as ProductProfile;
 use brama_core::selector::{Pattern, Selector};
-use brama_core::{CircuitName, Command, Name, mode};
+use brama_core::status::mode;
+use brama_core::{CircuitName, Command, Name};
 use brama_proto::{convert, v1};
 
 use crate::circuits::TEAM_KEY;

@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::{Refusal, Reply};
 use brama_core::command::{Bootstrap, Caller, Command, PermitId};
 use brama_core::limits::MAX_FIRE;
-use brama_core::query::CircuitStatus;
-use brama_core::reply::{Refusal, Reply};
 use brama_core::{Batch, CircuitName, ClusterTime, FeatureLevel, Machine};
 use brama_harness::size::size;
 use brama_proto::{VOCABULARY, convert, v1};

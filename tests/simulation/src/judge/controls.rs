@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use brama_core::bulk::BulkAction;
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::BulkAction;
 use brama_core::event::{Cause, Event, EventKind, EventSubkind};
-use brama_core::mode::Mode;
+use brama_core::status::mode::Mode;
 
 use super::{Period, Requested, by_reason};
 use crate::circuits::{Circuits, name};
@@ -206,7 +206,7 @@ impl Profile {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
-    use brama_core::bulk::BulkStatus;
+    use brama_core::command::bulk::BulkStatus;
     use brama_core::event::{EventDetails, ModeChange, ShadowStates};
     use brama_core::policy::Expiry;
     use brama_core::{CircuitName, ClusterTime};

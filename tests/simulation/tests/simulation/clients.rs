@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
 use brama_core::command::{IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp};
 use brama_core::event::EventKind;
-use brama_core::mode::Mode;
 use brama_core::policy::{Expiry, Policy};
-use brama_core::query::CircuitStatus;
 use brama_core::report::Outcome;
+use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, Command, Metadata, Reply, Summary};
 use brama_raft::{Applied, ProposeError, Replica};
 use brama_simulation::{Batch, Broken, Manual, Position, Probe, Read, ShownCircuit};

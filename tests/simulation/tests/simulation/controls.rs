@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use brama_core::bulk::{Bulk, BulkAction};
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::{PutProfile, RemoveProfile, SetMode};
-use brama_core::mode::Mode;
+use brama_core::policy::profile::Profile;
 use brama_core::policy::{Expiry, Policy};
-use brama_core::profile::Profile;
 use brama_core::selector::{Pattern, Selector};
+use brama_core::status::mode::Mode;
 use brama_core::{Command, Refusal, Reply};
 use brama_raft::ProposeError;
 use brama_simulation::{Broken, ProfileChange};

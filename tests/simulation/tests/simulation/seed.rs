@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
 use brama_core::command::{Bootstrap, ReportBatch, ReportItem, SetMode};
 use brama_core::event::{Cause, Event, EventKind, EventSubkind};
 use brama_core::limits::Limits;
-use brama_core::mode::Mode;
 use brama_core::policy::{Expiry, Policy};
-use brama_core::query::CircuitStatus;
 use brama_core::report::Outcome;
+use brama_core::status::mode::Mode;
 use brama_core::{Command, FeatureLevel, Metadata, Summary};
 use brama_raft::{Options, Origin, Replica, Timing};
 use brama_simulation::{Broken, Manual, Ms, Settings, judge};

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use brama_core::query::ListQuery;
-use brama_core::snapshot::Frozen;
+use brama_core::command::query::ListQuery;
+use brama_core::format::snapshot::Frozen;
 use brama_core::{ClusterTime, Machine};
 use brama_node::backup::{Backup, Origin, StoppedNode, is_data_dir};
 use brama_proto::{convert, v1};

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use brama_core::snapshot::Frozen;
+use brama_core::format::snapshot::Frozen;
 use brama_core::{ClusterTime, FeatureLevel};
 use brama_node::backup::{self, BackupError, NewCluster, OldMember, StoppedNode};
 use brama_node::config::{Config, Loaded, OriginConfig};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use brama_core::FeatureLevel;
+use brama_core::policy::relevance::has_rate_rules;
 use brama_core::policy::spec::{OPTIONS, Value};
 use brama_core::policy::{EffectivePolicy, ExpiryStrategy, GlobalOptions, Policy};
-use brama_core::relevance::has_rate_rules;
 use brama_proto::convert::{NO_CLASSES, OFF, effective_policy, option_text};
 use brama_proto::v1;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use brama_core::condition::Condition;
+use brama_core::status::condition::Condition;
 use brama_proto::v1;
 use futures::future::{join, join_all, try_join};
 

@@ -1,6 +1,6 @@
 use brama_core::circuit::StateName;
 use brama_core::report::Outcome;
-use brama_core::shedding::{self, Shedding, SheddingCause};
+use brama_core::status::shedding::{self, Shedding, SheddingCause};
 
 use super::*;
 use crate::logic::tests::{TIME, Test, closed, status};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brama_core::command::query::CircuitStatus;
 use brama_core::policy::EffectivePolicy;
-use brama_core::query::CircuitStatus;
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::watch_response::Message;

@@ -24,11 +24,11 @@ use self::episode::{Episode, Load, Phase};
 use self::evidence::{Fraction, Witnesses};
 pub(crate) use self::traffic::CALL;
 use self::traffic::{Answers, Picks, Rate, scale};
-use crate::decision::Shed;
+use crate::controller::decision::Shed;
 use crate::policy::EffectivePolicy;
 use crate::report::Summary;
-use crate::shedding::{ALL_CALLS, Shedding};
-use crate::time::{ClusterTime, OptionalTime};
+use crate::status::shedding::{ALL_CALLS, Shedding};
+use crate::types::time::{ClusterTime, OptionalTime};
 
 /// The fewest picked failures in a row that stop the fleet.
 const MIN_RUN: u64 = 10;

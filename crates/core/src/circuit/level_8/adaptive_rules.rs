@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use super::Stop;
 use super::adaptive::{Adaptive, CALL, Outcomes, Verdict};
+use crate::circuit::fleet::shedding::SheddingChange;
 use crate::circuit::rule_input::RuleInput;
+use crate::circuit::rules::classes::without_failures;
 use crate::circuit::rules::{MetRule, RuleEffect};
-use crate::circuit::shedding::SheddingChange;
 use crate::circuit::{Circuit, Rules};
 use crate::event::EventSubkind;
-use crate::rules::classes::without_failures;
-use crate::shedding::Shedding;
+use crate::status::shedding::Shedding;
 
 impl Circuit {
     /// Also underneath a mode.

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 const MAX_CALLERS: usize = 8;
 /// The most calls that one report adds to a weight.

@@ -21,14 +21,14 @@ use std::sync::Arc;
 use super::Stop;
 use super::fleet::{Fleet, Grace, Wait};
 use crate::circuit::counting::{EnoughReporters, Run};
+use crate::circuit::fleet::FleetState;
 use crate::circuit::rule_input::{Reporter, RuleInput};
+use crate::circuit::rules::classes::without_failures;
+use crate::circuit::rules::reporters::{RunReporters, WITHOUT_SESSION};
 use crate::circuit::rules::{MetRule, NewPause, RuleEffect};
 use crate::circuit::{Circuit, Rules, State, Transition};
 use crate::report::Summary;
-use crate::rules::classes::without_failures;
-use crate::rules::fleet::FleetState;
-use crate::rules::reporters::{RunReporters, WITHOUT_SESSION};
-use crate::time::{ClusterTime, OptionalTime};
+use crate::types::time::{ClusterTime, OptionalTime};
 
 /// The longest wait for the outcomes of other clients, in milliseconds. The timer and the views
 /// need the rest of half a second.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// The clients of failed probes that stay doubtful.
 const MAX_FAILED_PROBES: usize = 8;

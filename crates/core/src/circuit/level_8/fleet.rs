@@ -10,9 +10,9 @@ use super::callers::Callers;
 use super::doubts::Doubts;
 use super::own_runs::OwnRuns;
 use super::stops::Stops;
+use crate::circuit::fleet::{self, Controlled};
 use crate::limits::SESSION_IDLE_MS;
-use crate::rules::fleet::{self, Controlled};
-use crate::time::{ClusterTime, OptionalTime};
+use crate::types::time::{ClusterTime, OptionalTime};
 
 /// The most clients of a circuit that have a run of their own, and the most that are stopped.
 pub(super) const MAX_CLIENTS: usize = 4096;

@@ -8,7 +8,7 @@
 //! next.
 
 use crate::circuit::{Circuit, Reporter, Rules, State};
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// How long only clients that are not doubtful get permits, in milliseconds.
 const HEAD_START_MS: u64 = 500;

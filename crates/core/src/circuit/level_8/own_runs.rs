@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::fleet::MAX_CLIENTS;
-use crate::ids::Name;
 use crate::limits::{MAX_CLASSES, SESSION_IDLE_MS};
 use crate::report::Summary;
-use crate::time::ClusterTime;
+use crate::types::ids::Name;
+use crate::types::time::ClusterTime;
 
 /// A client with this number of failures in a row is failing. A single failure can be chance.
 const FAILING: u64 = 2;

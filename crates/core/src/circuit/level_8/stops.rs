@@ -11,11 +11,11 @@ use std::ops::{Deref, DerefMut};
 use serde::{Deserialize, Serialize};
 
 use super::fleet::MAX_CLIENTS;
+use crate::circuit::fleet::suspended::Suspended;
 use crate::event::DecidingRule;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::EffectivePolicy;
-use crate::rules::suspended::Suspended;
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// The longest first pause, in milliseconds.
 const MAX_FIRST_PAUSE_MS: u64 = 750;

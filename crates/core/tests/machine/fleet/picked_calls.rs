@@ -3,10 +3,10 @@
 use brama_core::circuit::StateName;
 use brama_core::command::{Bootstrap, ReportItem};
 use brama_core::event::{Event, EventKind};
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::{Limits, MAX_OLDER_CHANGE_BYTES};
 use brama_core::policy::Policy;
 use brama_core::report::ReportDetails;
-use brama_core::snapshot::Frozen;
 use brama_core::{Batch, Command, FeatureLevel, Machine, Summary};
 use proptest::prelude::*;
 

@@ -1,21 +1,18 @@
 //! The commands of scripts.
 
+use brama_core::command::query::ListQuery;
 use brama_core::command::{
     Bootstrap, CircuitId, ClusterId, Configure, Due, IfExists, Register, ReportBatch, ReportItem,
     SessionStamp,
 };
 use brama_core::event::EventSelector;
 use brama_core::limits::Limits;
-use brama_core::query::ListQuery;
 use brama_core::report::Outcome;
 use brama_core::{CircuitName, Command, Metadata, Summary};
 
 use crate::golden::arguments::{Arguments, Result, duration, state};
-use crate::golden::control;
-use crate::golden::decisions;
-use crate::golden::layers;
 use crate::golden::run::Script;
-use crate::golden::show;
+use crate::golden::{control, decisions, layers, show};
 use crate::support::{TERM, outcomes};
 
 /// Runs a command. `!` in the script expects an `Err`.

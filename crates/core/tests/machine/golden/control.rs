@@ -1,14 +1,14 @@
 //! The commands of scripts for modes, selectors, bulk commands, profiles and limits.
 
 use brama_core::access::{Credential, Rights, Role};
-use brama_core::bulk::{Bulk, BulkAction};
+use brama_core::command::bulk::{Bulk, BulkAction};
+use brama_core::command::query::ListQuery;
 use brama_core::command::{CreateToken, PutProfile, RemoveProfile, RevokeToken, SetLimits, SetMode};
 use brama_core::limits::NewLimits;
-use brama_core::mode::Mode;
 use brama_core::policy::Origin;
-use brama_core::profile::Profile;
-use brama_core::query::ListQuery;
+use brama_core::policy::profile::Profile;
 use brama_core::selector::{Pattern, Selector};
+use brama_core::status::mode::Mode;
 use brama_core::{Command, Name};
 
 use crate::golden::arguments::{Arguments, Result, state};

@@ -1,8 +1,8 @@
 //! The decisions of a controller in scripts.
 
-use brama_core::decision::{Action, Decision, ProbeOrder, Shed};
+use brama_core::controller::decision::{Action, Decision, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
-use brama_core::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
+use brama_core::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use brama_core::{ClusterTime, Command};
 
 use crate::golden::arguments::{Arguments, Result};

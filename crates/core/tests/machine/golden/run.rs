@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::error::Error;
 
 use brama_core::circuit::StateName;
-use brama_core::circuit_counts::CircuitCounts;
+use brama_core::circuit::circuit_counts::CircuitCounts;
 use brama_core::command::Due;
-use brama_core::condition::Condition;
+use brama_core::command::query::{CircuitStatus, ListQuery};
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::MAX_FIRE;
-use brama_core::mode::Mode;
-use brama_core::query::{CircuitStatus, ListQuery};
-use brama_core::snapshot::Frozen;
+use brama_core::status::condition::Condition;
+use brama_core::status::mode::Mode;
 use brama_core::{Batch, ClusterTime, Command, Machine};
 use goldenscript::{Context, Runner};
 
@@ -38,7 +38,7 @@ pub(crate) struct Script {
     /// The last sequence number of each deciding client.
     pub(crate) sequences: BTreeMap<u128, u64>,
     /// The entries for the next `apply`.
-    pub(crate) entries: Vec<brama_core::entries::Entry>,
+    pub(crate) entries: Vec<brama_core::policy::entries::Entry>,
 }
 
 impl Runner for Script {
@@ -112,7 +112,7 @@ impl Script {
         Ok(lines.join("\n"))
     }
 
-    fn replicate(&mut self, batch: &Batch, answer: &brama_core::reply::Answer) {
+    fn replicate(&mut self, batch: &Batch, answer: &brama_core::command::reply::Answer) {
         let mut bytes = Vec::new();
         self.replica.freeze().write_to(&mut bytes).unwrap();
         self.replica = Machine::thaw(Frozen::read_from(&mut &bytes[..]).unwrap());

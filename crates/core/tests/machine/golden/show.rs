@@ -2,17 +2,17 @@
 
 use std::fmt::Write as _;
 
-use brama_core::bulk::BulkStatus;
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::BulkStatus;
+use brama_core::command::query::{Availability, CircuitStatus};
+use brama_core::command::reply::{Admission, ItemReply, Reply};
 use brama_core::event::{Event, EventDetails, EventKind};
 use brama_core::machine::{SuspendedClient, Suspension};
-use brama_core::mode::ModeStatus;
+use brama_core::policy::profile::ProfileStatus;
 use brama_core::policy::{
     AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, Policy, PolicyOption, Window,
 };
-use brama_core::profile::ProfileStatus;
-use brama_core::query::{Availability, CircuitStatus};
-use brama_core::reply::{Admission, ItemReply, Reply};
+use brama_core::status::mode::ModeStatus;
 use brama_core::{ClusterTime, Metadata, Name};
 
 use crate::support::START;
@@ -437,7 +437,7 @@ pub(crate) fn event(event: &Event) -> String {
     text
 }
 
-fn shedding(shedding: &brama_core::shedding::Shedding) -> String {
+fn shedding(shedding: &brama_core::status::shedding::Shedding) -> String {
     let capacity = shedding.capacity.map(|calls| format!(" capacity={calls}"));
     let (share, cause) = (shedding.share(), shedding.cause.name());
     format!(

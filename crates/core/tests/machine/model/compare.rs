@@ -8,13 +8,13 @@ mod fleet;
 use std::sync::Arc;
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::{Answer, Refusal, Reply};
 use brama_core::command::{Bootstrap, ClusterId, Command, Due, ReportBatch, ReportItem, SessionStamp};
 use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, GlobalOptions, Policy};
-use brama_core::query::CircuitStatus;
-use brama_core::reply::{Answer, Refusal, Reply};
-use brama_core::snapshot::Frozen;
 use brama_core::{FeatureLevel, Machine, Summary};
 use proptest::prelude::*;
 

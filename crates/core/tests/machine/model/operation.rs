@@ -2,17 +2,17 @@
 
 mod fleet;
 
-use brama_core::bulk::BulkAction;
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::BulkAction;
 use brama_core::command::{IfExists, PermitId};
-use brama_core::decision::Action;
-use brama_core::mode::Mode;
+use brama_core::controller::decision::Action;
+use brama_core::policy::profile::Profile;
 use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
-use brama_core::profile::Profile;
 use brama_core::report::{Outcome, ReportDetails, Sample};
 use brama_core::selector::Selector;
+use brama_core::status::mode::Mode;
 use brama_core::{Name, Summary};
 use proptest::collection::vec;
 use proptest::option::{of, weighted};

@@ -14,15 +14,15 @@ mod worst_clients;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use brama_core::bulk::BulkStatus;
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::BulkStatus;
+use brama_core::command::query::{CircuitStatus, Totals};
+use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::command::{CircuitId, Due, IfExists, PermitId};
 use brama_core::event::{Cause, Event, EventDetails, EventKind};
-use brama_core::layers::{LayerChange, LayerKind};
+use brama_core::policy::layers::{LayerChange, LayerKind};
+use brama_core::policy::profile::ProfileStatus;
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, Policy, Window};
-use brama_core::profile::ProfileStatus;
-use brama_core::query::{CircuitStatus, Totals};
-use brama_core::reply::{Admission, ItemReply};
 use brama_core::report::{Outcome, ReportDetails, Sample};
 use brama_core::{CircuitName, ClusterTime, FeatureLevel, Metadata, Name, Summary};
 

@@ -1,14 +1,14 @@
 //! Shared by the tests: a state machine, and a clock that fires timers like a leader without
 //! delays.
 
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::{Admission, Answer, BatchReply, ItemReply, Reply};
 use brama_core::command::{
     Configure, Due, IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp,
 };
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::{GlobalOptions, Policy};
-use brama_core::query::CircuitStatus;
-use brama_core::reply::{Admission, Answer, BatchReply, ItemReply, Reply};
 use brama_core::report::Outcome;
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
 

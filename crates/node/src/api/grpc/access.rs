@@ -4,7 +4,7 @@ use tonic::{Request, Response, Status};
 
 use brama_core::Machine;
 use brama_core::access::Rights;
-use brama_core::reply::Reply;
+use brama_core::command::reply::Reply;
 use brama_proto::v1::access_server::Access;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;

@@ -8,12 +8,13 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::{Availability, CircuitStatus, ListQuery};
+use brama_core::command::reply::{Admission, BatchReply, ItemReply, Reply};
 use brama_core::command::{Command, PermitId};
-use brama_core::layers::{Field, Target};
 use brama_core::machine::CircuitHealth;
-use brama_core::query::{Availability, CircuitStatus, ListQuery};
-use brama_core::reply::{Admission, BatchReply, ItemReply, Reply};
-use brama_core::{CircuitName, ClusterTime, Machine, Refusal, ramp};
+use brama_core::policy::layers::{Field, Target};
+use brama_core::status::ramp;
+use brama_core::{CircuitName, ClusterTime, Machine, Refusal};
 use brama_proto::v1::circuits_server::Circuits;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;

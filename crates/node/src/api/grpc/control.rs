@@ -5,21 +5,19 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
-use brama_core::bulk::BulkStatus;
-use brama_core::layers::{Settings, Target};
-use brama_core::profile::Profile;
-use brama_core::reply::Reply;
+use brama_core::command::bulk::BulkStatus;
+use brama_core::command::reply::Reply;
+use brama_core::policy::layers::{Settings, Target};
+use brama_core::policy::profile::Profile;
 use brama_core::{Command, Machine, Refusal};
-use brama_proto::convert;
 use brama_proto::reason::ErrorReason;
-use brama_proto::v1;
 use brama_proto::v1::control_server::Control;
+use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
 use super::{open, pagination, read_frozen};
-use crate::access;
 use crate::api::{Api, unexpected};
-use crate::errors;
+use crate::{access, errors};
 
 /// How long a response waits until this node has the profile about which it may warn.
 const WAIT_FOR_WARNINGS: Duration = Duration::from_millis(200);

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use brama_core::command::ClusterId;
-use brama_core::cursor;
-use brama_core::event::Event;
+use brama_core::event::{Event, cursor};
 use brama_proto::encoded::Encoded;
 use brama_proto::{convert, v1};
 use v1::subscribe_response::Message;
@@ -90,7 +89,7 @@ mod tests {
     use prost::Message as _;
 
     use brama_core::event::{EventKind, EventSubkind};
-    use brama_core::time::ClusterTime;
+    use brama_core::types::time::ClusterTime;
     use brama_proto::VOCABULARY;
 
     use super::*;

@@ -11,13 +11,13 @@ use tonic::{Request, Response, Status};
 
 use brama_core::access::Rights;
 use brama_core::command::ClusterId;
-use brama_core::event::{Event, EventSelector};
+use brama_core::command::query::{CircuitStatus, ListQuery};
+use brama_core::event::{Event, EventSelector, cursor};
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_core::mutants::{self, Mutant};
-use brama_core::query::{CircuitStatus, ListQuery};
 use brama_core::selector::Selector;
-use brama_core::snapshot::Frozen;
-use brama_core::{CircuitName, Machine, Refusal, cursor};
+use brama_core::{CircuitName, Machine, Refusal};
 use brama_proto::encoded::Encoded;
 use brama_proto::encoded::events_server::Events;
 use brama_proto::reason::ErrorReason;

@@ -10,10 +10,10 @@ use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
+use brama_core::command::reply::Reply;
 use brama_core::command::{ClientName, ReportBatch, ReportItem};
 use brama_core::limits::{MAX_CALLER_BYTES, MAX_REASON_BYTES, MAX_REPORT_ITEMS};
-use brama_core::name::cut;
-use brama_core::reply::Reply;
+use brama_core::types::text::cut;
 use brama_core::{CircuitName, Machine, Refusal};
 use brama_proto::json::Repairs;
 use brama_proto::reason::ErrorReason;

@@ -32,9 +32,9 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthService;
 
 use brama_core::Machine;
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::MAX_APPLY_BYTES;
 use brama_core::selector::Selector;
-use brama_core::snapshot::Frozen;
 use brama_proto::convert::{self, within};
 use brama_proto::encoded::events_server::EventsServer;
 use brama_proto::v1;
@@ -54,10 +54,9 @@ pub(super) use self::event_message_cache::EventMessageCache;
 use super::Api;
 use super::http::guard::{Guard, check_host_of_http1};
 use super::http::json;
-use crate::DESCRIPTORS;
-use crate::errors;
 use crate::server::messages::check_size;
 use crate::server::{Services, blocking};
+use crate::{DESCRIPTORS, errors};
 
 /// The timeout of a call whose client sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

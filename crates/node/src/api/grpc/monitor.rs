@@ -11,10 +11,10 @@ use v1::consistency::Level;
 
 use brama_core::access::Rights;
 use brama_core::circuit::StateName;
-use brama_core::condition::Condition;
 use brama_core::limits::MAX_TOKEN_SCOPES;
 use brama_core::machine::CircuitHealth;
 use brama_core::selector::Pattern;
+use brama_core::status::condition::Condition;
 use brama_core::{CircuitName, Machine};
 use brama_proto::v1::monitor_client::MonitorClient;
 use brama_proto::v1::monitor_server::Monitor;

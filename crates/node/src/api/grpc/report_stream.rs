@@ -9,7 +9,7 @@ use tonic::{Request, Status, Streaming};
 use tonic_types::StatusExt as _;
 
 use brama_core::Command;
-use brama_core::reply::Reply;
+use brama_core::command::reply::Reply;
 use brama_proto::reason::ErrorReason;
 use brama_proto::{convert, v1};
 use v1::report_stream_response::Result as Answer;

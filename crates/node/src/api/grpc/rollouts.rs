@@ -1,6 +1,6 @@
 //! Lets the policy of the code follow the processes that run, while this node is the leader.
 //!
-//! A circuit lists the [releases](brama_core::deployment::Release) of its service. The leader asks
+//! A circuit lists the [releases](brama_core::policy::deployment::Release) of its service. The leader asks
 //! all nodes which processes are connected, and chooses the newest release that has one.
 //!
 //! A job that starts again and again always seems to have a process, but none that has
@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use brama_core::command::CircuitId;
-use brama_core::decision::{Action, Decision};
-use brama_core::deployment::{Release, ReleaseChoice, Rollout, SETTLED_MS};
+use brama_core::controller::decision::{Action, Decision};
+use brama_core::policy::deployment::{Release, ReleaseChoice, Rollout, SETTLED_MS};
 use brama_core::{CircuitName, Machine, Name};
 use brama_proto::{convert, v1};
 
@@ -211,7 +211,7 @@ impl Review {
 #[cfg(test)]
 mod tests {
     use brama_core::ClusterTime;
-    use brama_core::deployment::Process;
+    use brama_core::policy::deployment::Process;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use v1::consistency::Level;
 
 use brama_core::command::Caller;
-use brama_core::reply::Reply;
+use brama_core::command::reply::Reply;
 use brama_core::webhook::{Action, Receiver, Settings, WebhookCommand};
 use brama_core::{Command, Machine, Name};
 use brama_proto::v1::webhooks_server::Webhooks;

@@ -4,7 +4,7 @@ use rand::{Rng, SeedableRng};
 
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind};
-use brama_core::time::ClusterTime;
+use brama_core::types::time::ClusterTime;
 use brama_harness::size::size;
 
 use super::*;

@@ -1,11 +1,11 @@
 //! What the streams of adaptive and of calm circuits are told, and what reports stand for.
 
 use brama_core::command::{Caller, IfExists, Register, SessionStamp};
-use brama_core::decision::{Action, Decision, Shed};
+use brama_core::controller::decision::{Action, Decision, Shed};
 use brama_core::policy::Policy;
-use brama_core::shedding::{RunningLimit, Shedding, SheddingCause};
-use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Metadata};
-use brama_core::{Summary, report::Outcome};
+use brama_core::report::Outcome;
+use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
+use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
 use brama_proto::convert;
 use brama_proto::view::MIN_SHARE;
 

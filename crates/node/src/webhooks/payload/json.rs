@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use brama_core::ClusterTime;
-use brama_core::incident::Incident;
+use brama_core::event::incident::Incident;
 use brama_core::webhook::{Notice, Subject};
 use brama_proto::convert;
 

@@ -8,9 +8,9 @@ mod slack;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brama_core::incident::Trigger;
-use brama_core::mode::Mode;
-use brama_core::name::cut;
+use brama_core::event::incident::Trigger;
+use brama_core::status::mode::Mode;
+use brama_core::types::text::cut;
 use brama_core::webhook::{Change, Format, Gap, Notice, Settings, Subject};
 use brama_core::{CircuitName, ClusterTime, Name};
 use brama_proto::convert;

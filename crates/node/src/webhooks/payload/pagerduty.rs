@@ -4,8 +4,8 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use brama_core::CircuitName;
-use brama_core::mode::Mode;
-use brama_core::name::cut;
+use brama_core::status::mode::Mode;
+use brama_core::types::text::cut;
 use brama_core::webhook::Change;
 use brama_proto::convert;
 

@@ -1,12 +1,12 @@
 //! Selectors, modes, bulk commands and profiles.
 
-use brama_core::bulk::BulkAction;
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::BulkAction;
 use brama_core::command::{Caller, Command};
-use brama_core::mode::Mode;
+use brama_core::policy::profile::ProfileStatus;
 use brama_core::policy::{AddedOption, Expiry, PolicyOption};
-use brama_core::profile::ProfileStatus;
 use brama_core::selector::{Pattern, Selector};
+use brama_core::status::mode::Mode;
 use brama_core::{ClusterTime, Refusal};
 use v1::bulk_request::Action;
 

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use brama_core::access::{Rights, Role, TokenInfo};
 use brama_core::circuit::StateName;
+use brama_core::command::query::{CircuitStatus, Totals, WindowFigures};
+use brama_core::command::reply::ItemReply;
 use brama_core::command::{Caller, PermitId};
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
-use brama_core::mode::{Mode, ModeStatus, UnderlyingState};
 use brama_core::policy::{AddedOption, EffectivePolicy, Expiry, ExpiryStrategy, PolicyOption};
-use brama_core::query::{CircuitStatus, Totals, WindowFigures};
-use brama_core::reply::ItemReply;
 use brama_core::report::{ReportDetails, Sample};
 use brama_core::selector::Pattern;
+use brama_core::status::mode::{Mode, ModeStatus, UnderlyingState};
 use brama_core::{CircuitName, ClusterTime, Metadata, SharedMetadata, Summary};
 
 use super::{named, never};

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use brama_core::ClusterTime;
 use brama_core::command::ClusterId;
-use brama_core::snapshot::Frozen;
+use brama_core::format::snapshot::Frozen;
 
 use super::{
     DataDir, DataDirError, Identity, LOCK_FILE, complete, create, discard, durable_dir, exists, failed,

@@ -8,7 +8,7 @@ use std::path::Path;
 use openraft::{EntryPayload, LogIdOptionExt as _};
 
 use brama_core::command::ClusterId;
-use brama_core::snapshot::Frozen;
+use brama_core::format::snapshot::Frozen;
 
 use super::{
     DataDirError, IDENTITY_FILE, LOCK_FILE, LOG_FOLDER, SNAPSHOTS_FOLDER, check_locked, failed,

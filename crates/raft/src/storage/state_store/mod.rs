@@ -335,7 +335,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 }
 
 #[cfg(feature = "mutants")]
-fn without_newest_event(mut frozen: brama_core::snapshot::Frozen) -> brama_core::snapshot::Frozen {
+fn without_newest_event(
+    mut frozen: brama_core::format::snapshot::Frozen,
+) -> brama_core::format::snapshot::Frozen {
     if brama_core::mutants::active(brama_core::mutants::Mutant::EventLostAtInstall) {
         frozen.lose_newest_event();
     }

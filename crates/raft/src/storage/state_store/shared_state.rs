@@ -120,7 +120,7 @@ impl SharedState {
     }
 
     /// A frozen copy of the state, with its header. O(1).
-    pub(super) fn freeze(&self) -> (SnapshotHead, brama_core::snapshot::Frozen) {
+    pub(super) fn freeze(&self) -> (SnapshotHead, brama_core::format::snapshot::Frozen) {
         let state = self.state.read();
         let head = SnapshotHead {
             meta: state.meta(),

@@ -55,7 +55,7 @@ impl ApplyStats {
 pub(crate) struct SnapshotBuilder {
     pub(super) folder: PathBuf,
     pub(super) apply_stats: Arc<ApplyStats>,
-    pub(super) state: Option<(SnapshotHead, brama_core::snapshot::Frozen)>,
+    pub(super) state: Option<(SnapshotHead, brama_core::format::snapshot::Frozen)>,
     pub(super) shared: SharedState,
     pub(super) stop: CancellationToken,
     pub(super) environment: Arc<dyn Environment>,

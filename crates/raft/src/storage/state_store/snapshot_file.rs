@@ -13,12 +13,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use brama_core::snapshot::{Frozen, SnapshotError};
+use brama_core::format::snapshot::{Frozen, SnapshotError};
 
 use super::SnapshotHead;
 use crate::failpoints::{self, Point};
-use crate::storage::formats;
-use crate::storage::free_space;
+use crate::storage::{formats, free_space};
 use crate::types::LogId;
 
 const MAGIC: &[u8; 8] = b"BRAMASN1";

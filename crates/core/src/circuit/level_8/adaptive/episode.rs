@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::evidence::Majority;
 use super::traffic::{Answers, CALL, Period, scale};
-use crate::decision::Shed;
+use crate::controller::decision::Shed;
 use crate::report::Summary;
-use crate::shedding::{ALL_CALLS, Shedding, SheddingCause};
-use crate::time::ClusterTime;
+use crate::status::shedding::{ALL_CALLS, Shedding, SheddingCause};
+use crate::types::time::ClusterTime;
 
 /// The calls that pass while the fleet is stopped. A third of a second finds the first success.
 const TRICKLE: u64 = 3 * CALL;

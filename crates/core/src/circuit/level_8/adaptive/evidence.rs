@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::traffic::{CALL, scale};
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// A run of failures is no accident if fewer than one in this number of calls begins one by chance.
 const ODDS: u64 = 1_000_000;

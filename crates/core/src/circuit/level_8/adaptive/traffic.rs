@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::ClusterTime;
+use crate::types::time::ClusterTime;
 
 /// One call, or one call a second.
 pub(crate) const CALL: u64 = 1000;

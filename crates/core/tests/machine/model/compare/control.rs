@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use brama_core::Name;
-use brama_core::bulk::{Bulk, BulkAction, BulkStatus};
 use brama_core::circuit::StateName;
+use brama_core::command::bulk::{Bulk, BulkAction, BulkStatus};
+use brama_core::command::reply::{Answer, Refusal, Reply};
 use brama_core::command::{Command, PutProfile, RemoveProfile, SetMode};
 use brama_core::event::{Cause, EventKind};
-use brama_core::mode::Mode;
-use brama_core::reply::{Answer, Refusal, Reply};
+use brama_core::status::mode::Mode;
 
 use super::Pair;
 use super::expected::{beyond_max, unknown};

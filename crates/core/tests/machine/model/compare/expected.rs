@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use brama_core::Metadata;
+use brama_core::command::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use brama_core::command::{Command, Configure, IfExists, Register, ReportItem, SessionStamp};
 use brama_core::event::{Cause, EventKind};
 use brama_core::policy::{AddedOption, GlobalOptions, Policy, PolicyOption};
-use brama_core::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 
 use super::{MAX_CIRCUITS, Pair};
 use crate::model::operation::{Cleared, Item, Operation, Registration};

@@ -2,7 +2,7 @@
 
 use brama_core::circuit::StateName;
 use brama_core::command::{CircuitId, Command};
-use brama_core::decision::{Action, Decision};
+use brama_core::controller::decision::{Action, Decision};
 use proptest::prelude::*;
 
 use super::Pair;

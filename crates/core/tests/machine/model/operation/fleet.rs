@@ -5,12 +5,12 @@
 
 use brama_core::ClusterTime;
 use brama_core::command::PermitId;
-use brama_core::decision::{Action, ProbeOrder, Shed};
+use brama_core::controller::decision::{Action, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
-use brama_core::mode::Mode;
 use brama_core::policy::{ClassRule, Expiry, GlobalOptions, Policy, Window};
 use brama_core::report::Outcome::{self, Failure, Success};
-use brama_core::shedding::{RunningLimit, Shedding, SheddingCause};
+use brama_core::status::mode::Mode;
+use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
 use proptest::collection::{btree_map, vec};
 use proptest::option::weighted;
 use proptest::prelude::*;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
-use brama_core::decision::Action;
+use brama_core::controller::decision::Action;
 use brama_core::report::Outcome::{self, Failure, Success};
 
 use super::counting::open_period;

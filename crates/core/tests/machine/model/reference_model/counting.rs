@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use brama_core::circuit::StateName;
+use brama_core::command::reply::ItemReply;
 use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy};
-use brama_core::reply::ItemReply;
 use brama_core::report::{Outcome, ReportDetails};
 use brama_core::{Metadata, SharedMetadata, Summary};
 use xxhash_rust::xxh3::xxh3_64;
@@ -527,7 +527,7 @@ impl Circuit {
 fn of_item(
     event: &mut Event,
     call: &Call,
-    before: &brama_core::query::CircuitStatus,
+    before: &brama_core::command::query::CircuitStatus,
     failure_count: u32,
     metadata: &SharedMetadata,
 ) {

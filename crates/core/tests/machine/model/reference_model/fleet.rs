@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
-use brama_core::decision::{ProbeOrder, Shed};
+use brama_core::controller::decision::{ProbeOrder, Shed};
 use brama_core::event::{Cause, DecidingRule, EventDetails, EventKind, EventSubkind};
-use brama_core::ids::Name;
 use brama_core::policy::EffectivePolicy;
 use brama_core::report::Outcome::{self, Failure, Success};
+use brama_core::types::ids::Name;
 
 use super::counting::open_period;
 use super::rules::{Found, run_rule};

@@ -2,8 +2,8 @@
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
-use brama_core::ids::PermitId;
 use brama_core::report::Outcome;
+use brama_core::types::ids::PermitId;
 
 use super::counting::open_period;
 use super::{Circuit, ReferenceModel};

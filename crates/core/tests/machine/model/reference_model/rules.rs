@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use brama_core::circuit::StateName;
+use brama_core::command::query::WindowFigures;
 use brama_core::event::{Cause, DecidingRule, EventDetails, RuleKind};
-use brama_core::ids::Name;
 use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, Window};
-use brama_core::query::WindowFigures;
 use brama_core::report::{Outcome, Sample};
+use brama_core::types::ids::Name;
 use brama_core::{ClusterTime, SharedMetadata};
 
 use super::counting::open_period;

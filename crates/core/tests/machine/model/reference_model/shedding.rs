@@ -2,12 +2,12 @@
 //! need no bounds.
 
 use brama_core::circuit::StateName;
-use brama_core::condition::Condition;
-use brama_core::decision::Shed;
+use brama_core::controller::decision::Shed;
 use brama_core::event::{Cause, EventDetails, EventKind, EventSubkind, ShadowStates};
 use brama_core::policy::EffectivePolicy;
 use brama_core::report::Outcome;
-use brama_core::shedding::{ALL_CALLS, Shedding, SheddingCause};
+use brama_core::status::condition::Condition;
+use brama_core::status::shedding::{ALL_CALLS, Shedding, SheddingCause};
 
 use super::fleet::Fleet;
 use super::{Call, ReferenceModel, TEN_MINUTES};

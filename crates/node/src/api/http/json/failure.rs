@@ -2,7 +2,7 @@
 
 use tonic::Status;
 
-use brama_core::name::cut;
+use brama_core::types::text::cut;
 use brama_proto::json::JsonError;
 
 use crate::errors::problem::Problem;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tonic::Code;
 use xxhash_rust::xxh3::Xxh3;
 
-use brama_core::idempotency_key::{self, NEEDED_LEVEL};
+use brama_core::types::idempotency_key::{self, NEEDED_LEVEL};
 use brama_proto::reason::ErrorReason;
 use brama_raft::Replica;
 

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use prost::Message;
 use tonic::Status;
 
-use brama_core::name::cut;
+use brama_core::types::text::cut;
 use brama_proto::v1;
 use brama_raft::Replica;
 

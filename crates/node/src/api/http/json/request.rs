@@ -1,7 +1,7 @@
 //! Builds the message of a request from path, query and body.
 
 use axum::http::{HeaderMap, StatusCode};
-use brama_core::name::cut;
+use brama_core::types::text::cut;
 use brama_proto::json::{check_json_counts, with_valid_unicode};
 use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value};

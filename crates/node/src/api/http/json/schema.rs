@@ -12,10 +12,10 @@ use brama_core::limits::{
     MAX_NAME_BYTES, MAX_OUTCOMES, MAX_PATTERN_BYTES, MAX_PROFILES, MAX_REPORT_ITEMS, MAX_SELECTOR_METADATA,
     MAX_TOKEN_NAME_BYTES, MAX_TOKEN_SCOPES, MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
 };
-use brama_core::mode::Mode;
 use brama_core::policy::spec::{self, OPTIONS};
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
-use brama_core::state::StateName;
+use brama_core::status::mode::Mode;
+use brama_core::status::state::StateName;
 use brama_core::webhook::{MAX_MIN_DURATION_MS, MAX_ROUTING_KEY_BYTES, MAX_URL_BYTES};
 use brama_proto::json::enum_name;
 

@@ -1,0 +1,246 @@
+//! What a circuit with deciding clients stores: the controller's decisions, and its wait for one.
+
+mod controlled;
+mod decisions;
+pub(crate) mod shares;
+pub(crate) mod shedding;
+pub(crate) mod suspended;
+pub(super) mod worst_clients;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::fleet::suspended::Suspended;
+use crate::circuit::{MetRule, Reporter, level_8};
+use crate::controller::decision::{ProbeOrder, Shed};
+use crate::feature_level::coding_level;
+use crate::limits::SESSION_IDLE_MS;
+use crate::status::shedding::Shedding;
+use crate::types::time::ClusterTime;
+
+/// Two others besides any reporter.
+const MAX_CALLERS: usize = 3;
+/// Clients report once a second. One that was silent for longer than this, in milliseconds, delays
+/// no opening by the plain API.
+const SILENT_MS: u64 = 1500;
+/// The time between two searches for suspended clients that have left, in milliseconds.
+const SWEEP_MS: u64 = 10_000;
+
+/// The state of a fleet. That of level 8 is converted at the first report after an upgrade.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub(crate) enum FleetState {
+    Level8(level_8::Fleet),
+    Controlled(Controlled),
+}
+
+/// The state of a fleet that the controller judges.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Controlled {
+    /// The last clients that reported successes, the newest at the end.
+    pub(crate) callers: Vec<Caller>,
+    pub(crate) suspended: BTreeMap<u128, Suspended>,
+    pub(crate) swept_at: ClusterTime,
+    pub(crate) wait: Option<Wait>,
+    pub(crate) grace: Option<Grace>,
+    /// The last open period of this outage in milliseconds, if the controller has chosen it.
+    pub(crate) period_ms: Option<u64>,
+    /// It lasts until the circuit opens again or closes, or until its stop ends.
+    pub(crate) probe_order: Option<ProbeOrder>,
+    /// The last report of a deciding client, while the policy is adaptive.
+    pub(crate) adaptive_at: Option<ClusterTime>,
+    /// What the closed circuit admits, and the end of that lease.
+    pub(crate) shed: Option<Box<(Shed, ClusterTime)>>,
+    /// Set from the stop for an outage until a call succeeds. It outlasts `shed`, and is then the
+    /// shedding of the circuit: all calls pass, and the incident lasts.
+    #[serde(with = "crate::feature_level::since_10")]
+    pub(crate) outage: Option<Box<Shedding>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Caller {
+    pub(crate) client: u128,
+    succeeded_at: ClusterTime,
+    /// Whether more than one of its reports had a success.
+    has_repeated: bool,
+}
+
+/// See [`Waiting`](crate::controller::decision::Waiting).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Wait {
+    pub(crate) began_at: ClusterTime,
+    pub(crate) ends_at: ClusterTime,
+    /// `None`: only a run of failures is at its limit, and a success ends the wait.
+    pub(crate) window_rule: Option<Box<MetRule>>,
+}
+
+/// The time after a probe has closed the circuit, in which the first successes are on their way.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Grace {
+    pub(crate) ends_at: ClusterTime,
+    pub(crate) has_success: bool,
+}
+
+impl Controlled {
+    /// Remembers a client that has reported a success.
+    pub(crate) fn add_caller(&mut self, client: u128, now: ClusterTime) {
+        let known = self.callers.iter().position(|caller| caller.client == client);
+        if let Some(index) = known.or((self.callers.len() >= MAX_CALLERS).then_some(0)) {
+            self.callers.remove(index);
+        }
+        self.callers.push(Caller {
+            client,
+            succeeded_at: now,
+            has_repeated: known.is_some(),
+        });
+    }
+
+    /// Whether clients other than this reporter have reported successes more than once.
+    pub(crate) fn has_others(&self, reporter: Reporter, now: ClusterTime) -> bool {
+        let recent_ms = if reporter.decides {
+            SESSION_IDLE_MS
+        } else {
+            SILENT_MS
+        };
+        let mut others = (self.callers.iter())
+            .filter(|caller| caller.client != reporter.id && now < caller.succeeded_at.plus_ms(recent_ms));
+        others
+            .next()
+            .is_some_and(|first| first.has_repeated || others.next().is_some())
+    }
+
+    /// Forgets the suspended clients that have left.
+    pub(crate) fn sweep(&mut self, now: ClusterTime) {
+        if now >= self.swept_at.plus_ms(SWEEP_MS) {
+            self.swept_at = now;
+            self.suspended.retain(|_, suspended| suspended.lasts(now));
+        }
+    }
+
+    /// A summary for the state hash. The large tables follow from commands, which the hash has.
+    pub(crate) fn digest_words(&self) -> [u64; 4] {
+        let spare_probes = self
+            .probe_order
+            .as_ref()
+            .map_or(0, |order| u64::from(order.spare_probes) + 1);
+        let callers = self.callers.iter();
+        [
+            (self.suspended.len() as u64) << 40 | spare_probes,
+            callers.fold(0, |word: u64, caller| {
+                word.rotate_left(7) ^ caller.client as u64 ^ u64::from(caller.has_repeated)
+            }),
+            self.period_ms.unwrap_or(0),
+            self.due_at().map_or(0, ClusterTime::as_micros),
+        ]
+    }
+
+    /// A summary of `adaptive` for the state hash. The limit follows from commands.
+    pub(crate) fn adaptive_words(&self) -> Option<[u64; 3]> {
+        let reported_at = self.adaptive_at.map_or(0, ClusterTime::as_micros);
+        let outage = u64::from(self.outage.is_some()) << 63;
+        let Some((shed, ends_at)) = self.shed.as_deref() else {
+            return self.adaptive_at.map(|_| [reported_at, outage, 0]);
+        };
+        let flags = u64::from(shed.limit.is_some()) << 1 | u64::from(shed.is_stopped);
+        let admitted = u64::from(shed.shedding.share_ppm) << 2 | flags | outage;
+        Some([reported_at, admitted, ends_at.as_micros()])
+    }
+
+    fn due_at(&self) -> Option<ClusterTime> {
+        // A wait never ends before the grace period.
+        let of_grace = self.grace.map(|grace| grace.ends_at);
+        let of_rules = of_grace.or(self.wait.as_ref().map(|wait| wait.ends_at));
+        of_rules
+            .into_iter()
+            .chain(self.shed.as_deref().map(|(_, ends_at)| *ends_at))
+            .min()
+    }
+}
+
+impl FleetState {
+    /// When the state changes without a report.
+    pub(crate) fn due_at(&self) -> Option<ClusterTime> {
+        match self {
+            Self::Level8(fleet) => fleet.due_at(),
+            Self::Controlled(fleet) => fleet.due_at(),
+        }
+    }
+
+    pub(crate) fn wait_began_at(&self) -> Option<ClusterTime> {
+        match self {
+            Self::Level8(fleet) => fleet.wait.map(|wait| wait.began_at),
+            Self::Controlled(fleet) => fleet.wait.as_ref().map(|wait| wait.began_at),
+        }
+    }
+
+    pub(crate) fn end_wait(&mut self) {
+        match self {
+            Self::Level8(fleet) => fleet.wait = None,
+            Self::Controlled(fleet) => fleet.wait = None,
+        }
+    }
+
+    pub(crate) fn has_grace(&self) -> bool {
+        match self {
+            Self::Level8(fleet) => fleet.grace.is_some(),
+            Self::Controlled(fleet) => fleet.grace.is_some(),
+        }
+    }
+
+    /// The suspended clients, ordered by session.
+    pub(crate) fn suspended(&self) -> Box<dyn Iterator<Item = (u128, &Suspended)> + '_> {
+        match self {
+            Self::Level8(fleet) => Box::new(fleet.stops.iter().map(|(client, stop)| (client, &**stop))),
+            Self::Controlled(fleet) => Box::new(fleet.suspended.iter().map(|(client, own)| (*client, own))),
+        }
+    }
+
+    pub(crate) fn suspended_count(&self) -> usize {
+        match self {
+            Self::Level8(fleet) => fleet.stops.len(),
+            Self::Controlled(fleet) => fleet.suspended.len(),
+        }
+    }
+
+    pub(crate) fn suspension(&self, client: u128) -> Option<&Suspended> {
+        match self {
+            Self::Level8(fleet) => fleet.stops.get(client).map(|stop| &**stop),
+            Self::Controlled(fleet) => fleet.suspended.get(&client),
+        }
+    }
+
+    pub(crate) fn suspension_mut(&mut self, client: u128) -> Option<&mut Suspended> {
+        match self {
+            Self::Level8(fleet) => fleet.stops.get_mut(client).map(|stop| &mut **stop),
+            Self::Controlled(fleet) => fleet.suspended.get_mut(&client),
+        }
+    }
+
+    pub(crate) fn end_suspensions(&mut self) {
+        match self {
+            Self::Level8(fleet) => fleet.stops = Default::default(),
+            Self::Controlled(fleet) => fleet.suspended.clear(),
+        }
+    }
+}
+
+/// The encoding of level 8 has no variant.
+impl Serialize for FleetState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Level8(fleet) if !coding_level().has_controller() => fleet.serialize(serializer),
+            _ => Self::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for FleetState {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if coding_level().has_controller() {
+            Self::deserialize(deserializer)
+        } else {
+            level_8::Fleet::deserialize(deserializer).map(Self::Level8)
+        }
+    }
+}

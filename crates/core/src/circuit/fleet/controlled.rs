@@ -1,0 +1,369 @@
+//! The part of the state machine in the circuit of a fleet. The controller does the rest.
+//!
+//! - If a rule is met while other clients have successes, the circuit **waits** for a
+//!   [decision](super::decisions). Without one, it opens after [`MAX_WAIT_MS`]. A success ends a
+//!   run of failures, and the wait with it.
+//! - The failures of a **suspended** client count for no rule. Its success after a pause ends the
+//!   suspension. So do a mode and a manual closing, but not an opening.
+//! - After a probe has closed the circuit, quick failures arrive before slow successes. So the
+//!   circuit gets a **grace period**, in which only `retry_after` can open it.
+//! - A half-open circuit gives out its permits in the controller's **order**.
+
+use std::sync::Arc;
+
+use super::suspended::Suspended;
+use super::{Controlled, FleetState, Grace, Wait};
+use crate::circuit::rule_input::{Reporter, RuleInput};
+use crate::circuit::rules::{MetRule, NewPause, RuleEffect};
+use crate::circuit::{Circuit, Rules, State, Transition, level_8};
+use crate::controller::decision::MAX_CLIENTS;
+use crate::controller::observation::{Observation, Observations, ReportedCalls};
+use crate::event::DecidingRule;
+use crate::limits::MAX_EXPIRY_MS;
+use crate::report::Summary;
+use crate::types::ids::CircuitId;
+use crate::types::time::ClusterTime;
+
+/// The longest wait for a decision, in milliseconds. The timer and the views need the rest of half
+/// a second.
+const MAX_WAIT_MS: u64 = 450;
+/// The shortest probes that give a grace period, in milliseconds: in a fleet, and for one client.
+/// The time of a shorter one is mostly that of the cluster, and few failures fit into it.
+const FLEET_GRACE_FROM_MS: u64 = 100;
+const SINGLE_GRACE_FROM_MS: u64 = 250;
+
+impl Circuit {
+    pub(crate) fn fleet(&self) -> Option<&FleetState> {
+        self.rule_state.as_ref()?.fleet.as_deref()
+    }
+
+    pub(crate) fn fleet_mut(&mut self) -> Option<&mut FleetState> {
+        self.rule_state.as_mut()?.fleet.as_deref_mut()
+    }
+
+    pub(crate) fn controlled(&self) -> Option<&Controlled> {
+        match self.fleet()? {
+            FleetState::Controlled(fleet) => Some(fleet),
+            FleetState::Level8(_) => None,
+        }
+    }
+
+    pub(in crate::circuit) fn controlled_mut(&mut self) -> Option<&mut Controlled> {
+        match self.fleet_mut()? {
+            FleetState::Controlled(fleet) => Some(fleet),
+            FleetState::Level8(_) => None,
+        }
+    }
+
+    /// Creates the state of a fleet, or converts it after an upgrade.
+    fn prepare_fleet(&mut self, rules: Rules<'_>) {
+        let fleet = match (self.fleet(), rules.level.has_controller()) {
+            (None, true) => FleetState::Controlled(Controlled::default()),
+            (None, false) => FleetState::Level8(level_8::Fleet::default()),
+            (Some(FleetState::Level8(old)), true) => FleetState::Controlled(old.to_controlled(rules.now)),
+            _ => return,
+        };
+        self.rule_state.get_or_insert_default().fleet = Some(Box::new(fleet));
+    }
+
+    /// Follows what any item says about its client, also a late one. Only level 8 returns a pause.
+    pub(in crate::circuit) fn follow_client(
+        &mut self,
+        input: &RuleInput<'_>,
+        is_late: bool,
+        reason: Option<&Arc<str>>,
+        rules: Rules<'_>,
+    ) -> Option<NewPause> {
+        let (Reporter { id, decides }, now) = (input.reporter, rules.now);
+        if decides || self.fleet().is_some() {
+            self.prepare_fleet(rules);
+        }
+        let is_closed = self.state == State::Closed;
+        let Some(fleet) = self.controlled_mut() else {
+            return self.follow_client_8(input, is_late, reason, rules);
+        };
+        if is_closed {
+            fleet.sweep(now);
+        }
+        if input.ended().summary.successes > 0 {
+            if decides {
+                fleet.add_caller(id, now);
+            }
+            // A success during a pause is that of an earlier call, unless it had a permit.
+            let has_permit = !is_closed && !is_late;
+            // The probes of a suspension are late, and one can cross the news of the next pause.
+            let is_own_probe = is_late && input.calls.summary.successes > 0;
+            if fleet
+                .suspended
+                .get(&id)
+                .is_some_and(|own| has_permit || !own.is_paused(now) || (is_own_probe && own.is_renewed()))
+            {
+                fleet.suspended.remove(&id);
+            }
+        }
+        None
+    }
+
+    /// Whether the item has only failures of a suspended client.
+    pub(in crate::circuit) fn is_own_failure(&self, input: &RuleInput<'_>) -> bool {
+        input.reporter.decides
+            && input.ended().summary.successes == 0
+            && self
+                .fleet()
+                .is_some_and(|fleet| fleet.suspension(input.reporter.id).is_some())
+    }
+
+    /// Suspends a client, or begins its next pause. `None`: too many are suspended.
+    pub(in crate::circuit) fn suspend(
+        &mut self,
+        client: u128,
+        rule: DecidingRule,
+        pause_ms: Option<u64>,
+        rules: Rules<'_>,
+    ) -> Option<NewPause> {
+        self.prepare_fleet(rules);
+        let Some(fleet) = self.controlled_mut() else {
+            return self.stop_client(client, level_8::Stop::new(rule, pause_ms, rules.now));
+        };
+        let mut suspended = Suspended::new(rule, pause_ms, rules.now);
+        match fleet.suspended.remove(&client) {
+            Some(earlier) => (suspended.since, suspended.reason) = (earlier.since, earlier.reason),
+            None if fleet.suspended.len() >= MAX_CLIENTS => return None,
+            None => {}
+        }
+        let pause = NewPause::of(client, &suspended);
+        fleet.suspended.insert(client, suspended);
+        Some(pause)
+    }
+
+    /// Completes the pauses of these clients after their event was recorded.
+    pub(crate) fn on_pause_recorded(&mut self, clients: &[u128], reason: Option<&Arc<str>>) {
+        let revision = self.revision;
+        for client in clients {
+            if let Some(suspended) = self.fleet_mut().and_then(|fleet| fleet.suspension_mut(*client)) {
+                suspended.revision = revision;
+                suspended.reason = reason.cloned().or(suspended.reason.take());
+            }
+        }
+    }
+
+    /// Whether deciding clients are suspended.
+    pub(in crate::circuit) fn has_suspensions(&self, now: ClusterTime) -> bool {
+        self.fleet().is_some_and(|fleet| fleet.suspended_count() > 0)
+            && self.fleet_8().is_none_or(|fleet| fleet.is_active(now))
+    }
+
+    pub(crate) fn current_wait(&self) -> Option<&Wait> {
+        self.controlled()?.wait.as_ref()
+    }
+
+    pub(in crate::circuit) fn waits_with_window(&self) -> bool {
+        self.current_wait().is_some_and(|wait| wait.window_rule.is_some())
+    }
+
+    /// The last client with a success. It stands for the reporter when a timer finds a rule met.
+    pub(in crate::circuit) fn last_caller(&self) -> Option<Reporter> {
+        let id = self.controlled()?.callers.last()?.client;
+        Some(Reporter { id, decides: true })
+    }
+
+    /// Whether a rule that this reporter meets begins or continues a wait.
+    pub(in crate::circuit) fn may_wait(&self, reporter: Reporter, now: ClusterTime) -> bool {
+        self.controlled().is_some_and(|fleet| {
+            fleet.wait.is_some() || fleet.grace.is_some() || fleet.has_others(reporter, now)
+        })
+    }
+
+    /// Begins a wait, unless one lasts. `window_rule`: `None` for a run of failures.
+    pub(in crate::circuit) fn wait(
+        &mut self,
+        window_rule: Option<MetRule>,
+        reporter: Reporter,
+        now: ClusterTime,
+    ) {
+        let Some(fleet) = self.controlled_mut() else {
+            return;
+        };
+        let ends_at = now.plus_ms(if fleet.has_others(reporter, now) {
+            MAX_WAIT_MS
+        } else {
+            0
+        });
+        let wait = fleet.wait.get_or_insert(Wait {
+            began_at: now,
+            ends_at: fleet.grace.map_or(ends_at, |grace| grace.ends_at.max(ends_at)),
+            window_rule: None,
+        });
+        wait.window_rule = wait.window_rule.take().or(window_rule.map(Box::new));
+    }
+
+    /// Returns the outcomes of an item that count for the runs. A success among them ends the wait
+    /// of a run. `until_opening`: those up to the call that has met a rule of the window.
+    pub(in crate::circuit) fn count_for_wait(
+        &mut self,
+        input: &RuleInput<'_>,
+        until_opening: Option<Summary>,
+    ) -> Summary {
+        let summary = input.picked().or(until_opening).unwrap_or(input.ended().summary);
+        let Some(fleet) = self.controlled_mut() else {
+            return summary;
+        };
+        if let Some(grace) = &mut fleet.grace {
+            grace.has_success |= input.ended().summary.successes > 0;
+        }
+        if fleet.wait.is_some() && !input.has_picks() && summary.trailing_failures > 0 {
+            // The first failure of a client brings its earlier successes along.
+            return Summary::of_failures(summary.trailing_failures);
+        }
+        fleet
+            .wait
+            .take_if(|wait| summary.successes > 0 && wait.window_rule.is_none());
+        summary
+    }
+
+    /// Ends the wait, and opens the circuit unless its policy has lost the rule meanwhile.
+    pub(in crate::circuit) fn open_after_wait(
+        &mut self,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) -> Option<Transition> {
+        let wait = self.controlled_mut()?.wait.take()?;
+        let (met, reason) = match self.run_at_limit(rules) {
+            Some(run) => (run, self.last_reason.clone()),
+            None => (
+                *wait.window_rule.filter(|_| rules.rule_set.window.is_some())?,
+                None,
+            ),
+        };
+        Some(self.open_by(met, None, reason.as_ref(), rules, effect))
+    }
+
+    /// Begins the grace period after a probe has closed the circuit. It is half as long again as
+    /// the probe, because that one can have been quick.
+    pub(in crate::circuit) fn begin_grace(&mut self, reporter: Reporter, probe_ms: u64, now: ClusterTime) {
+        let Some(fleet) = self.controlled_mut() else {
+            return self.begin_grace_8(reporter.id, probe_ms, now);
+        };
+        let from_ms = if fleet.has_others(reporter, now) {
+            FLEET_GRACE_FROM_MS
+        } else {
+            SINGLE_GRACE_FROM_MS
+        };
+        fleet.grace = (probe_ms >= from_ms).then_some(Grace {
+            ends_at: now.plus_ms(probe_ms + probe_ms / 2),
+            has_success: false,
+        });
+    }
+
+    /// Ends the grace period if its time is over. Returns whether it still lasts.
+    ///
+    /// The window has the failures of the whole period, but only the successes of its end. So it
+    /// begins again, unless nothing has succeeded.
+    pub(in crate::circuit) fn continue_grace(&mut self, rules: Rules<'_>) -> bool {
+        let Some(fleet) = self.controlled_mut() else {
+            return false;
+        };
+        let Some(grace) = fleet.grace.take_if(|grace| grace.ends_at <= rules.now) else {
+            return fleet.grace.is_some();
+        };
+        if grace.has_success {
+            self.change_rule_state(|state| state.begin_window(rules.rule_set.window));
+        }
+        false
+    }
+
+    /// Until when a client gets no permit of the half-open circuit. `Some(None)`: until the state
+    /// ends. `None`: it can have one.
+    pub(crate) fn barred_until(&self, client: u128, now: ClusterTime) -> Option<Option<ClusterTime>> {
+        let (State::HalfOpen { .. }, Some(fleet)) = (&self.state, self.controlled()) else {
+            return self.barred_until_8(client, now);
+        };
+        let until = self
+            .changed_at
+            .plus_ms(fleet.probe_order.as_ref()?.delay_ms(client));
+        (now < until).then_some(Some(until))
+    }
+
+    /// Follows a failed probe. Returns whether it was a spare one, which does not count.
+    pub(in crate::circuit) fn excuse_probe(&mut self, reporter: Reporter, rules: Rules<'_>) -> bool {
+        let period_ms = rules
+            .policy
+            .opening_ms(self.openings_in_a_row)
+            .unwrap_or(MAX_EXPIRY_MS);
+        let delay_ms = self.changed_at.ms_until(rules.now).saturating_add(period_ms);
+        let Some(fleet) = self.controlled_mut() else {
+            return self.excuse_probe_8(reporter, rules);
+        };
+        let order = fleet.probe_order.as_mut();
+        let Some(order) = order.filter(|order| order.spare_probes > 0 && order.delay_ms(reporter.id) > 0)
+        else {
+            return false;
+        };
+        order.spare_probes -= 1;
+        order.delays_ms.insert(reporter.id, delay_ms);
+        true
+    }
+
+    /// The controller's length for the open period that begins now, in milliseconds. If it does
+    /// not apply, the rest of the outage has the periods of the policy.
+    pub(in crate::circuit) fn next_short_period(&mut self, applies: bool) -> Option<u64> {
+        let fleet = self.controlled_mut()?;
+        let next_ms = fleet.probe_order.take().and_then(|order| order.next_period_ms);
+        fleet.period_ms = fleet
+            .period_ms
+            .filter(|_| applies)
+            .map(|last_ms| next_ms.unwrap_or(last_ms));
+        fleet.period_ms
+    }
+
+    /// Whether the controller has chosen the last open period.
+    pub(crate) fn has_short_period(&self) -> bool {
+        self.controlled().is_some_and(|fleet| fleet.period_ms.is_some())
+    }
+
+    /// Ends what belongs to the state that the circuit leaves.
+    pub(in crate::circuit) fn end_fleet_state(&mut self, closes: bool, now: ClusterTime) {
+        let revision = self.revision + 1;
+        match self.fleet_mut() {
+            Some(FleetState::Level8(fleet)) if closes => fleet.on_closed(),
+            Some(FleetState::Level8(fleet)) => fleet.on_outage(),
+            Some(FleetState::Controlled(fleet)) => {
+                if fleet.shed.is_some() {
+                    fleet.probe_order = None;
+                }
+                (fleet.wait, fleet.grace, fleet.shed, fleet.outage) = (None, None, None, None);
+                if closes {
+                    (fleet.period_ms, fleet.probe_order) = (None, None);
+                    // Clients forget a suspension with its generation, so each gets it again.
+                    for suspended in fleet.suspended.values_mut() {
+                        suspended.revision = revision;
+                        suspended.probe_at = suspended.probe_at.map(|at| at.max(now));
+                    }
+                }
+            }
+            None => {}
+        }
+    }
+}
+
+impl Observations {
+    /// Does nothing for a circuit that needs no controller.
+    pub(crate) fn add(
+        &mut self,
+        id: CircuitId,
+        circuit: &Circuit,
+        calls: Option<ReportedCalls>,
+        at: ClusterTime,
+    ) {
+        let Some(fleet) = circuit.controlled() else { return };
+        self.push(Observation {
+            circuit: id,
+            at,
+            generation: circuit.generation,
+            state: circuit.state_name(),
+            is_waiting: fleet.wait.is_some(),
+            is_shedding: fleet.shed.is_some(),
+            calls,
+        });
+    }
+}

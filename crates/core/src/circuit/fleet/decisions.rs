@@ -1,0 +1,95 @@
+//! Applies the [decisions](crate::controller::decision) of the controller to a circuit.
+
+use crate::circuit::rules::{MetRule, RuleEffect};
+use crate::circuit::{Circuit, Rules, State, Transition};
+use crate::controller::decision::{Action, Waiting};
+use crate::event::{DecidingRule, RuleKind};
+
+impl Circuit {
+    /// The wait that needs a decision.
+    pub(crate) fn waiting(&self, rules: Rules<'_>) -> Option<Waiting> {
+        let wait = self.current_wait()?;
+        let rule = match &wait.window_rule {
+            Some(met) => met.rule.clone(),
+            None => self.run_at_limit(self.adapted(rules))?.rule,
+        };
+        Some(Waiting {
+            rule,
+            began_at: wait.began_at,
+            ends_at: wait.ends_at,
+        })
+    }
+
+    /// Applies an action. One that does not fit the state has no effect.
+    pub(crate) fn decide(
+        &mut self,
+        action: &Action,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) -> Option<Transition> {
+        let rules = self.adapted(rules);
+        let is_closed = self.state == State::Closed;
+        let takes_order = !is_closed || (rules.level.exempts_from_stops() && self.has_trickle());
+        let fleet = self.controlled_mut()?;
+        match (action, is_closed) {
+            (
+                Action::Suspend {
+                    client,
+                    pause_ms,
+                    rule,
+                    ..
+                },
+                true,
+            ) => {
+                effect.get_or_insert_default().pause =
+                    self.suspend(*client, rule.clone(), Some(*pause_ms), rules);
+            }
+            (Action::Resume { client }, _) => drop(fleet.suspended.remove(client)),
+            (Action::Dismiss { rule }, true) => self.dismiss(*rule, rules),
+            (Action::Open { rule, period_ms }, true) => {
+                return self.open_by_decision(rule.as_ref(), *period_ms, rules, effect);
+            }
+            (Action::OrderProbes(order), _) if takes_order => fleet.probe_order = Some(order.clone()),
+            (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
+            (Action::EndShedding, true) => self.end_shedding(rules, effect),
+            _ => {}
+        }
+        None
+    }
+
+    fn dismiss(&mut self, judged: RuleKind, rules: Rules<'_>) {
+        if self
+            .waiting(rules)
+            .is_some_and(|waiting| waiting.rule.kind == judged)
+            && let Some(wait) = self.controlled_mut().and_then(|fleet| fleet.wait.take())
+            && wait.window_rule.is_some()
+        {
+            self.change_rule_state(|state| state.begin_window(rules.rule_set.window));
+        }
+    }
+
+    fn open_by_decision(
+        &mut self,
+        rule: Option<&DecidingRule>,
+        period_ms: Option<u64>,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) -> Option<Transition> {
+        self.controlled_mut()?.period_ms = period_ms;
+        let opened = match rule.cloned() {
+            Some(rule) => {
+                let met = MetRule {
+                    rule,
+                    reporters: Vec::new(),
+                    needs_worst: false,
+                };
+                Some(self.open_by(met, None, self.last_reason.clone().as_ref(), rules, effect))
+            }
+            None => self.open_after_wait(rules, effect),
+        };
+        if opened.is_none() {
+            self.controlled_mut()?.period_ms = None;
+        }
+        opened
+    }
+}

@@ -1,0 +1,195 @@
+//! The part of the state machine in the option `adaptive`. It stores what the controller admits,
+//! and ends that with its lease. While deciding clients report, `max_attempts` opens nothing here.
+//!
+//! Silence is no recovery: after the stop for an outage, only a success ends the incident. Until
+//! then, the end of the shedding only lets all calls pass.
+
+use super::{Controlled, FleetState};
+use crate::circuit::rule_input::RuleInput;
+use crate::circuit::rules::RuleEffect;
+use crate::circuit::{Circuit, Rules};
+use crate::controller::decision::Shed;
+use crate::event::EventSubkind;
+use crate::limits::{MAX_LEASE_MS, SESSION_IDLE_MS};
+use crate::status::condition::Signs;
+use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
+
+/// For this long after a success, in milliseconds, a `retry_after` means a quota and no outage.
+const QUOTA_MS: u64 = 2000;
+
+/// A change of the shedding that has an event.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SheddingChange {
+    pub(crate) subkind: EventSubkind,
+    pub(crate) shedding: Shedding,
+}
+
+impl SheddingChange {
+    fn end_of(shedding: Shedding) -> Self {
+        Self {
+            subkind: EventSubkind::SheddingEnded,
+            shedding: shedding.lifted(),
+        }
+    }
+}
+
+impl Circuit {
+    fn shed(&self) -> Option<&Shed> {
+        self.controlled()?.shed.as_deref().map(|(shed, _)| shed)
+    }
+
+    /// Also underneath a mode.
+    pub(crate) fn shedding(&self) -> Option<Shedding> {
+        match self.fleet()? {
+            FleetState::Controlled(fleet) => match &fleet.shed {
+                Some(shed) => Some(shed.0.shedding),
+                None => fleet.outage.as_deref().copied(),
+            },
+            FleetState::Level8(_) => self.shedding_8(),
+        }
+    }
+
+    /// Whether it admits only a trickle, also underneath a mode.
+    pub(crate) fn has_trickle(&self) -> bool {
+        match self.controlled() {
+            Some(_) => self.shed().is_some_and(|shed| shed.is_stopped),
+            None => self.shedding_8().is_some_and(|shedding| shedding.seems_stopped()),
+        }
+    }
+
+    /// The facts for its condition, without a ramp and without failures.
+    pub(crate) fn signs(&self) -> Signs {
+        let is_limited = self.shedding().is_some();
+        let awaits_success = || self.controlled().is_some_and(|fleet| fleet.outage.is_some());
+        Signs {
+            mode: self.mode(),
+            state: self.shown_name(),
+            is_stopped: is_limited && (self.has_trickle() || awaits_success()),
+            is_limited,
+            is_failing: false,
+        }
+    }
+
+    /// Also underneath a mode.
+    pub(crate) fn running_limit(&self) -> Option<RunningLimit> {
+        self.shed()?.limit
+    }
+
+    /// Sets [`Rules::adapts`].
+    pub(in crate::circuit) fn adapted<'a>(&self, rules: Rules<'a>) -> Rules<'a> {
+        let reported_at = self.controlled().and_then(|fleet| fleet.adaptive_at);
+        let is_used = reported_at.is_some_and(|at| rules.now < at.plus_ms(SESSION_IDLE_MS));
+        Rules {
+            adapts: rules.policy.adaptive && is_used,
+            ..rules
+        }
+    }
+
+    /// Follows any item, also a late one. Returns the end of the shedding if the policy is no
+    /// longer adaptive, or if the incident has only waited for this success.
+    pub(in crate::circuit) fn follow_adaptive(
+        &mut self,
+        input: &RuleInput<'_>,
+        is_late: bool,
+        rules: Rules<'_>,
+    ) -> Option<SheddingChange> {
+        let Some(fleet) = self.controlled_mut() else {
+            return self.count_demand(input, rules);
+        };
+        if !rules.policy.adaptive {
+            fleet.adaptive_at = None;
+            return self.take_shed();
+        }
+        if input.reporter.decides {
+            fleet.adaptive_at = Some(rules.now);
+        }
+        let has_success = !is_late && input.ended().summary.successes > 0;
+        let outage = fleet.outage.take_if(|_| has_success)?;
+        fleet.shed.is_none().then(|| SheddingChange::end_of(*outage))
+    }
+
+    /// Whether a `retry_after` is left to the controller, because other calls succeed.
+    pub(in crate::circuit) fn has_quota(&self, input: &RuleInput<'_>, rules: Rules<'_>) -> bool {
+        rules.adapts
+            && self
+                .controlled()
+                .is_some_and(|fleet| fleet.has_others(input.reporter, rules.now))
+            && self
+                .last_success_at
+                .get()
+                .is_some_and(|at| rules.now < at.plus_ms(QUOTA_MS))
+    }
+
+    /// Applies [`Action::Shed`](crate::controller::decision::Action::Shed). Most changes have no event.
+    pub(in crate::circuit) fn set_shed(
+        &mut self,
+        shed: Shed,
+        lease_ms: u64,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) {
+        let was_stopped = self.shed().is_some_and(|before| before.is_stopped);
+        let (before, mut shed) = (self.shedding(), shed.bounded());
+        let Some(fleet) = self.controlled_mut().filter(|_| rules.policy.adaptive) else {
+            return self.end_shedding(rules, effect);
+        };
+        shed.shedding.since = before.map_or(rules.now, |before| before.since);
+        fleet.shed = Some(Box::new((shed, rules.now.plus_ms(lease_ms.min(MAX_LEASE_MS)))));
+        if !shed.is_stopped {
+            fleet.probe_order = None;
+        }
+        let stops = shed.is_stopped && !was_stopped;
+        if shed.shedding.cause != SheddingCause::Outage {
+            fleet.outage = None;
+        } else if stops && rules.level.outages_await_success() {
+            fleet.outage = Some(Box::new(shed.shedding.lifted()));
+        }
+        if stops {
+            fleet.suspended.clear();
+            self.generation += 1;
+        }
+        let subkind = match before {
+            None => EventSubkind::SheddingStarted,
+            Some(before) if stops || before.cause != shed.shedding.cause => EventSubkind::SheddingChanged,
+            Some(_) => return,
+        };
+        let effect = effect.get_or_insert_default();
+        effect.shedding = Some(SheddingChange {
+            subkind,
+            shedding: shed.shedding,
+        });
+        effect.reason.clone_from(&self.last_reason);
+    }
+
+    /// Applies [`Action::EndShedding`](crate::controller::decision::Action::EndShedding).
+    pub(in crate::circuit) fn end_shedding(
+        &mut self,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) {
+        let awaits_success = |fleet: &&mut Controlled| fleet.outage.is_some() && rules.policy.adaptive;
+        if let Some(fleet) = self.controlled_mut().filter(awaits_success) {
+            (fleet.shed, fleet.probe_order) = (None, None);
+        } else if let Some(ended) = self.take_shed() {
+            effect.get_or_insert_default().shedding = Some(ended);
+        }
+    }
+
+    fn take_shed(&mut self) -> Option<SheddingChange> {
+        let fleet = self.controlled_mut()?;
+        let (shed, outage) = (fleet.shed.take(), fleet.outage.take());
+        let ended = shed
+            .map(|shed| shed.0.shedding)
+            .or(outage.map(|outage| *outage))?;
+        fleet.probe_order = None;
+        Some(SheddingChange::end_of(ended))
+    }
+
+    /// Ends a shedding that no decision has renewed.
+    pub(in crate::circuit) fn end_lease(&mut self, rules: Rules<'_>, effect: &mut Option<Box<RuleEffect>>) {
+        let shed = self.controlled().and_then(|fleet| fleet.shed.as_deref());
+        if shed.is_some_and(|(_, ends_at)| *ends_at <= rules.now) {
+            self.end_shedding(rules, effect);
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The interface of the controller (`brama-control`). The machine gives it an [`observation`] of
+//! each report, and applies each [`decision`] that the leader proposes.
+
+pub mod decision;
+pub mod observation;

@@ -1,0 +1,160 @@
+//! The decisions of the controller, which the leader proposes as
+//! [`Command::Decide`](crate::Command::Decide).
+//!
+//! The state machine computes what a user can predict from a policy. The controller, which is the
+//! crate `brama-control`, makes the judgements about a fleet. A decision carries values and no
+//! formula, so the controller can change without a feature level.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::event::{DecidingRule, RuleKind};
+use crate::policy::deployment::ReleaseChoice;
+use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding};
+use crate::types::ids::CircuitId;
+use crate::types::time::ClusterTime;
+
+/// The most clients that a circuit suspends, and that a [`ProbeOrder`] names.
+pub const MAX_CLIENTS: usize = 4096;
+
+/// One decision. It has no effect if the circuit has another generation.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Decision {
+    /// The circuit.
+    pub circuit: CircuitId,
+    /// The generation that the controller has judged.
+    pub generation: u64,
+    /// What happens.
+    pub action: Action,
+}
+
+impl Decision {
+    /// Whether the client with this session rejects its calls afterwards.
+    pub fn stops(&self, session: u128) -> bool {
+        match self.action {
+            Action::Suspend { client, .. } => client == session,
+            Action::Open { .. } => true,
+            Action::Shed { shed, .. } => shed.is_stopped,
+            _ => false,
+        }
+    }
+}
+
+/// What a [`Decision`] does. A client is known by its session, and durations are milliseconds.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Action {
+    /// Suspends a client of a closed circuit, or begins its next pause.
+    Suspend {
+        /// The client.
+        client: u128,
+        /// The time until its next probe.
+        pause_ms: u64,
+        /// The rule that its own calls have met.
+        rule: DecidingRule,
+        /// The reason of its last failure.
+        reason: Option<Arc<str>>,
+    },
+    /// Ends the suspension of a client.
+    Resume {
+        /// The client.
+        client: u128,
+    },
+    /// Ends a wait, and keeps the circuit closed. If the rule looks at the window, that begins
+    /// again.
+    Dismiss {
+        /// The rule that was judged. The wait for another one continues.
+        rule: RuleKind,
+    },
+    /// Opens a closed circuit.
+    Open {
+        /// `None`: the rule of the wait. If a success has ended the wait, nothing happens.
+        rule: Option<DecidingRule>,
+        /// The open period, unless a layer of the policy sets one. `None`: that of the policy.
+        period_ms: Option<u64>,
+    },
+    /// Says who probes in the next half-open state, or in the current one.
+    ///
+    /// From feature level 10 on, it also applies during a stop: the clients that it names are
+    /// exempt from the share of the trickle.
+    OrderProbes(ProbeOrder),
+    /// Sets what a closed, adaptive circuit admits.
+    Shed {
+        /// What it admits. The circuit stores it [bounded](Shed::bounded).
+        shed: Shed,
+        /// The shedding ends after this time, unless another decision renews it. At most
+        /// [`MAX_LEASE_MS`](crate::limits::MAX_LEASE_MS) apply.
+        lease_ms: u64,
+    },
+    /// Ends the shedding. Its incident ends too, unless that of an outage has had no success yet.
+    EndShedding,
+    /// Lets the policy of the code follow the processes that run. It needs no controller.
+    FollowRelease(ReleaseChoice),
+}
+
+/// What an adaptive circuit admits.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Shed {
+    /// The share and its cause. A shedding that lasts keeps its start.
+    pub shedding: Shedding,
+    /// Only with a share below 1.
+    pub limit: Option<RunningLimit>,
+    /// The calls a second for which both are meant. Another controller continues from it.
+    pub rate: f64,
+    /// Whether only a trickle passes. When that begins, the generation rises and all suspensions
+    /// end, so that the calls in flight are late.
+    pub is_stopped: bool,
+}
+
+impl Shed {
+    /// The nearest decision that clients can obey. A limit that makes no sense is left out, so
+    /// that the share applies.
+    ///
+    /// A command has the decisions for many circuits. So one bad number must not have it refused.
+    #[must_use]
+    pub fn bounded(mut self) -> Self {
+        self.shedding.share_ppm = self.shedding.share_ppm.clamp(1, ALL_CALLS);
+        let limit = self.limit.filter(|_| self.shedding.rejects_calls());
+        self.limit = limit.and_then(RunningLimit::bounded);
+        if !(0.0..f64::INFINITY).contains(&self.rate) {
+            self.rate = 0.0;
+        }
+        self
+    }
+}
+
+/// When each client can get a permit. Callers of the plain API always can.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ProbeOrder {
+    /// For at most [`MAX_CLIENTS`] clients: the milliseconds from the start of the half-open state.
+    pub delays_ms: BTreeMap<u128, u64>,
+    /// The delay of all other clients.
+    pub default_delay_ms: u64,
+    /// How many failed probes of delayed clients do not count. Such a client then waits for an
+    /// open period.
+    pub spare_probes: u32,
+    /// The open period after a failed probe, if the controller has chosen the last one.
+    pub next_period_ms: Option<u64>,
+}
+
+impl ProbeOrder {
+    /// The delay of a client, in milliseconds.
+    pub fn delay_ms(&self, client: u128) -> u64 {
+        self.delays_ms
+            .get(&client)
+            .copied()
+            .unwrap_or(self.default_delay_ms)
+    }
+}
+
+/// A rule is met, and the closed circuit waits for a decision.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Waiting {
+    /// The rule. One of the window comes before a run of failures, because no success undoes it.
+    pub rule: DecidingRule,
+    /// When a rule was first met.
+    pub began_at: ClusterTime,
+    /// When the circuit opens without a decision.
+    pub ends_at: ClusterTime,
+}

@@ -1,0 +1,116 @@
+//! What the controller learns from applied entries.
+//!
+//! Events do not say which client has reported, so the machine also keeps its last observations.
+//! They are in no snapshot and no hash, and a reader that falls behind loses the oldest.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::policy::Window;
+use crate::report::{Load, Sample, Summary};
+use crate::status::state::StateName;
+use crate::types::ids::{CircuitId, Name};
+use crate::types::time::ClusterTime;
+
+/// The observations that a machine keeps. They take about 6 MiB.
+const MAX_OBSERVATIONS: usize = 16_384;
+
+/// A circuit with deciding clients, after a report item or another change.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// The circuit.
+    pub circuit: CircuitId,
+    /// The time of the log entry.
+    pub at: ClusterTime,
+    /// The generation of the circuit.
+    pub generation: u64,
+    /// The state that it has by its policy.
+    pub state: StateName,
+    /// Whether it waits for a decision.
+    pub is_waiting: bool,
+    /// Whether it sheds calls. Most changes of what it admits have no event.
+    pub is_shedding: bool,
+    /// `None`: the change is no report.
+    pub calls: Option<ReportedCalls>,
+}
+
+/// The calls of a report item. Failures of ignored classes are ignored outcomes here.
+#[derive(Clone, Debug)]
+pub struct ReportedCalls {
+    /// The session of the deciding client. `None`: a caller of the plain API.
+    pub client: Option<u128>,
+    /// Whether they count only in the totals. Most clients report their own probes like this.
+    pub is_late: bool,
+    /// Whether the client is suspended after them.
+    pub is_suspended: bool,
+    /// Whether the call had a permit.
+    pub is_probe: bool,
+    /// The successes and failures that have ended, and the calls that were slow, ignored or
+    /// rejected.
+    pub summary: Summary,
+    /// The successes and failures that count for the fleet's run. `None`: all of them.
+    pub picked: Option<Sample>,
+    /// The class of the failures, if it has a rule of its own.
+    pub class: Option<Name>,
+    /// How many such failures in a row meet their rule. [`u64::MAX`]: the rule is off.
+    pub limit: u64,
+    /// The reason of the last failure.
+    pub reason: Option<Arc<str>>,
+    /// The window of the policy, if it has a rate.
+    pub window: Option<Window>,
+    /// The option `window_per_client`.
+    pub window_per_client: bool,
+    /// Only with the option `adaptive`.
+    pub adaptive: Option<AdaptiveCalls>,
+}
+
+/// What a report item says about the capacity of the dependency.
+#[derive(Clone, Copy, Debug)]
+pub struct AdaptiveCalls {
+    /// `None`: the client is older than 0.9.0, or does not decide. The values are only its claim.
+    pub load: Option<Load>,
+    /// The calls for which a picked one stands. At least 1.
+    pub calls_per_pick: f64,
+    /// The failures of the classes `timeout` and `504`.
+    pub timeouts: u64,
+    /// The failures with which the dependency has asked for fewer calls.
+    pub throttled: u64,
+    /// The failures with which the dependency has answered a wrong request, such as a 404.
+    pub invalid: u64,
+    /// The option `slow_call_duration`, in milliseconds. 0: off.
+    pub slow_ms: u64,
+}
+
+/// The last observations, each with a position that only rises.
+#[derive(Debug, Default)]
+pub struct Observations {
+    kept: VecDeque<Observation>,
+    end: u64,
+}
+
+impl Observations {
+    /// The position of the next observation.
+    pub fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// The kept observations from a position on.
+    pub fn since(&self, position: u64) -> impl Iterator<Item = &Observation> {
+        let new = self.end.saturating_sub(position).min(self.kept.len() as u64);
+        self.kept.range(self.kept.len() - new as usize..)
+    }
+
+    /// Continues the positions of a machine that a snapshot has replaced.
+    pub(crate) fn continue_from(&mut self, replaced: &Self) {
+        self.end += replaced.end;
+    }
+
+    /// Drops the oldest observation if there is no room.
+    pub(crate) fn push(&mut self, observation: Observation) {
+        if self.kept.len() == MAX_OBSERVATIONS {
+            self.kept.pop_front();
+        }
+        self.end += 1;
+        self.kept.push_back(observation);
+    }
+}

@@ -1,0 +1,96 @@
+//! Incidents: the time from the first opening of a circuit until it closes or is removed.
+//! The shedding of an adaptive circuit is an incident, too.
+//!
+//! An incident follows the state that a circuit has by its policy, also underneath a mode.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::event::{DecidingRule, RuleKind};
+use crate::status::shedding::Shedding;
+use crate::types::time::ClusterTime;
+
+/// An incident, as statuses and events have it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Incident {
+    /// The revision of the event that began it.
+    pub id: u64,
+    /// The time of that event.
+    pub started_at: ClusterTime,
+    /// `None`: it lasts.
+    pub ended_at: Option<ClusterTime>,
+    /// What opened the circuit.
+    pub trigger: Trigger,
+    /// The reason of the failure or of the command that opened the circuit.
+    pub reason: Option<Arc<str>>,
+    /// The failed calls that opened the circuit, and those that were reported since.
+    pub failures: u64,
+    /// The rejected calls that were reported since the start.
+    pub rejected: u64,
+}
+
+/// What began an incident.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Trigger {
+    /// A rule of the policy.
+    Rule(DecidingRule),
+    /// A manual command.
+    Manual,
+    /// The circuit opened below feature level 7. The incident begins with its next opening.
+    Unknown,
+    /// The circuit has begun to shed calls like this.
+    Shedding(Shedding),
+}
+
+impl Trigger {
+    /// The name of the rule, `manual`, `unknown` or `adaptive`.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Rule(rule) => rule.kind.name(),
+            Self::Manual => "manual",
+            Self::Unknown => "unknown",
+            Self::Shedding(_) => "adaptive",
+        }
+    }
+
+    /// The rule, if one opened the circuit.
+    pub fn rule(&self) -> Option<&DecidingRule> {
+        match self {
+            Self::Rule(rule) => Some(rule),
+            Self::Manual | Self::Unknown | Self::Shedding(_) => None,
+        }
+    }
+
+    /// The number of failed calls that the rule has counted.
+    pub(crate) fn failures(&self) -> u64 {
+        self.rule().map_or(0, |rule| match rule.kind {
+            RuleKind::ClassAttempts | RuleKind::MaxAttempts | RuleKind::FailureCount => rule.figure as u64,
+            RuleKind::FailureRate => (rule.figure * rule.calls as f64).round() as u64,
+            RuleKind::RetryAfter => 1,
+            RuleKind::SlowCallRate => 0,
+        })
+    }
+}
+
+impl Incident {
+    /// See [`Event::cost_bytes`](crate::event::Event::cost_bytes).
+    pub(crate) fn cost_bytes(&self) -> usize {
+        let class = self.trigger.rule().and_then(|rule| rule.class.as_ref());
+        96 + class.map_or(0, |class| class.len()) + self.reason.as_ref().map_or(0, |reason| reason.len())
+    }
+}
+
+/// An incident that lasts. Its counts follow from the totals of its circuit, so reports do not
+/// change it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OngoingIncident {
+    pub(crate) at_start: Incident,
+    /// The totals of the circuit at the start.
+    pub(crate) failures_before: u64,
+    pub(crate) rejected_before: u64,
+    /// The ids of the webhooks that have got its start, and no longer select its circuit.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(crate) webhooks: Vec<u64>,
+}

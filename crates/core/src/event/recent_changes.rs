@@ -1,0 +1,95 @@
+//! The newest changes that people made, apart from the events of traffic.
+//!
+//! One large report can push a manual command out of the event log before any reader has seen it.
+//! So a node also keeps such events here, for its audit. They are in no snapshot and in no hash.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, Vector};
+
+use crate::event::{Cause, Event, EventKind, EventSubkind};
+use crate::types::ids::CircuitName;
+
+/// See [`Event::cost_bytes`]. Enough for about 20,000 events.
+const MAX_BYTES: u64 = 8 * 1024 * 1024;
+/// The names of unregistered circuits have a limit of their own, so that other changes do not push
+/// them out. It is enough for 100,000 names of 30 bytes.
+const MAX_NAME_BYTES: usize = 16 * 1024 * 1024;
+/// The memory for a name, beside its text.
+const NAME_OVERHEAD_BYTES: usize = 128;
+
+/// Ordered by revision. Its clone is O(1).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentChanges {
+    events: Vector<Arc<Event>>,
+    bytes: u64,
+    /// The revision of the last unregistration of each name.
+    unregistered: OrdMap<CircuitName, u64>,
+    /// The unregistrations, the oldest first.
+    names: Vector<(CircuitName, u64)>,
+    name_bytes: usize,
+}
+
+impl RecentChanges {
+    #[cold]
+    pub(crate) fn push(&mut self, event: &Event) {
+        self.bytes += event.cost_bytes();
+        self.events.push_back(Arc::new(event.clone()));
+        if let (EventKind::ConnectionUnregistered, Some(name)) = (event.kind, &event.name) {
+            self.push_unregistered(name, event.revision);
+        }
+        while self.bytes > MAX_BYTES
+            && let Some(oldest) = self.events.pop_front()
+        {
+            self.bytes -= oldest.cost_bytes();
+        }
+    }
+
+    fn push_unregistered(&mut self, name: &CircuitName, revision: u64) {
+        let cost = |name: &CircuitName| {
+            NAME_OVERHEAD_BYTES + name.identifier.len() + name.scope.as_deref().map_or(0, str::len)
+        };
+        self.name_bytes += cost(name);
+        self.names.push_back((name.clone(), revision));
+        self.unregistered.insert(name.clone(), revision);
+        while self.name_bytes > MAX_NAME_BYTES
+            && let Some((oldest, revision)) = self.names.pop_front()
+        {
+            self.name_bytes -= cost(&oldest);
+            if self.unregistered_at(&oldest) == Some(revision) {
+                self.unregistered.remove(&oldest);
+            }
+        }
+    }
+
+    pub(crate) fn unregistered_at(&self, name: &CircuitName) -> Option<u64> {
+        self.unregistered.get(name).copied()
+    }
+
+    pub(crate) fn after(&self, revision: u64, max: usize) -> Vec<Arc<Event>> {
+        let found = self
+            .events
+            .binary_search_by_key(&revision, |event| event.revision);
+        let first = found.map_or_else(|next| next, |same| same + 1);
+        (first..)
+            .map_while(|i| self.events.get(i).cloned())
+            .take(max)
+            .collect()
+    }
+}
+
+impl Event {
+    /// Whether the event is a manual command, or a change of a mode, a policy, rights or members.
+    #[inline]
+    pub fn is_audited(&self) -> bool {
+        match (self.kind, self.subkind) {
+            // Services can change metadata at any rate.
+            (EventKind::Configured, None) => !self
+                .details
+                .as_ref()
+                .is_some_and(|details| details.by_registration && !details.audited),
+            (_, Some(EventSubkind::ModeChanged | EventSubkind::EntryChanged)) => true,
+            _ => self.cause == Cause::Manual || self.name.is_none(),
+        }
+    }
+}

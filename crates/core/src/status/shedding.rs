@@ -1,0 +1,129 @@
+//! Shedding: with the option `adaptive`, a closed circuit admits only a share of the calls, or
+//! limits those that run.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::limits::MAX_CALL_MS;
+use crate::types::named_enum::named_enum;
+use crate::types::time::ClusterTime;
+
+/// The share of all calls, in millionths.
+pub const ALL_CALLS: u32 = 1_000_000;
+/// After how many milliseconds a rejected call can be tried again, unless the fleet is stopped.
+pub const RETRY_AFTER_MS: u64 = 100;
+/// That time during a stop is `min(FIRST + age / 4, LONGEST)`, like the pauses of the trickle.
+const FIRST_STOP_RETRY_MS: u64 = 1000;
+const LONGEST_STOP_RETRY_MS: u64 = 5000;
+/// With `adaptive`, a client that decides alone probes at least this often, in milliseconds.
+pub const MAX_PAUSE_MS: u64 = 3000;
+
+/// What an adaptive circuit admits, and why.
+///
+/// It lasts from the first reduction until the circuit has admitted all calls for some seconds. So
+/// the share can be [`ALL_CALLS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shedding {
+    /// The share of the calls that clients admit, in millionths. At least 1.
+    pub share_ppm: u32,
+    /// Why the share was last reduced.
+    pub cause: SheddingCause,
+    /// The time of the first reduction.
+    pub since: ClusterTime,
+    /// The calls a second that the dependency answered when it was last overloaded.
+    pub capacity: Option<u64>,
+}
+
+impl Shedding {
+    /// The share of the calls that clients admit: more than 0, and at most 1.
+    pub fn share(&self) -> f64 {
+        f64::from(self.share_ppm) / f64::from(ALL_CALLS)
+    }
+
+    /// Whether the share is below 1.
+    pub fn rejects_calls(&self) -> bool {
+        self.share_ppm < ALL_CALLS
+    }
+
+    /// Whether it stops the fleet, for a reader that has only this value. It also takes the first
+    /// moments of a recovery for a stop.
+    pub fn seems_stopped(&self) -> bool {
+        self.cause == SheddingCause::Outage && self.rejects_calls()
+    }
+
+    /// The same shedding with all calls admitted.
+    pub(crate) fn lifted(self) -> Self {
+        Self {
+            share_ppm: ALL_CALLS,
+            ..self
+        }
+    }
+
+    /// The time between two calls of a stop's trickle, in milliseconds. Most are shorter.
+    pub(crate) fn stop_retry_after_ms(&self, now: ClusterTime) -> u64 {
+        (FIRST_STOP_RETRY_MS + self.since.ms_until(now) / 4).min(LONGEST_STOP_RETRY_MS)
+    }
+}
+
+/// What a caller learns whose call a shedding rejects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rejection {
+    /// Whether the fleet is stopped, so that only a trickle passes.
+    pub is_down: bool,
+    /// After how many milliseconds to try again.
+    pub retry_after_ms: u64,
+    /// The reason of the last failure, if that belongs to the incident.
+    pub reason: Option<Arc<str>>,
+}
+
+/// What each client of a shedding circuit obeys in place of the share. Clients before 0.9.0 do not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RunningLimit {
+    /// The calls that one client may run at a time. A fraction is the probability of one more.
+    pub running: f64,
+    /// The calls that one client may begin in a second. 0: any number.
+    pub rate: f64,
+    /// The share of its calls that a client checks at all. It rejects the others.
+    pub share: f64,
+    /// After this time, in milliseconds, a call that has not ended gives its place back.
+    pub max_call_ms: u64,
+    /// About how many calls the whole fleet runs at this limit.
+    pub total: f64,
+}
+
+impl RunningLimit {
+    /// `None`: a number is negative or not finite, or no call would pass.
+    pub(crate) fn bounded(self) -> Option<Self> {
+        let numbers = [self.running, self.rate, self.share, self.total];
+        let are_valid = numbers.iter().all(|number| (0.0..f64::INFINITY).contains(number));
+        (are_valid && self.share > 0.0).then_some(Self {
+            share: self.share.min(1.0),
+            max_call_ms: self.max_call_ms.clamp(1, MAX_CALL_MS),
+            ..self
+        })
+    }
+}
+
+named_enum! {
+    /// Why a circuit sheds calls.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum SheddingCause {
+        /// Almost all calls fail.
+        Outage = "outage",
+        /// The dependency answers fewer calls than it gets.
+        Overload = "overload",
+    }
+}
+
+impl SheddingCause {
+    /// The cause in words, for rejected callers and for people.
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::Outage => "the dependency has failed almost all calls",
+            Self::Overload => "the dependency is overloaded",
+        }
+    }
+}

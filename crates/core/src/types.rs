@@ -1,0 +1,10 @@
+//! The small values that all parts use: names, ids, times, metadata and callers.
+
+pub(crate) mod caller;
+pub mod idempotency_key;
+pub mod ids;
+pub mod metadata;
+pub(crate) mod named_enum;
+pub(crate) mod shared_metadata;
+pub mod text;
+pub mod time;
