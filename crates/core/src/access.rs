@@ -4,7 +4,10 @@
 //! machine itself checks no rights: a command in the log was allowed when the leader ordered it.
 //! Only [`Rights::max_circuits`] depends on the order of commands, so the state machine checks it.
 
+use std::num::NonZeroU64;
+
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::selector::Pattern;
 use crate::types::ids::Name;
@@ -194,6 +197,33 @@ impl Tokens {
     pub(crate) fn remove_expired(&mut self, now: ClusterTime) {
         self.sorted
             .retain(|token| token.rights.expires_at.is_none_or(|end| now < end));
+    }
+}
+
+/// Identifies a token on all nodes. A later token with the same name has another id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct TokenId(NonZeroU64);
+
+impl TokenId {
+    /// The id of a token. Nodes of all versions must compute the same one.
+    pub fn of(token: &Token) -> Self {
+        let mut hash = Xxh3::new();
+        hash.update(&token.created_at.as_micros().to_le_bytes());
+        hash.update(token.name.as_bytes());
+        if let Credential::Secret(secret) = &token.credential {
+            hash.update(secret);
+        }
+        Self(NonZeroU64::new(hash.digest()).unwrap_or(NonZeroU64::MIN))
+    }
+
+    /// The number by which nodes send an id. 0: there is no token.
+    pub fn to_wire(id: Option<Self>) -> u64 {
+        id.map_or(0, |id| id.0.get())
+    }
+
+    /// The inverse of [`TokenId::to_wire`].
+    pub fn from_wire(number: u64) -> Option<Self> {
+        NonZeroU64::new(number).map(Self)
     }
 }
 

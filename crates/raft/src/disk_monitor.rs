@@ -21,12 +21,13 @@ use tokio::task::JoinHandle;
 use crate::consensus::leader::LeaderWatch;
 use crate::consistency::quarantine::Quarantine;
 use crate::context::NodeContext;
-use crate::environment::{BoxFuture, Environment, Unfinished};
+use crate::environment::BoxFuture;
 use crate::membership::changes::ClusterAdmin;
 use crate::status::DiskState;
 use crate::storage::free_space;
 use crate::storage::log_store::LogHandle;
-use crate::types::RaftHandle;
+use crate::storage::state_store::RaftHandle;
+use crate::storage::threads::{Threads, Unfinished};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Pause before the other nodes are asked again.
@@ -131,7 +132,7 @@ struct FreeSpaceProbe {
     min_free: u64,
     free: Option<u64>,
     is_low: bool,
-    environment: Arc<dyn Environment>,
+    threads: Arc<dyn Threads>,
     pending: Option<BoxFuture<Result<std::io::Result<u64>, Unfinished>>>,
 }
 
@@ -142,15 +143,14 @@ impl FreeSpaceProbe {
             min_free: node.options.min_free_bytes,
             free: None,
             is_low: false,
-            environment: node.options.environment.clone(),
+            threads: node.options.threads(),
             pending: None,
         }
     }
 
     async fn update(&mut self) {
-        let (folder, environment) = (self.folder.clone(), &self.environment);
-        let request =
-            || Box::pin(environment.blocking(move || free_space::available(&folder))) as BoxFuture<_>;
+        let (folder, threads) = (self.folder.clone(), &self.threads);
+        let request = || Box::pin(threads.blocking(move || free_space::available(&folder))) as BoxFuture<_>;
         // Only one request at a time, in case the file system does not respond.
         let pending = self.pending.get_or_insert_with(request);
         let Ok(response) = tokio::time::timeout(CHECK_EVERY, pending).await else {

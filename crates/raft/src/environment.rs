@@ -18,7 +18,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::server::{Connected, TcpIncoming};
 use tonic::transport::{Channel, Endpoint};
 
@@ -26,6 +26,7 @@ use brama_tls::Identity;
 
 pub use self::secure::SecureSystem;
 pub use crate::storage::log_store::{LogWriter, WriteGroup};
+use crate::storage::threads::{SystemThreads, Threads};
 
 /// The first bytes of an HTTP/2 connection.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -73,19 +74,30 @@ pub trait Environment: Send + Sync + 'static {
     }
 }
 
+/// An environment, as storage sees it.
+pub(crate) struct ThreadsOf(pub(crate) Arc<dyn Environment>);
+
+impl Threads for ThreadsOf {
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        self.0.spawn_blocking(work);
+    }
+
+    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
+        self.0.spawn_log_writer(writer)
+    }
+}
+
 /// The threads and TCP connections of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct System;
 
 impl Environment for System {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        // The work itself reports its result.
-        drop(tokio::task::spawn_blocking(work));
+        SystemThreads.spawn_blocking(work);
     }
 
     fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
-        let thread = std::thread::Builder::new().name("log-writer".into());
-        thread.spawn(|| writer.run()).map(Some)
+        SystemThreads.spawn_log_writer(writer)
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
@@ -139,30 +151,6 @@ async fn accept_http2(
         _permit: Some(permit),
     }))
 }
-
-impl dyn Environment {
-    /// Starts work that may block. The future returns its result.
-    pub(crate) fn blocking<T, W>(
-        &self,
-        work: W,
-    ) -> impl Future<Output = Result<T, Unfinished>> + Send + use<T, W>
-    where
-        T: Send + 'static,
-        W: FnOnce() -> T + Send + 'static,
-    {
-        let (done, outcome) = oneshot::channel();
-        self.spawn_blocking(Box::new(move || {
-            // The caller may have given up.
-            let _ = done.send(work());
-        }));
-        async move { outcome.await.map_err(|_| Unfinished) }
-    }
-}
-
-/// The work panicked, or the process is ending.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("work on another thread has panicked, or the process is ending")]
-pub(crate) struct Unfinished;
 
 /// A connection from another node.
 pub struct PeerStream {

@@ -36,13 +36,13 @@ mod supervision;
 mod time;
 pub mod types;
 
+pub use brama_core::access::TokenId;
 pub use consensus::lag::Lag;
 pub use consensus::progress::Stall;
-pub use consensus::token_check::TokenId;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
 pub use membership::old_members::{running_members, serving_majority};
 pub use network::history_service::{HistoryHandler, HistoryStream};
-pub use options::{Options, Origin, TimeSource, Timing};
+pub use options::{Options, Origin, Timing};
 pub use replica::Replica;
 pub use stats::{NodeStats, SnapshotStats};
 /// Names of earlier versions.
@@ -54,3 +54,4 @@ pub use storage::data_dir::{
 };
 pub use storage::log_store::errors::LogError;
 pub use storage::state_store::SnapshotFileError;
+pub use time::cluster_clock::TimeSource;

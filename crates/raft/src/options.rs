@@ -9,8 +9,10 @@ use openraft::SnapshotPolicy;
 use brama_core::FeatureLevel;
 use brama_core::command::Bootstrap;
 
-use crate::environment::Environment;
+use crate::environment::{Environment, ThreadsOf};
 use crate::errors::StartError;
+use crate::storage::threads::Threads;
+use crate::time::cluster_clock::TimeSource;
 
 /// The options of a replica.
 #[derive(Clone)]
@@ -144,14 +146,6 @@ impl Times {
     }
 }
 
-/// The clocks of a machine. Tests replace them.
-pub trait TimeSource: Send + Sync + 'static {
-    /// Time since a fixed moment of this process. Never goes back, and never jumps.
-    fn monotonic(&self) -> Duration;
-    /// Time since the Unix epoch. May jump.
-    fn wall(&self) -> Duration;
-}
-
 /// The configuration of openraft.
 ///
 /// An openraft follower first waits until its leader's lease has expired, which takes openraft's
@@ -191,4 +185,11 @@ pub(crate) fn raft_config(options: &Options) -> Result<openraft::Config, StartEr
     config
         .validate()
         .map_err(|error| StartError::Options(error.to_string()))
+}
+
+impl Options {
+    /// The threads of its environment.
+    pub(crate) fn threads(&self) -> Arc<dyn Threads> {
+        Arc::new(ThreadsOf(self.environment.clone()))
+    }
 }

@@ -28,7 +28,6 @@ use crate::consensus::leader::LeaderWatch;
 use crate::consensus::liveness::LastResponse;
 use crate::consensus::proposer::Proposer;
 use crate::consensus::quorum::Quorum;
-use crate::consensus::token_check::TokenId;
 use crate::consistency::checker::ConsistencyChecker;
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError, ReadError, StartError};
@@ -41,10 +40,10 @@ use crate::status::{Agreement, Applied, ClusterStatus, DiskState, Leadership, Me
 use crate::storage::data_dir::DataDirHandle;
 use crate::storage::log_store::LogHandle;
 use crate::storage::log_store::errors::LogError;
-use crate::storage::state_store::{MembershipStatus, SharedState};
+use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
 use crate::supervision::Supervisor;
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::RaftHandle;
+use brama_core::access::TokenId;
 
 /// How long a completed membership change may take to reach this node.
 const CHANGE_VISIBLE_WITHIN: Duration = Duration::from_secs(2);

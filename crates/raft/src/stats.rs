@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 
 use crate::consensus::replication_lag::ReplicationLag;
 use crate::histogram::{BYTES, Distribution, Histogram, LONG_MICROS, NUMBERS, SHORT_MICROS};
-use crate::network::forwarder::ForwardError;
 
 /// Counted since this process started the replica, unless a field says "now".
 #[derive(Clone, Debug)]
@@ -156,70 +155,5 @@ impl LeaderStats {
     /// How long this node has led. `None` if it does not lead.
     pub(crate) fn leading_for(&self) -> Option<Duration> {
         self.leading_since.lock().map(|since| since.elapsed())
-    }
-}
-
-/// Kinds of forwarded requests, as the metrics name them.
-const REQUESTS: [&str; 2] = ["command", "read_index"];
-pub(crate) const COMMAND: usize = 0;
-pub(crate) const READ_INDEX: usize = 1;
-
-/// Their results, as the metrics name them. `answered`: the leader applied the request, whatever
-/// the reply is. `abandoned`: the deadline of the caller passed first.
-const RESULTS: [&str; 5] = ["answered", "not_leader", "refused", "unknown", "abandoned"];
-const ABANDONED: usize = 4;
-
-/// Counts the requests that this node forwards to the leader.
-#[derive(Debug, Default)]
-pub(crate) struct ForwardCounters {
-    counts: [[AtomicU64; RESULTS.len()]; REQUESTS.len()],
-}
-
-impl ForwardCounters {
-    /// Begins to count `number` requests. Those without a result when the guard is dropped count as
-    /// abandoned.
-    pub(crate) fn begin(&self, request: usize, number: usize) -> ForwardGuard<'_> {
-        ForwardGuard {
-            results: &self.counts[request],
-            pending: number as u64,
-        }
-    }
-
-    /// Request, result and count of all combinations.
-    pub(crate) fn read(&self) -> Vec<(&'static str, &'static str, u64)> {
-        let of = |(request, results): (&'static str, &[AtomicU64; RESULTS.len()])| {
-            let counts = results.iter().map(|count| count.load(Relaxed));
-            let named = RESULTS.into_iter().zip(counts);
-            named
-                .map(|(result, count)| (request, result, count))
-                .collect::<Vec<_>>()
-        };
-        REQUESTS.into_iter().zip(&self.counts).flat_map(of).collect()
-    }
-}
-
-/// See [`ForwardCounters::begin`].
-pub(crate) struct ForwardGuard<'a> {
-    results: &'a [AtomicU64; RESULTS.len()],
-    pending: u64,
-}
-
-impl ForwardGuard<'_> {
-    /// Counts the result of one request.
-    pub(crate) fn record<T>(&mut self, result: &Result<T, ForwardError>) {
-        let result = match result {
-            Ok(_) => 0,
-            Err(ForwardError::NotLeader) => 1,
-            Err(ForwardError::Rejected(_)) => 2,
-            Err(ForwardError::Unknown(_)) => 3,
-        };
-        self.results[result].fetch_add(1, Relaxed);
-        self.pending = self.pending.saturating_sub(1);
-    }
-}
-
-impl Drop for ForwardGuard<'_> {
-    fn drop(&mut self) {
-        self.results[ABANDONED].fetch_add(self.pending, Relaxed);
     }
 }

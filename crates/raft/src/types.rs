@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use brama_core::command::reply::Answer;
 
-use crate::storage::state_store::StateStore;
-
 openraft::declare_raft_types!(
     /// Brama's configuration of openraft. As in standard Raft, a term has one leader.
     pub TypeConfig:
@@ -27,9 +25,6 @@ pub(crate) type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub(crate) type RpcError = openraft::errors::RPCError<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-
-/// openraft, as this crate uses it. Cheap to clone.
-pub(crate) type RaftHandle = openraft::Raft<TypeConfig, StateStore>;
 
 /// Creates a log id. In standard Raft a term has one leader, so a log id contains no node.
 pub(crate) fn log_id_from_pair(term: u64, index: u64) -> LogId {

@@ -23,13 +23,14 @@ use brama_core::format::codec::{self, BatchBuilder};
 use brama_core::{ClusterTime, Command, Machine};
 
 use super::commit_delay::{CommitDelay, QueuedCommands};
-use super::token_check::{TokenCheck, TokenId};
+use super::token_check::TokenCheck;
 use crate::errors::ProposeError;
 use crate::status::{Applied, Leadership};
 use crate::storage::log_store::LogHandle;
-use crate::storage::state_store::SharedState;
+use crate::storage::state_store::{RaftHandle, SharedState};
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::{Answers, Payload, RaftHandle};
+use crate::types::{Answers, Payload};
+use brama_core::access::TokenId;
 
 /// Requests that may wait on the leader.
 const MAX_WAITING: usize = 16 * 1024;

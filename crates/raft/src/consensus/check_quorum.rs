@@ -10,9 +10,12 @@ use openraft::raft::VoteRequest;
 use openraft::vote::RaftLeaderId as _;
 use tokio::time::Instant;
 
-use super::monitor::CHECK_EVERY;
 use crate::context::NodeContext;
-use crate::types::{LeaderId, RaftHandle, Vote};
+use crate::storage::state_store::RaftHandle;
+use crate::types::{LeaderId, Vote};
+
+/// How often a node without a majority checks its state, if no metric changes earlier.
+pub(super) const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long this node has led without responses from a majority. Time in which the process was
 /// paused does not count: it first has to receive the responses that wait.

@@ -34,9 +34,9 @@ use crate::membership::feature_level::FeatureLevels;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::options::Origin;
 use crate::status::Leadership;
-use crate::storage::state_store::SharedState;
+use crate::storage::state_store::{RaftHandle, SharedState};
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::{Answers, Payload, RaftHandle, TypeConfig};
+use crate::types::{Answers, Payload, TypeConfig};
 
 /// How long a new leader with a running clock waits for a later time from the others.
 const CLOCK_WAIT: Duration = Duration::from_millis(100);

@@ -8,18 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::LogIdOptionExt as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
 
 use brama_proto::internal as pb;
 
 use super::leader::LeaderWatch;
-use super::replication_lag::{MAX_LAG, entries_behind};
 use crate::context::NodeContext;
 use crate::errors::AdminError;
 use crate::network::peers::{ChannelKind, Peers};
-use crate::storage::state_store::SharedState;
-use crate::types::RaftHandle;
+use crate::storage::state_store::{RaftHandle, SharedState};
 
 /// How long a target has to take over, before the leader tries another one.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -162,4 +161,17 @@ impl LeadershipTransfer {
         others.sort_by_key(|id| std::cmp::Reverse(progress.get(id).copied().flatten()));
         others
     }
+}
+
+/// A member with more missing entries than this cannot become a voter or the leader yet.
+pub(crate) const MAX_LAG: u64 = 1000;
+
+/// Entries of this leader's log that a member does not have. `None` if the member was not reached
+/// yet.
+pub(crate) fn entries_behind(raft: &RaftHandle, member: u64) -> Option<u64> {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let matched = metrics.replication.as_ref()?.get(&member).copied().flatten();
+    let last = metrics.last_log_index.unwrap_or(0);
+    Some(last.saturating_sub(matched.index()?))
 }

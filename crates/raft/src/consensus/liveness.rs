@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::types::RaftHandle;
+use crate::storage::state_store::RaftHandle;
 
 /// Time between two probes.
 const PROBE_EVERY: Duration = Duration::from_millis(500);

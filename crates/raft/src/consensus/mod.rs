@@ -7,6 +7,7 @@
 pub(crate) mod batcher;
 mod check_quorum;
 pub(crate) mod commit_delay;
+pub(crate) mod forward_counters;
 pub(crate) mod lag;
 pub(crate) mod leader;
 pub(crate) mod leader_setup;

@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 
-use super::check_quorum::{QuorumLoss, step_down};
+use super::check_quorum::{CHECK_EVERY, QuorumLoss, step_down};
 use super::leader::LeaderWatch;
 use super::quorum::Quorum;
 use crate::context::NodeContext;
@@ -17,11 +16,7 @@ use crate::membership::REMOVED;
 use crate::membership::bootstrap::NO_LEADER;
 use crate::membership::change_logger::ChangeLogger;
 use crate::stats::LeaderStats;
-use crate::storage::state_store::{MembershipStatus, SharedState};
-use crate::types::RaftHandle;
-
-/// How often a node without a majority checks its state, if no metric changes earlier.
-pub(super) const CHECK_EVERY: Duration = Duration::from_millis(50);
+use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
 
 pub(crate) struct ConsensusMonitor {
     pub(crate) node: Arc<NodeContext>,

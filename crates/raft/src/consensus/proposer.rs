@@ -14,15 +14,15 @@ use brama_core::mutants::{self, Mutant};
 use brama_core::{Command, FeatureLevel};
 
 use super::batcher::{Batcher, EncodedCommand, ProposeResult};
+use super::forward_counters::{COMMAND, ForwardCounters, READ_INDEX};
 use super::leader::LeaderWatch;
 use super::read_index::{ReadIndex, ReadIndexQueue};
-use super::token_check::TokenId;
 use crate::context::NodeContext;
 use crate::errors::ProposeError;
 use crate::network::forwarder::{ForwardError, Forwarder};
-use crate::stats::{COMMAND, ForwardCounters, READ_INDEX};
 use crate::status::Applied;
 use crate::storage::state_store::SharedState;
+use brama_core::access::TokenId;
 
 pub(crate) struct Proposer {
     pub(crate) node: Arc<NodeContext>,

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use brama_core::mutants::{self, Mutant};
 
-use crate::types::RaftHandle;
+use crate::storage::state_store::RaftHandle;
 
 /// Reads that may wait on the leader.
 const MAX_WAITING: usize = 16 * 1024;

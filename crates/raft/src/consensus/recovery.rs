@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::types::RaftHandle;
+use crate::storage::state_store::RaftHandle;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -3,24 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use openraft::LogIdOptionExt as _;
-use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
-
-use crate::types::RaftHandle;
-
-/// A member with more missing entries than this cannot become a voter or the leader yet.
-pub(crate) const MAX_LAG: u64 = 1000;
-
-/// Entries of this leader's log that a member does not have. `None` if the member was not reached
-/// yet.
-pub(crate) fn entries_behind(raft: &RaftHandle, member: u64) -> Option<u64> {
-    let metrics = raft.metrics();
-    let metrics = metrics.borrow_watched();
-    let matched = metrics.replication.as_ref()?.get(&member).copied().flatten();
-    let last = metrics.last_log_index.unwrap_or(0);
-    Some(last.saturating_sub(matched.index()?))
-}
 
 /// How long each member has lacked an entry that the leader has.
 ///

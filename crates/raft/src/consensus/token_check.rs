@@ -5,41 +5,13 @@
 //! commands in order. The token does not enter the log, so this check works at every feature level.
 
 use std::collections::HashMap;
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::Xxh3;
-
 use brama_core::ClusterTime;
-use brama_core::access::{Credential, Token, Tokens};
+use brama_core::access::{TokenId, Tokens};
 use brama_core::mutants::{self, Mutant};
 
 use crate::errors::ProposeError;
-
-/// Identifies a token on all nodes. A later token with the same name has another id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct TokenId(NonZeroU64);
-
-impl TokenId {
-    /// The id of a token. Nodes of all versions must compute the same one.
-    pub fn of(token: &Token) -> Self {
-        let mut hash = Xxh3::new();
-        hash.update(&token.created_at.as_micros().to_le_bytes());
-        hash.update(token.name.as_bytes());
-        if let Credential::Secret(secret) = &token.credential {
-            hash.update(secret);
-        }
-        Self(NonZeroU64::new(hash.digest()).unwrap_or(NonZeroU64::MIN))
-    }
-
-    pub(crate) fn to_wire(id: Option<Self>) -> u64 {
-        id.map_or(0, |id| id.0.get())
-    }
-
-    pub(crate) fn from_wire(number: u64) -> Option<Self> {
-        NonZeroU64::new(number).map(Self)
-    }
-}
 
 /// The tokens that are valid at the end of the leader's log.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::context::NodeContext;
 use crate::storage::data_dir::{ADVICE, DataDirHandle};
-use crate::types::RaftHandle;
+use crate::storage::state_store::RaftHandle;
 
 pub(crate) struct Quarantine {
     node: Arc<NodeContext>,

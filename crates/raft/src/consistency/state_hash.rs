@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use brama_core::ClusterTime;
 use brama_core::format::snapshot::Frozen;
 
-use crate::environment::Environment;
+use crate::storage::threads::Threads;
 
 /// Number of hashes that are kept. A node that is some periods behind still finds a common one.
 const KEPT: usize = 8;
@@ -98,7 +98,7 @@ impl StateHashes {
     }
 
     /// Hashes submitted states on a separate thread, one at a time, until `stop` is cancelled.
-    pub(crate) async fn run(self, environment: Arc<dyn Environment>, stop: CancellationToken) {
+    pub(crate) async fn run(self, threads: Arc<dyn Threads>, stop: CancellationToken) {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -111,7 +111,7 @@ impl StateHashes {
             };
             let Some((index, state)) = taken else { continue };
             let started = Instant::now();
-            let hashed = environment.blocking(move || state.content_hash()).await;
+            let hashed = threads.blocking(move || state.content_hash()).await;
             let mut shared = self.shared.lock();
             shared.is_hashing = false;
             let Ok(hash) = hashed else {
@@ -134,7 +134,7 @@ mod tests {
     use brama_core::Machine;
 
     use super::*;
-    use crate::environment::System;
+    use crate::storage::threads::SystemThreads;
 
     #[test]
     fn a_hash_is_due_when_time_enters_a_new_period() {
@@ -158,7 +158,7 @@ mod tests {
         let hashes = StateHashes::new(Duration::from_secs(60));
         hashes.enable();
         let stop = CancellationToken::new();
-        let task = tokio::spawn(hashes.clone().run(Arc::new(System), stop.clone()));
+        let task = tokio::spawn(hashes.clone().run(Arc::new(SystemThreads), stop.clone()));
         for index in 1..=KEPT as u64 + 2 {
             hashes.submit(index, Machine::new().freeze());
             while hashes.newest().is_none_or(|(newest, _)| newest != index) {
@@ -185,7 +185,7 @@ mod tests {
         hashes.submit(1, Machine::new().freeze());
         assert!(!hashes.is_ready(), "another state waits");
         let stop = CancellationToken::new();
-        let task = tokio::spawn(hashes.clone().run(Arc::new(System), stop.clone()));
+        let task = tokio::spawn(hashes.clone().run(Arc::new(SystemThreads), stop.clone()));
         while hashes.newest().is_none() {
             tokio::task::yield_now().await;
         }

@@ -46,9 +46,9 @@ use crate::context::NodeContext;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::options::Origin;
 use crate::storage::data_dir::{DataDirHandle, WriteError};
-use crate::storage::state_store::SharedState;
+use crate::storage::state_store::{RaftHandle, SharedState};
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::{Member, RaftHandle};
+use crate::types::Member;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Pause after a rejection.

@@ -18,17 +18,17 @@ use super::feature_level::FeatureLevels;
 use super::handshake::handshake;
 use crate::consensus::batcher::{Batcher, EncodedCommand};
 use crate::consensus::leader::{KnownLeader, LeaderWatch};
-use crate::consensus::leadership_transfer::LeadershipTransfer;
-use crate::consensus::replication_lag::{MAX_LAG, entries_behind};
-use crate::consensus::token_check::{TokenCheck, TokenId};
+use crate::consensus::leadership_transfer::{LeadershipTransfer, MAX_LAG, entries_behind};
+use crate::consensus::token_check::TokenCheck;
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError};
 use crate::network::forwarder::{ForwardError, Forwarder};
 use crate::network::peers::Peers;
 use crate::network::rejection::RejectionReason;
-use crate::storage::state_store::{MembershipStatus, SharedState};
+use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::{Member, RaftHandle, TypeConfig};
+use crate::types::{Member, TypeConfig};
+use brama_core::access::TokenId;
 
 /// How long a promotion waits for the learner to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);

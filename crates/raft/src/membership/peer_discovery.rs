@@ -31,7 +31,8 @@ use crate::context::NodeContext;
 use crate::network::peer_log::Subject;
 use crate::network::peers::Peers;
 use crate::options::Origin;
-use crate::types::{Member, RaftHandle, StoredMembership};
+use crate::storage::state_store::RaftHandle;
+use crate::types::{Member, StoredMembership};
 
 /// How often all members are checked.
 const CHECK_EVERY: Duration = Duration::from_secs(10);

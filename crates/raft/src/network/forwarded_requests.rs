@@ -17,11 +17,11 @@ use pb::membership_change::Kind;
 use super::rejection::{Rejection, RejectionReason};
 use crate::consensus::batcher::{Batcher, EncodedCommand, ProposeResult};
 use crate::consensus::read_index::ReadIndexQueue;
-use crate::consensus::token_check::TokenId;
 use crate::errors::{AdminError, ProposeError};
 use crate::failpoints::{self, Point};
 use crate::membership::changes::ClusterAdmin;
 use crate::storage::state_store::SharedState;
+use brama_core::access::TokenId;
 
 /// Cheap to clone.
 #[derive(Clone)]

@@ -20,10 +20,10 @@ use super::peers::{ChannelKind, Peers};
 use super::rejection::Rejection;
 use crate::consensus::batcher::EncodedCommand;
 use crate::consensus::leader::KnownLeader;
-use crate::consensus::token_check::TokenId;
 use crate::failpoints::{self, Point};
 use crate::status::Applied;
 use crate::types::Member;
+use brama_core::access::TokenId;
 
 /// Requests that may wait on a follower.
 const MAX_WAITING: usize = 16 * 1024;

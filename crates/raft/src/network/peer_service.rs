@@ -32,9 +32,9 @@ use crate::options::Origin;
 use crate::status::DiskState;
 use crate::storage::formats;
 use crate::storage::log_store::LogHandle;
-use crate::storage::state_store::{IncomingSnapshot, Snapshot, SnapshotFileError};
+use crate::storage::state_store::{IncomingSnapshot, RaftHandle, Snapshot, SnapshotFileError};
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::{AppendRequest, RaftHandle, TypeConfig};
+use crate::types::{AppendRequest, TypeConfig};
 
 /// Requests of one follower that the leader executes at the same time.
 const MAX_FORWARDED: usize = 16 * 1024;

@@ -14,6 +14,7 @@ use brama_proto::internal::peer_server::PeerServer;
 
 use super::{Parts, Replica};
 use crate::consensus::batcher::{Batcher, BatcherTask};
+use crate::consensus::forward_counters::ForwardCounters;
 use crate::consensus::leader::LeaderWatch;
 use crate::consensus::leader_setup::LeaderSetup;
 use crate::consensus::leadership_transfer::LeadershipTransfer;
@@ -43,15 +44,14 @@ use crate::network::peer_verification::PeerVerifier;
 use crate::network::peers::{MAX_PEER_MESSAGE_BYTES, Peers};
 use crate::network::raft_network::Network;
 use crate::options::{Options, raft_config};
-use crate::stats::{ForwardCounters, LeaderStats};
+use crate::stats::LeaderStats;
 use crate::status::{DiskState, Leadership};
 use crate::storage::data_dir::{DataDir, DataDirHandle};
 use crate::storage::log_store::LogStore;
-use crate::storage::state_store::StateStore;
+use crate::storage::state_store::{RaftHandle, StateStore};
 use crate::supervision::Supervisor;
 use crate::time::clock_offset;
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::RaftHandle;
 
 /// How long connections of other nodes may take to end when this node stops.
 const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -105,7 +105,7 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
         is_restored,
         stop.clone(),
     ));
-    let data_dir = DataDirHandle::new(data_dir, environment);
+    let data_dir = DataDirHandle::new(data_dir, node.options.threads());
     let leader = LeaderWatch::new(leadership.clone());
     let quarantine = Arc::new(Quarantine::new(node.clone(), raft.clone(), data_dir.clone()));
     let feature_levels = FeatureLevels {
@@ -313,7 +313,7 @@ impl Parts {
         state_hashes.enable();
         self.spawn(
             "state hashes",
-            state_hashes.run(self.node.options.environment.clone(), self.node.stop.clone()),
+            state_hashes.run(self.node.options.threads(), self.node.stop.clone()),
         );
         self.spawn("consistency check", self.checker.clone().run());
         let discovery = PeerDiscovery {
@@ -356,20 +356,20 @@ async fn open_storage(
         options.cluster_name.clone(),
     );
     let state_hashes = StateHashes::new(options.compare_interval * checker::PERIOD);
-    let (clock, stop, environment) = (clock.clone(), stop.clone(), options.environment.clone());
+    let (clock, stop, threads) = (clock.clone(), stop.clone(), options.threads());
     let open = move || {
         let data_dir = DataDir::open(&path, node_id, &cluster_name)?;
         let identity = data_dir.identity();
-        let log_store = LogStore::open(&data_dir.log_path(), &identity.log, environment.clone())?;
+        let log_store = LogStore::open(&data_dir.log_path(), &identity.log, threads.clone())?;
         let snapshots = data_dir.snapshots_path();
-        let state_store = StateStore::open(snapshots, clock.clone(), state_hashes, stop, environment)?;
+        let state_store = StateStore::open(snapshots, clock.clone(), state_hashes, stop, threads)?;
         state_store.check(log_store.purged(), identity.cluster_id)?;
         clock.set_stored_offset(clock_offset::stored_us(&data_dir)?);
         let is_restored = data_dir.is_restored()?;
         Ok::<_, StartError>((data_dir, log_store, state_store, is_restored))
     };
     options
-        .environment
+        .threads()
         .blocking(open)
         .await
         .map_err(|panic| StartError::Consensus(panic.to_string()))?

@@ -8,3 +8,4 @@ pub(crate) mod formats;
 pub(crate) mod free_space;
 pub(crate) mod log_store;
 pub(crate) mod state_store;
+pub(crate) mod threads;

@@ -36,8 +36,6 @@ use parking_lot::Mutex;
 use brama_core::ClusterTime;
 use brama_core::mutants::{self, Mutant};
 
-use crate::options::TimeSource;
-
 /// Largest correction of a leader's clock, in millionths of the time that passes. 200 (0.02 %) is
 /// more than the error of a quartz clock, and a fifth of the tolerance in the fault tests.
 pub(crate) const MAX_CORRECTION_PPM: i64 = 200;
@@ -167,6 +165,14 @@ impl ClusterClock {
 
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The clocks of a machine. Tests replace them.
+pub trait TimeSource: Send + Sync + 'static {
+    /// Time since a fixed moment of this process. Never goes back, and never jumps.
+    fn monotonic(&self) -> Duration;
+    /// Time since the Unix epoch. May jump.
+    fn wall(&self) -> Duration;
 }
 
 #[cfg(test)]

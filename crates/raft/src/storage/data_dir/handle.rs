@@ -5,13 +5,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::{DataDir, DataDirError};
-use crate::environment::{Environment, Unfinished};
+use crate::storage::threads::{Threads, Unfinished};
 
 /// Keeps the directory locked until [`DataDirHandle::close`]. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct DataDirHandle {
     data_dir: Arc<Mutex<Option<Arc<DataDir>>>>,
-    environment: Arc<dyn Environment>,
+    threads: Arc<dyn Threads>,
 }
 
 /// Why the data directory could not be written.
@@ -26,10 +26,10 @@ pub(crate) enum WriteError {
 }
 
 impl DataDirHandle {
-    pub(crate) fn new(data_dir: DataDir, environment: Arc<dyn Environment>) -> Self {
+    pub(crate) fn new(data_dir: DataDir, threads: Arc<dyn Threads>) -> Self {
         Self {
             data_dir: Arc::new(Mutex::new(Some(Arc::new(data_dir)))),
-            environment,
+            threads,
         }
     }
 
@@ -43,7 +43,7 @@ impl DataDirHandle {
         W: FnOnce(&DataDir) -> Result<T, DataDirError> + Send + 'static,
     {
         let data_dir = self.data_dir.lock().clone().ok_or(WriteError::Closed)?;
-        Ok(self.environment.blocking(move || work(&data_dir)).await??)
+        Ok(self.threads.blocking(move || work(&data_dir)).await??)
     }
 
     /// Releases the lock, once no write uses the directory any more.

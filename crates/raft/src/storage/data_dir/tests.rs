@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use super::*;
-use crate::environment::System;
 use crate::storage::log_store::LogStore;
+use crate::storage::threads::SystemThreads;
 
 const CLUSTER: ClusterId = ClusterId(0xfeed);
 
@@ -49,7 +49,7 @@ fn a_new_directory_keeps_its_identity() {
     assert_ne!(first.incarnation, Incarnation(0));
     let again = open(&dir).unwrap();
     assert_eq!(again.identity(), first);
-    LogStore::open(&again.log_path(), &first.log, Arc::new(System)).unwrap();
+    LogStore::open(&again.log_path(), &first.log, Arc::new(SystemThreads)).unwrap();
     assert!(again.snapshots_path().is_dir());
     let other = made();
     assert_ne!(open(&other).unwrap().identity().incarnation, first.incarnation);
@@ -204,7 +204,7 @@ fn a_first_start_can_be_interrupted_anywhere() {
         fs::create_dir(&path).unwrap();
         prepare(&path);
         let data = open(&dir).unwrap();
-        LogStore::open(&data.log_path(), &data.identity().log, Arc::new(System)).unwrap();
+        LogStore::open(&data.log_path(), &data.identity().log, Arc::new(SystemThreads)).unwrap();
     };
     cut(&|_| {});
     cut(&|path| fs::write(path.join("lock"), b"").unwrap());
@@ -225,7 +225,7 @@ fn a_first_start_can_be_interrupted_anywhere() {
     fs::rename(path.join(LOG_FOLDER), path.join(NEW_LOG_FOLDER)).unwrap();
     let data = open(&dir).unwrap();
     assert_eq!(data.identity(), written);
-    LogStore::open(&data.log_path(), &data.identity().log, Arc::new(System)).unwrap();
+    LogStore::open(&data.log_path(), &data.identity().log, Arc::new(SystemThreads)).unwrap();
 }
 
 #[test]

@@ -59,9 +59,9 @@ pub(crate) use self::reader::LogReader;
 use self::stats::FlushStats;
 use self::writer::{FreeSpace, MIN_RETRY_PAUSE, WriteRequest};
 pub use self::writer::{LogWriter, WriteGroup};
-use crate::environment::Environment;
 use crate::failpoints::{self, Point};
 use crate::storage::free_space;
+use crate::storage::threads::Threads;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Identifies a log. Random for each one.
@@ -93,7 +93,7 @@ struct Shared {
     /// Limits the bytes of entries that wait for the disk. A permit is [`PERMIT_BYTES`].
     permits: Arc<Semaphore>,
     writer: Mutex<Option<JoinHandle<()>>>,
-    environment: Arc<dyn Environment>,
+    threads: Arc<dyn Threads>,
 }
 
 /// Closes the log, and reports its state. Cheap to clone. It keeps no file open.
@@ -141,14 +141,19 @@ impl LogStore {
     pub(crate) fn open(
         folder: &Path,
         identity: &LogIdentity,
-        environment: Arc<dyn Environment>,
+        threads: Arc<dyn Threads>,
     ) -> Result<Self, LogError> {
-        Self::open_one(folder, Some(identity), Sizes::default(), environment)
+        Self::open_one(folder, Some(identity), Sizes::default(), threads)
     }
 
     #[cfg(test)]
     fn open_with(folder: &Path, sizes: Sizes) -> Result<Self, LogError> {
-        Self::open_one(folder, None, sizes, Arc::new(crate::environment::System))
+        Self::open_one(
+            folder,
+            None,
+            sizes,
+            Arc::new(crate::storage::threads::SystemThreads),
+        )
     }
 
     /// The newest purged entry. A snapshot must cover it.
@@ -160,12 +165,12 @@ impl LogStore {
         folder: &Path,
         expected: Option<&LogIdentity>,
         sizes: Sizes,
-        environment: Arc<dyn Environment>,
+        threads: Arc<dyn Threads>,
     ) -> Result<Self, LogError> {
         let (disk, metadata) = Disk::open(folder, expected, sizes.file_bytes)?;
         let folder = folder.to_path_buf();
         let free_space = Box::new(move || free_space::available(&folder));
-        Self::start(disk, metadata, sizes, free_space, environment)
+        Self::start(disk, metadata, sizes, free_space, threads)
     }
 
     fn start(
@@ -173,7 +178,7 @@ impl LogStore {
         metadata: LogMetadata,
         sizes: Sizes,
         free_space: FreeSpace,
-        environment: Arc<dyn Environment>,
+        threads: Arc<dyn Threads>,
     ) -> Result<Self, LogError> {
         let folder = disk.folder().to_path_buf();
         let disk = Arc::new(disk);
@@ -191,7 +196,7 @@ impl LogStore {
             next_attempt: (Instant::now(), MIN_RETRY_PAUSE),
             queue: receiver,
         };
-        let thread = environment
+        let thread = threads
             .spawn_log_writer(writer)
             .map_err(|e| LogError::io("start the writer of", &folder, e))?;
         let shared = Shared {
@@ -202,7 +207,7 @@ impl LogStore {
             backpressure,
             permits: Arc::new(Semaphore::new(MAX_QUEUED_BYTES / PERMIT_BYTES)),
             writer: Mutex::new(thread),
-            environment,
+            threads,
         };
         Ok(Self {
             shared: Arc::new(shared),
@@ -262,7 +267,7 @@ impl LogHandle {
             }
         };
         let shared = self.shared.clone();
-        let joined = self.shared.environment.blocking(move || {
+        let joined = self.shared.threads.blocking(move || {
             let thread = shared.writer.lock().take();
             let ended = thread.map(JoinHandle::join);
             drop(shared.disk.write().take());

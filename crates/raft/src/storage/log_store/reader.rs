@@ -45,10 +45,7 @@ impl LogReader {
                 .clone()
                 .ok_or_else(|| self.shared.closed())?;
             let wanted = found.on_disk.clone();
-            let read = self
-                .shared
-                .environment
-                .blocking(move || disk.read(wanted, max_bytes));
+            let read = self.shared.threads.blocking(move || disk.read(wanted, max_bytes));
             // This fails only when the process is ending.
             let read = read.await.unwrap_or_else(|_| Err(self.shared.closed()));
             let mut entries = match read {

@@ -31,9 +31,9 @@ use brama_core::Machine;
 use brama_core::command::ClusterId;
 
 use crate::consistency::StateHashes;
-use crate::environment::Environment;
 use crate::failpoints::{self, Point};
 use crate::status::Applied;
+use crate::storage::threads::Threads;
 use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Answers, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -66,7 +66,7 @@ pub(crate) struct StateStore {
     current: Option<(SnapshotMeta, SnapshotFile)>,
     /// Cancelled when the node stops. Snapshots then no longer wait for space on the disk.
     stop: CancellationToken,
-    environment: Arc<dyn Environment>,
+    threads: Arc<dyn Threads>,
     newest: watch::Receiver<Option<(SnapshotMeta, SnapshotFile)>>,
     publish_newest: watch::Sender<Option<(SnapshotMeta, SnapshotFile)>>,
 }
@@ -82,7 +82,7 @@ impl StateStore {
         clock: ClusterClock,
         state_hashes: StateHashes,
         stop: CancellationToken,
-        environment: Arc<dyn Environment>,
+        threads: Arc<dyn Threads>,
     ) -> Result<Self, SnapshotFileError> {
         let file = snapshot_file::newest(&folder)?;
         let state = AppliedState::load(file.as_ref())?;
@@ -109,7 +109,7 @@ impl StateStore {
             apply_stats: Arc::default(),
             current,
             stop,
-            environment,
+            threads,
             newest,
             publish_newest,
         })
@@ -259,7 +259,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             state: Some(self.shared.freeze()),
             shared: self.shared.clone(),
             stop: self.stop.clone(),
-            environment: self.environment.clone(),
+            threads: self.threads.clone(),
             publish_newest: self.publish_newest.clone(),
             stats: self.shared.stats.clone(),
         }
@@ -275,7 +275,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let (file, head, mut machine, took) = loop {
             let started = Instant::now();
             let (folder, snapshot) = (self.folder.clone(), snapshot.clone());
-            let kept = self.environment.blocking(move || {
+            let kept = self.threads.blocking(move || {
                 let (head, frozen) = snapshot.load()?;
                 #[cfg(feature = "mutants")]
                 let frozen = without_newest_event(frozen);
@@ -310,7 +310,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             before
         };
         // Dropping a hundred thousand circuits takes a while, so another thread does it.
-        self.environment.spawn_blocking(Box::new(move || drop(before)));
+        self.threads.spawn_blocking(Box::new(move || drop(before)));
         self.clock.advance_to(time);
         self.shared.publish();
         self.shared.installed.send_modify(|installed| *installed += 1);
@@ -343,3 +343,6 @@ fn without_newest_event(
     }
     frozen
 }
+
+/// openraft, as this crate uses it. Cheap to clone.
+pub(crate) type RaftHandle = openraft::Raft<TypeConfig, StateStore>;

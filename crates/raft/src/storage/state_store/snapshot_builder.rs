@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{SharedState, Snapshot, SnapshotFile, SnapshotFileError, SnapshotHead};
-use crate::environment::Environment;
 use crate::stats::StateStats;
+use crate::storage::threads::Threads;
 use crate::types::{SnapshotMeta, TypeConfig};
 
 /// Pause between two attempts to write a snapshot on a full disk.
@@ -58,7 +58,7 @@ pub(crate) struct SnapshotBuilder {
     pub(super) state: Option<(SnapshotHead, brama_core::format::snapshot::Frozen)>,
     pub(super) shared: SharedState,
     pub(super) stop: CancellationToken,
-    pub(super) environment: Arc<dyn Environment>,
+    pub(super) threads: Arc<dyn Threads>,
     pub(super) publish_newest: watch::Sender<Option<(SnapshotMeta, SnapshotFile)>>,
     pub(super) stats: Arc<StateStats>,
 }
@@ -74,7 +74,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let (head, frozen) = self.state.take().unwrap_or_else(|| self.shared.freeze());
             let folder = self.folder.clone();
             let started = Instant::now();
-            let written = self.environment.blocking(move || {
+            let written = self.threads.blocking(move || {
                 let file = SnapshotFile::write(&folder, &head, &frozen)?;
                 Ok::<_, SnapshotFileError>((head.meta, file))
             });

@@ -13,9 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{MembershipStatus, SharedState, SnapshotFile, SnapshotFileError, StateStore};
 use crate::consistency::StateHashes;
-use crate::environment::System;
-use crate::options::TimeSource;
-use crate::time::cluster_clock::ClusterClock;
+use crate::storage::threads::SystemThreads;
+use crate::time::cluster_clock::{ClusterClock, TimeSource};
 use crate::types::{Entry, Incarnation, LeaderId, LogId, Member};
 
 const NEW: u64 = 6;
@@ -38,7 +37,7 @@ fn open(folder: &Path) -> Result<StateStore, SnapshotFileError> {
         ClusterClock::new(Arc::new(NoTime)),
         StateHashes::new(Duration::MAX),
         CancellationToken::new(),
-        Arc::new(System),
+        Arc::new(SystemThreads),
     )
 }
 

@@ -6,11 +6,11 @@ use std::io;
 use std::sync::{Arc, mpsc};
 
 use super::*;
-use crate::environment::System;
 use crate::storage::log_store::codec;
 use crate::storage::log_store::disk::Disk;
 use crate::storage::log_store::errors::LogError;
 use crate::storage::log_store::metadata::LogMetadata;
+use crate::storage::threads::SystemThreads;
 
 #[derive(Clone, Debug)]
 enum Damage {
@@ -234,7 +234,7 @@ async fn files_of_another_log_are_rejected() {
             .contains(&format!("{name} belongs to another log")),
         "{error}"
     );
-    let Err(error) = LogStore::open(&other.folder, &[1; 16], Arc::new(System)) else {
+    let Err(error) = LogStore::open(&other.folder, &[1; 16], Arc::new(SystemThreads)) else {
         panic!("it was opened with another identity")
     };
     assert!(matches!(error, LogError::OtherLog { .. }), "{error}");

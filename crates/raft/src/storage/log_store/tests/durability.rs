@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::*;
-use crate::environment::System;
 use crate::storage::log_store::disk::{Disk, SyncData};
+use crate::storage::threads::SystemThreads;
 
 /// A disk that counts its syncs, and blocks or fails them on request.
 struct Control {
@@ -85,7 +85,14 @@ fn controlled() -> (TestLog, Arc<Control>) {
     let (disk, metadata) = Disk::open(&folder, None, SMALL.file_bytes).unwrap();
     let by = control.clone();
     disk.replace_sync(move |real| Box::new(Controlled(by.clone(), real)));
-    let store = LogStore::start(disk, metadata, SMALL, Box::new(|| Ok(u64::MAX)), Arc::new(System)).unwrap();
+    let store = LogStore::start(
+        disk,
+        metadata,
+        SMALL,
+        Box::new(|| Ok(u64::MAX)),
+        Arc::new(SystemThreads),
+    )
+    .unwrap();
     (TestLog { folder, store, dir }, control)
 }
 

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use super::*;
-use crate::environment::System;
 use crate::storage::log_store::LogHandle;
 use crate::storage::log_store::disk::{Disk, SyncData};
+use crate::storage::threads::SystemThreads;
 
 const PIECE: usize = 64 * 1024;
 
@@ -54,7 +54,7 @@ fn fixture() -> Fixture {
     let free = Arc::new(AtomicU64::new(u64::MAX));
     let free_now = free.clone();
     let free_space = Box::new(move || Ok(free_now.load(SeqCst)));
-    let store = LogStore::start(disk, metadata, SIZES, free_space, Arc::new(System)).unwrap();
+    let store = LogStore::start(disk, metadata, SIZES, free_space, Arc::new(SystemThreads)).unwrap();
     let disk = store.shared.disk.read().clone().unwrap();
     let full = FullDisk { disk, free };
     Fixture {

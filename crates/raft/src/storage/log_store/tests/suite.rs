@@ -9,11 +9,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{SMALL, TestLog};
 use crate::consistency::StateHashes;
-use crate::environment::System;
-use crate::options::TimeSource;
 use crate::storage::log_store::{LogStore, Sizes};
 use crate::storage::state_store::StateStore;
-use crate::time::cluster_clock::ClusterClock;
+use crate::storage::threads::SystemThreads;
+use crate::time::cluster_clock::{ClusterClock, TimeSource};
 use crate::types::TypeConfig;
 
 struct Builder(Sizes);
@@ -29,7 +28,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
             clock,
             StateHashes::new(Duration::MAX),
             CancellationToken::new(),
-            std::sync::Arc::new(System),
+            std::sync::Arc::new(SystemThreads),
         )
         .unwrap();
         Ok((dir, store, state))
