@@ -32,15 +32,14 @@ use tonic_health::server::{HealthReporter, HealthService};
 use brama_core::FeatureLevel;
 use brama_core::command::Bootstrap;
 use brama_core::limits::Limits;
-use brama_raft::{Options, Origin, Replica, TimeSource, Timing, fault_build};
+use brama_raft::fault_build;
+use brama_raft::{Options, Origin, Replica, TimeSource, Timing};
 
-use crate::DESCRIPTORS;
 use crate::access::{self, AccessControl};
-use crate::api::grpc;
 use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
-use crate::api::{Api, NormalizeName};
+use crate::api::{Api, NormalizeName, grpc};
 use crate::backup::{self, Schedule};
 use crate::config::{Config, DefaultsConfig, OriginConfig};
 use crate::control::{Control, Tuning};
@@ -55,7 +54,7 @@ use crate::server::connection_limit::ConnectionLimit;
 use crate::server::request_stats::RequestStats;
 use crate::server::{self, GrpcService, Services, accept};
 use crate::system_clock::SystemClock;
-use crate::{timers, webhooks};
+use crate::{DESCRIPTORS, timers, webhooks};
 
 /// The time between two runs of the health checks: while the node is ready, and while it is not.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);

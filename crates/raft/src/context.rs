@@ -1,11 +1,13 @@
 //! What every part of a node needs: its options, its identity, and how it stops.
 
+pub(crate) mod introductions;
+
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::membership::introductions::Introductions;
+use self::introductions::Introductions;
 use crate::options::Options;
 use crate::types::Incarnation;
 

@@ -2,9 +2,7 @@
 
 use brama_core::command::reply::Refusal;
 
-use crate::storage::data_dir::DataDirError;
-use crate::storage::log_store::errors::LogError;
-use crate::storage::state_store::SnapshotFileError;
+pub use crate::storage::start_error::StartError;
 
 /// Why a command has no reply.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -90,33 +88,4 @@ pub enum AdminError {
     /// The caller's token was revoked, or has expired. Nothing was changed.
     #[error("the token was revoked, or has expired; nothing was changed")]
     TokenEnded,
-}
-
-/// Why a replica did not start. Each text says what to do.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    /// The data directory is damaged, or belongs to another node.
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    /// The log is damaged, or cannot be opened.
-    #[error(transparent)]
-    LogStore(#[from] LogError),
-    /// The newest snapshot is damaged, or cannot be read.
-    #[error(transparent)]
-    Snapshot(#[from] SnapshotFileError),
-    /// The address for nodes cannot be bound: it is in use, or not permitted.
-    #[error("cannot listen for nodes at {address}")]
-    Listen {
-        /// `node.peer_listen`.
-        address: std::net::SocketAddr,
-        /// The error of the operating system.
-        source: std::io::Error,
-    },
-    /// The timing options or thresholds contradict each other.
-    #[error("invalid options for consensus: {0}")]
-    Options(String),
-    /// Consensus could not start from the stored state.
-    #[error("consensus cannot start: {0}")]
-    Consensus(String),
 }

@@ -16,6 +16,8 @@
 //! Why no crate: `fail` (of TiKV) cannot abort without unwinding, and cannot read rules from a
 //! file.
 
+pub mod fault_build;
+
 /// A point in the code that a node passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {

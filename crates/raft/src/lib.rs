@@ -3,55 +3,69 @@
 //! This is the only crate that uses openraft. The node works with a [`Replica`]: it proposes
 //! commands on any node, waits until reads are linearizable, and reads the local copy of the state.
 //!
-//! | module | content |
-//! | --- | --- |
-//! | `consensus` | elections, the leader's work, linearizable reads |
-//! | `membership` | creating and joining a cluster, changes of the members |
-//! | `time` | cluster time |
-//! | `network` | communication between nodes |
-//! | `storage` | the data directory: log, snapshots, identity |
-//! | `consistency` | detects nodes with a wrong state or a lost log |
-//! | [`environment`] | the threads and connections of a machine, which the simulation replaces |
+//! The modules are declared below from the lowest layer to the highest, and each imports only those
+//! before it.
 
-mod consensus;
-mod consistency;
-mod context;
-mod disk_monitor;
+// Values that all parts use, and cluster time.
+mod cluster_clock;
+pub mod failpoints;
+mod stats;
+pub mod types;
+
+// What a node says about itself.
+mod status;
+
+// The data directory: log, snapshots, identity.
+mod storage;
+
+// The threads and connections of a machine, which the simulation replaces.
 pub mod environment;
 pub mod errors;
-pub mod failpoints;
-pub mod fault_build;
+
+// What a replica is started with.
+mod options;
+
+// What all its parts share, and the connections to other nodes.
+mod context;
+mod network;
+
+// Elections, the leader's work, and linearizable reads.
+mod consensus;
+
+// Creating and joining a cluster, and changes of the members.
+mod membership;
+
+// Detects nodes with a wrong state or a lost log.
+mod consistency;
+
+// Sends and serves the requests between nodes.
+mod rpc;
+
+// Starts the parts, and is their interface.
+mod replica;
+
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-pub mod histogram;
-mod membership;
-mod network;
-mod options;
-mod replica;
-mod stats;
-mod status;
-mod storage;
-mod supervision;
-mod time;
-pub mod types;
+mod old_paths;
 
 pub use brama_core::access::TokenId;
+pub use cluster_clock::TimeSource;
 pub use consensus::lag::Lag;
 pub use consensus::progress::Stall;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
+pub use failpoints::fault_build;
 pub use membership::old_members::{running_members, serving_majority};
-pub use network::history_service::{HistoryHandler, HistoryStream};
+#[doc(hidden)]
+pub use old_paths::*;
 pub use options::{Options, Origin, Timing};
 pub use replica::Replica;
-pub use stats::{NodeStats, SnapshotStats};
-/// Names of earlier versions.
-#[doc(hidden)]
-pub use stats::{NodeStats as Figures, SnapshotStats as SnapshotFigures};
+pub use rpc::history_service::{HistoryHandler, HistoryStream};
+pub use stats::{NodeStats, SnapshotStats, histogram};
 pub use status::{Agreement, Applied, ClusterStatus, Compared, DiskState, Leadership, MemberStatus, Role};
+pub use storage::data_dir::StoppedNode;
 pub use storage::data_dir::{
-    DataDirError, NewDataDir, OldMember, RestorePlan, StoppedNode, discard, has_cluster, is_data_dir,
+    DataDirError, NewDataDir, OldMember, RestorePlan, discard, has_cluster, is_data_dir,
 };
 pub use storage::log_store::errors::LogError;
 pub use storage::state_store::SnapshotFileError;
-pub use time::cluster_clock::TimeSource;

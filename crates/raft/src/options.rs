@@ -9,10 +9,10 @@ use openraft::SnapshotPolicy;
 use brama_core::FeatureLevel;
 use brama_core::command::Bootstrap;
 
+use crate::cluster_clock::TimeSource;
 use crate::environment::{Environment, ThreadsOf};
 use crate::errors::StartError;
 use crate::storage::threads::Threads;
-use crate::time::cluster_clock::TimeSource;
 
 /// The options of a replica.
 #[derive(Clone)]

@@ -1,9 +1,11 @@
 //! The node's view of consensus.
 
+mod disk_monitor;
 mod freshness;
-mod old_names;
+mod monitor;
 mod peer_history;
 mod start;
+mod supervision;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,6 +26,8 @@ use brama_core::{ClusterTime, Command, FeatureLevel, Machine};
 use brama_proto::internal as pb;
 use pb::membership_change::Kind;
 
+use self::supervision::Supervisor;
+use crate::cluster_clock::ClusterClock;
 use crate::consensus::leader::LeaderWatch;
 use crate::consensus::liveness::LastResponse;
 use crate::consensus::proposer::Proposer;
@@ -32,17 +36,15 @@ use crate::consistency::checker::ConsistencyChecker;
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError, ReadError, StartError};
 use crate::membership::changes::ClusterAdmin;
-use crate::network::history_service::HistoryHandler;
 use crate::network::peers::Peers;
 use crate::options::Options;
+use crate::rpc::history_service::HistoryHandler;
 use crate::stats::{LeaderStats, NodeStats};
 use crate::status::{Agreement, Applied, ClusterStatus, DiskState, Leadership, MemberStatus, Role};
 use crate::storage::data_dir::DataDirHandle;
 use crate::storage::log_store::LogHandle;
 use crate::storage::log_store::errors::LogError;
 use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
-use crate::supervision::Supervisor;
-use crate::time::cluster_clock::ClusterClock;
 use brama_core::access::TokenId;
 
 /// How long a completed membership change may take to reach this node.

@@ -24,11 +24,11 @@ use brama_core::{ClusterTime, Command, Machine};
 
 use super::commit_delay::{CommitDelay, QueuedCommands};
 use super::token_check::TokenCheck;
+use crate::cluster_clock::ClusterClock;
 use crate::errors::ProposeError;
 use crate::status::{Applied, Leadership};
 use crate::storage::log_store::LogHandle;
 use crate::storage::state_store::{RaftHandle, SharedState};
-use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Answers, Payload};
 use brama_core::access::TokenId;
 

@@ -15,18 +15,18 @@ use crate::storage::state_store::RaftHandle;
 use crate::types::{LeaderId, Vote};
 
 /// How often a node without a majority checks its state, if no metric changes earlier.
-pub(super) const CHECK_EVERY: Duration = Duration::from_millis(50);
+pub(crate) const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long this node has led without responses from a majority. Time in which the process was
 /// paused does not count: it first has to receive the responses that wait.
 #[derive(Default)]
-pub(super) struct QuorumLoss {
+pub(crate) struct QuorumLoss {
     time: Duration,
     last_update: Option<Instant>,
 }
 
 impl QuorumLoss {
-    pub(super) fn update(&mut self, leads_without_majority: bool) {
+    pub(crate) fn update(&mut self, leads_without_majority: bool) {
         let now = Instant::now();
         let since = self
             .last_update
@@ -39,7 +39,7 @@ impl QuorumLoss {
         }
     }
 
-    pub(super) fn duration(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         self.time
     }
 }
@@ -51,7 +51,7 @@ impl QuorumLoss {
 /// in a new term at any time, and it ends the current one. A vote for itself would make openraft
 /// treat the node as a candidate that continues to replicate. openraft rejects the vote while the
 /// lease lasts.
-pub(super) async fn step_down(node: &NodeContext, raft: &RaftHandle) -> bool {
+pub(crate) async fn step_down(node: &NodeContext, raft: &RaftHandle) -> bool {
     let (vote, last_log_id) = {
         let (metrics, data) = (raft.metrics(), raft.data_metrics());
         let metrics = metrics.borrow_watched();

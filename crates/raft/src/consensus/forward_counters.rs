@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::network::forwarder::ForwardError;
+use super::forwarder::ForwardError;
 
 /// Kinds of forwarded requests, as the metrics name them.
 const REQUESTS: [&str; 2] = ["command", "read_index"];

@@ -29,13 +29,13 @@ use brama_core::format::codec;
 use brama_core::{ClusterTime, Command};
 use brama_proto::internal as pb;
 
+use super::feature_level::FeatureLevels;
+use crate::cluster_clock::ClusterClock;
 use crate::context::NodeContext;
-use crate::membership::feature_level::FeatureLevels;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::options::Origin;
 use crate::status::Leadership;
 use crate::storage::state_store::{RaftHandle, SharedState};
-use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Answers, Payload, TypeConfig};
 
 /// How long a new leader with a running clock waits for a later time from the others.

@@ -15,11 +15,11 @@ use brama_core::{Command, FeatureLevel};
 
 use super::batcher::{Batcher, EncodedCommand, ProposeResult};
 use super::forward_counters::{COMMAND, ForwardCounters, READ_INDEX};
+use super::forwarder::{ForwardError, Forwarder};
 use super::leader::LeaderWatch;
 use super::read_index::{ReadIndex, ReadIndexQueue};
 use crate::context::NodeContext;
 use crate::errors::ProposeError;
-use crate::network::forwarder::{ForwardError, Forwarder};
 use crate::status::Applied;
 use crate::storage::state_store::SharedState;
 use brama_core::access::TokenId;

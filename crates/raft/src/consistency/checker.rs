@@ -14,11 +14,11 @@ use brama_proto::internal as pb;
 use super::comparison::{Comparison, compare_hashes};
 use super::quarantine::Quarantine;
 use super::results::CheckResults;
+use crate::cluster_clock::ClusterClock;
 use crate::context::NodeContext;
 use crate::membership::REMOVED;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::storage::state_store::{MembershipStatus, SharedState};
-use crate::time::cluster_clock::ClusterClock;
 use crate::types::Member;
 
 /// Intervals between two hashes of the whole state.

@@ -11,12 +11,12 @@
 //! changes that circuit.
 //!
 //! **The content hash** covers the whole state, and takes time in proportion to its size. So it is
-//! computed rarely, on a separate thread, from a frozen copy ([`state_hash`]). All nodes compute it
-//! after the same entry: the first one whose cluster time is in a new period of [`checker::PERIOD`]
-//! intervals. They need no agreement for that, because entries contain cluster time. A quiet
-//! cluster reaches the next period too, because the leader writes the time into the log every
-//! second while a circuit exists. Snapshots are no substitute: each node takes them at other
-//! entries.
+//! computed rarely, on a separate thread, from a frozen copy (`storage/state_store/state_hash.rs`).
+//! All nodes compute it after the same entry: the first one whose cluster time is in a new period
+//! of [`checker::PERIOD`] intervals. They need no agreement for that, because entries contain
+//! cluster time. A quiet cluster reaches the next period too, because the leader writes the time
+//! into the log every second while a circuit exists. Snapshots are no substitute: each node takes
+//! them at other entries.
 //!
 //! **A comparison.** A node takes the hashes at its newest applied entry, gives the others a moment
 //! to apply it too, and sends them. Each responds with its own hashes of the same entries. So both
@@ -37,12 +37,8 @@
 
 pub(crate) mod checker;
 mod comparison;
-mod hash_history;
 pub(crate) mod log_loss;
 pub(crate) mod quarantine;
 mod results;
-mod state_hash;
 
-pub(crate) use self::hash_history::HashHistory;
 pub(crate) use self::results::CheckResults;
-pub(crate) use self::state_hash::StateHashes;

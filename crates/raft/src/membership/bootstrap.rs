@@ -14,7 +14,7 @@
 //!   its data. The node fails then, because under its old id it could vote twice. While that member
 //!   knows only the id of its cluster, the node waits: it can be a first member of a restored one.
 //! - No empty cluster is created while one of the nodes has found backups or has a restored state:
-//!   see [`super::introductions`]. A restored node can be in no list, so the creator first gives
+//!   see [`crate::context::introductions`]. A restored node can be in no list, so the creator first gives
 //!   it time to introduce itself.
 //!
 //! **Restoring a cluster.** A node with a restored state creates the cluster, whatever its id. It
@@ -39,15 +39,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use self::problem::{Problem, ProblemLog};
 pub(crate) use self::restore::NO_LEADER;
 use super::changes::ClusterAdmin;
-use super::handshake::{PeerInfo, introduce};
-use super::introductions::strongest;
 use super::survey::Survey;
+use crate::cluster_clock::ClusterClock;
 use crate::context::NodeContext;
+use crate::context::introductions::strongest;
+use crate::network::handshake::{PeerInfo, introduce};
 use crate::network::peers::{ChannelKind, Peers};
 use crate::options::Origin;
 use crate::storage::data_dir::{DataDirHandle, WriteError};
 use crate::storage::state_store::{RaftHandle, SharedState};
-use crate::time::cluster_clock::ClusterClock;
 use crate::types::Member;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -14,19 +14,19 @@ use brama_core::{Command, FeatureLevel, Machine};
 use brama_proto::internal as pb;
 use pb::membership_change::Kind;
 
-use super::feature_level::FeatureLevels;
-use super::handshake::handshake;
+use crate::cluster_clock::ClusterClock;
 use crate::consensus::batcher::{Batcher, EncodedCommand};
+use crate::consensus::feature_level::FeatureLevels;
+use crate::consensus::forwarder::{ForwardError, Forwarder};
 use crate::consensus::leader::{KnownLeader, LeaderWatch};
 use crate::consensus::leadership_transfer::{LeadershipTransfer, MAX_LAG, entries_behind};
 use crate::consensus::token_check::TokenCheck;
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError};
-use crate::network::forwarder::{ForwardError, Forwarder};
+use crate::network::handshake::handshake;
 use crate::network::peers::Peers;
 use crate::network::rejection::RejectionReason;
 use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
-use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Member, TypeConfig};
 use brama_core::access::TokenId;
 

@@ -6,9 +6,6 @@
 pub(crate) mod bootstrap;
 pub(crate) mod change_logger;
 pub(crate) mod changes;
-pub(crate) mod feature_level;
-pub(crate) mod handshake;
-pub(crate) mod introductions;
 pub(crate) mod old_members;
 pub(crate) mod peer_discovery;
 pub(crate) mod survey;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::net::TcpStream;
 
-use super::handshake::handshake;
 use super::survey::Survey;
 use crate::environment::Environment;
+use crate::network::handshake::handshake;
 use crate::network::peers::Peers;
 use crate::storage::data_dir::StoppedNode;
 

@@ -25,9 +25,9 @@ use tokio::time::Instant;
 
 use brama_proto::internal as pb;
 
-use super::handshake::{PeerInfo, handshake};
 use crate::consensus::quorum::Quorum;
 use crate::context::NodeContext;
+use crate::network::handshake::{PeerInfo, handshake};
 use crate::network::peer_log::Subject;
 use crate::network::peers::Peers;
 use crate::options::Origin;

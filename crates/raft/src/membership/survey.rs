@@ -6,7 +6,7 @@ use futures::future::join_all;
 
 use brama_proto::internal as pb;
 
-use super::handshake::{PeerInfo, introduce};
+use crate::network::handshake::{PeerInfo, introduce};
 use crate::network::peers::Peers;
 
 /// No cluster has more nodes.

@@ -1,20 +1,11 @@
-//! Communication between nodes.
+//! The connections between nodes.
 //!
-//! [`raft_network`] sends openraft's requests, and [`peer_service`] responds to those of other
-//! nodes. [`forwarder`] sends the requests of a follower to the leader, where
-//! [`forwarded_requests`] executes them. [`peers`] holds the connections, and [`credentials`]
-//! identifies the nodes. [`history_service`] lets nodes copy history from each other.
+//! [`peers`] holds the connections, [`credentials`] identifies the nodes, and [`handshake`] asks a
+//! node who it is. [`convert`] translates openraft's messages.
 
-mod append_timeout;
 pub(crate) mod convert;
 pub(crate) mod credentials;
-pub(crate) mod forwarded_requests;
-pub(crate) mod forwarder;
-pub(crate) mod history_service;
+pub(crate) mod handshake;
 pub(crate) mod peer_log;
-pub(crate) mod peer_service;
-pub(crate) mod peer_verification;
 pub(crate) mod peers;
-pub(crate) mod raft_network;
 pub(crate) mod rejection;
-mod revocable;

@@ -5,8 +5,8 @@ use tonic::{Status, Streaming};
 use brama_proto::internal as pb;
 
 use super::Replica;
-use crate::network::history_service::HistoryHandler;
 use crate::network::peers::PeerHistoryClient;
+use crate::rpc::history_service::HistoryHandler;
 use crate::storage::state_store::MembershipStatus;
 
 impl Replica {

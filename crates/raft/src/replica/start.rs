@@ -12,46 +12,47 @@ use tokio_util::sync::CancellationToken;
 use brama_proto::internal::history_server::HistoryServer;
 use brama_proto::internal::peer_server::PeerServer;
 
+use super::disk_monitor::DiskMonitor;
+use super::monitor::ConsensusMonitor;
+use super::supervision::Supervisor;
 use super::{Parts, Replica};
+use crate::cluster_clock::ClusterClock;
 use crate::consensus::batcher::{Batcher, BatcherTask};
+use crate::consensus::clock_offset;
+use crate::consensus::feature_level::FeatureLevels;
 use crate::consensus::forward_counters::ForwardCounters;
+use crate::consensus::forwarder::{Forwarder, ForwarderTask};
 use crate::consensus::leader::LeaderWatch;
 use crate::consensus::leader_setup::LeaderSetup;
 use crate::consensus::leadership_transfer::LeadershipTransfer;
 use crate::consensus::liveness::{LastResponse, probe_consensus};
-use crate::consensus::monitor::ConsensusMonitor;
 use crate::consensus::proposer::Proposer;
 use crate::consensus::quorum::Quorum;
 use crate::consensus::read_index::{self, ReadIndexQueue};
 use crate::consensus::recovery::wait_for_recovery;
+use crate::consistency::CheckResults;
 use crate::consistency::checker::{self, ConsistencyChecker};
 use crate::consistency::log_loss::{AcknowledgedIndexes, LogLossDetector};
 use crate::consistency::quarantine::Quarantine;
-use crate::consistency::{CheckResults, StateHashes};
 use crate::context::NodeContext;
-use crate::disk_monitor::DiskMonitor;
 use crate::environment::Incoming;
 use crate::errors::StartError;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::changes::ClusterAdmin;
-use crate::membership::feature_level::FeatureLevels;
 use crate::membership::peer_discovery::PeerDiscovery;
-use crate::network::forwarded_requests::ForwardedRequests;
-use crate::network::forwarder::{Forwarder, ForwarderTask};
-use crate::network::history_service::HistoryService;
-use crate::network::peer_service::PeerService;
-use crate::network::peer_verification::PeerVerifier;
 use crate::network::peers::{MAX_PEER_MESSAGE_BYTES, Peers};
-use crate::network::raft_network::Network;
 use crate::options::{Options, raft_config};
+use crate::rpc::forwarded_requests::ForwardedRequests;
+use crate::rpc::history_service::HistoryService;
+use crate::rpc::peer_service::PeerService;
+use crate::rpc::peer_verification::PeerVerifier;
+use crate::rpc::raft_network::Network;
 use crate::stats::LeaderStats;
 use crate::status::{DiskState, Leadership};
 use crate::storage::data_dir::{DataDir, DataDirHandle};
 use crate::storage::log_store::LogStore;
+use crate::storage::state_store::state_hash::StateHashes;
 use crate::storage::state_store::{RaftHandle, StateStore};
-use crate::supervision::Supervisor;
-use crate::time::clock_offset;
-use crate::time::cluster_clock::ClusterClock;
 
 /// How long connections of other nodes may take to end when this node stops.
 const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -80,7 +81,7 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
     let snapshot_folder = data_dir.snapshots_path();
     let state = state_store.shared();
     let log = log_store.handle();
-    let peers = Peers::new(options.node_id, identity.cluster_id, environment.clone());
+    let peers = Peers::new(options.node_id, identity.cluster_id, environment);
     let quorum = Quorum::new(options.timing.election_max);
     let acknowledged = AcknowledgedIndexes::default();
     let network = Network {
@@ -88,7 +89,7 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
         acknowledged: acknowledged.clone(),
         quorum: quorum.clone(),
         log: log.clone(),
-        environment: environment.clone(),
+        threads: options.threads(),
         lease: options.timing.lease(),
     };
     let raft = RaftHandle::new(options.node_id, raft_config, network, log_store, state_store)

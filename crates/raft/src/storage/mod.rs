@@ -7,5 +7,6 @@ pub(crate) mod data_dir;
 pub(crate) mod formats;
 pub(crate) mod free_space;
 pub(crate) mod log_store;
+pub(crate) mod start_error;
 pub(crate) mod state_store;
 pub(crate) mod threads;

@@ -14,9 +14,9 @@ use super::{
     DataDirError, IDENTITY_FILE, LOCK_FILE, LOG_FOLDER, SNAPSHOTS_FOLDER, check_locked, failed,
     out_of_service, read_identity, restored,
 };
-use crate::errors::StartError;
 use crate::storage::log_store::ReadOnlyLog;
 use crate::storage::log_store::errors::LogError;
+use crate::storage::start_error::StartError;
 use crate::storage::state_store::AppliedState;
 
 /// What a node has stored. The node cannot start until this is dropped.

@@ -6,8 +6,8 @@ use std::path::Path;
 use brama_core::Machine;
 use brama_core::command::ClusterId;
 
+use super::hash_history::HashHistory;
 use super::snapshot_file::{self, SnapshotFile, SnapshotFileError};
-use crate::consistency::HashHistory;
 use crate::types::{LogId, Member, SnapshotMeta, StoredMembership};
 
 #[derive(Default)]

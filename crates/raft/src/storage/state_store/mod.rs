@@ -7,9 +7,11 @@
 //! snapshot and purges the log that it covers.
 
 mod applied_state;
+pub(crate) mod hash_history;
 mod shared_state;
 mod snapshot_builder;
 mod snapshot_file;
+pub(crate) mod state_hash;
 #[cfg(test)]
 mod tests;
 
@@ -30,11 +32,11 @@ use tokio_util::sync::CancellationToken;
 use brama_core::Machine;
 use brama_core::command::ClusterId;
 
-use crate::consistency::StateHashes;
+use self::state_hash::StateHashes;
+use crate::cluster_clock::ClusterClock;
 use crate::failpoints::{self, Point};
 use crate::status::Applied;
 use crate::storage::threads::Threads;
-use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Answers, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
 pub(crate) use applied_state::AppliedState;

@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use brama_core::{FeatureLevel, Machine};
 
+use super::state_hash::StateHashes;
 use super::{AppliedState, SnapshotHead};
-use crate::consistency::StateHashes;
 use crate::stats::StateStats;
 use crate::status::Applied;
 use crate::types::{Member, StoredMembership};

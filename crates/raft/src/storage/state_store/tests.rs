@@ -11,10 +11,10 @@ use openraft::vote::RaftLeaderIdExt as _;
 use openraft::{EntryPayload, Membership};
 use tokio_util::sync::CancellationToken;
 
+use super::state_hash::StateHashes;
 use super::{MembershipStatus, SharedState, SnapshotFile, SnapshotFileError, StateStore};
-use crate::consistency::StateHashes;
+use crate::cluster_clock::{ClusterClock, TimeSource};
 use crate::storage::threads::SystemThreads;
-use crate::time::cluster_clock::{ClusterClock, TimeSource};
 use crate::types::{Entry, Incarnation, LeaderId, LogId, Member};
 
 const NEW: u64 = 6;

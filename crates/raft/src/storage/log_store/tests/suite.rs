@@ -8,11 +8,11 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::{SMALL, TestLog};
-use crate::consistency::StateHashes;
+use crate::cluster_clock::{ClusterClock, TimeSource};
 use crate::storage::log_store::{LogStore, Sizes};
 use crate::storage::state_store::StateStore;
+use crate::storage::state_store::state_hash::StateHashes;
 use crate::storage::threads::SystemThreads;
-use crate::time::cluster_clock::{ClusterClock, TimeSource};
 use crate::types::TypeConfig;
 
 struct Builder(Sizes);

@@ -22,7 +22,7 @@
 //! If none of them has a base, the whole cluster was down, and only wall clocks show for how long.
 //! The node cannot simply take its wall clock: cluster time may have fallen behind the calendar,
 //! and a jump would end openings early. So each node stores the difference between cluster time and
-//! its wall clock ([`clock_offset`](super::clock_offset)).
+//! its wall clock ([`clock_offset`](crate::consensus::clock_offset)).
 //!
 //! The node then has two estimates: its wall clock, and its wall clock with this difference. One of
 //! them is wrong if the wall clock jumped forward while the node was down, or was corrected just

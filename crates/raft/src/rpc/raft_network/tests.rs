@@ -7,6 +7,7 @@ use tonic::codegen::http;
 use super::*;
 use crate::environment::System;
 use crate::storage::log_store::{self, LogStore};
+use crate::storage::threads::SystemThreads;
 use crate::types::{Entry, Incarnation, LeaderId, Payload, log_id_from_pair};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -43,7 +44,7 @@ async fn with_connection<F: Future<Output = ()> + Send + 'static>(
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("log");
     let identity = log_store::create(&path).unwrap();
-    let store = LogStore::open(&path, &identity, Arc::new(System)).unwrap();
+    let store = LogStore::open(&path, &identity, Arc::new(SystemThreads)).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let member = Member {
         peer_address: listener.local_addr().unwrap().to_string(),
@@ -56,7 +57,7 @@ async fn with_connection<F: Future<Output = ()> + Send + 'static>(
         acknowledged: AcknowledgedIndexes::default(),
         quorum: Quorum::new(Duration::from_secs(1)),
         log: store.handle(),
-        environment: Arc::new(System),
+        threads: Arc::new(SystemThreads),
         lease: Duration::from_millis(500),
     };
     test(network.connection(2, &member, ChannelKind::Append)).await;

@@ -62,7 +62,7 @@ pub(crate) async fn handshake(peers: &Peers, address: &str) -> Result<PeerInfo, 
     introduce(peers, address, pb::HelloRequest::default()).await
 }
 
-/// As [`handshake`], for a node that looks for its cluster: see [`super::introductions`].
+/// As [`handshake`], for a node that looks for its cluster: see [`crate::context::introductions`].
 pub(crate) async fn introduce(
     peers: &Peers,
     address: &str,

@@ -6,13 +6,13 @@ use tonic::{Request, Status};
 
 use brama_tls::Subject as CertificateSubject;
 
-use super::credentials::PeerIdentity;
-use super::peer_log::Subject;
-use super::peers::Peers;
 use crate::consistency::quarantine::Quarantine;
 use crate::context::NodeContext;
 use crate::environment::PeerCertificate;
 use crate::membership::bootstrap::{adopt_cluster, lost_data_advice};
+use crate::network::credentials::PeerIdentity;
+use crate::network::peer_log::Subject;
+use crate::network::peers::Peers;
 use crate::storage::data_dir::DataDirHandle;
 
 #[derive(Clone)]

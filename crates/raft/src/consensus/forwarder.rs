@@ -16,11 +16,11 @@ use pb::answered::Answered;
 use pb::forward_request::Request as PbRequest;
 use pb::forward_response::Response as PbResponse;
 
-use super::peers::{ChannelKind, Peers};
-use super::rejection::Rejection;
 use crate::consensus::batcher::EncodedCommand;
 use crate::consensus::leader::KnownLeader;
 use crate::failpoints::{self, Point};
+use crate::network::peers::{ChannelKind, Peers};
+use crate::network::rejection::Rejection;
 use crate::status::Applied;
 use crate::types::Member;
 use brama_core::access::TokenId;

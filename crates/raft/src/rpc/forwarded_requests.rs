@@ -1,4 +1,4 @@
-//! The leader's side of [`forwarder`](super::forwarder): executes the requests of followers.
+//! The leader's side of [`forwarder`](crate::consensus::forwarder): executes the requests of followers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use pb::forward_request::Request;
 use pb::forward_response::Response;
 use pb::membership_change::Kind;
 
-use super::rejection::{Rejection, RejectionReason};
 use crate::consensus::batcher::{Batcher, EncodedCommand, ProposeResult};
 use crate::consensus::read_index::ReadIndexQueue;
 use crate::errors::{AdminError, ProposeError};
 use crate::failpoints::{self, Point};
 use crate::membership::changes::ClusterAdmin;
+use crate::network::rejection::{Rejection, RejectionReason};
 use crate::storage::state_store::SharedState;
 use brama_core::access::TokenId;
 
@@ -43,7 +43,7 @@ enum Work {
 impl ForwardedRequests {
     /// Queues the commands at once, so that those of one follower keep their order. The future
     /// returns the response when they are applied. `from`: the id of the sending node.
-    pub(super) fn execute(
+    pub(crate) fn execute(
         self,
         from: u64,
         request: pb::ForwardRequest,

@@ -1,12 +1,12 @@
 //! Lets a cluster tell how long it was down as a whole. For that, each node stores the difference
-//! between cluster time and its own wall clock: see [`cluster_clock`](super::cluster_clock).
+//! between cluster time and its own wall clock: see [`cluster_clock`](crate::cluster_clock).
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster_clock::ClusterClock;
+use crate::cluster_clock::ClusterClock;
 use crate::consensus::leader::LeaderWatch;
 use crate::storage::data_dir::{DataDir, DataDirError, DataDirHandle, WriteError};
 

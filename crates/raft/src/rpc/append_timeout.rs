@@ -19,18 +19,18 @@ use tokio::time::Instant;
 use crate::types::{AppendRequest, RpcError, TypeConfig};
 
 /// The first timeout. Pings need as long to detect a dead connection.
-pub(super) const SHORTEST: Duration = Duration::from_secs(5);
+pub(crate) const SHORTEST: Duration = Duration::from_secs(5);
 
 type Response = Result<AppendResult<TypeConfig>, RpcError>;
 
 /// How long the streams to one follower may be silent while a request is pending.
-pub(super) struct AppendTimeout {
+pub(crate) struct AppendTimeout {
     shortest: Duration,
     current: Mutex<Duration>,
 }
 
 impl AppendTimeout {
-    pub(super) fn new(shortest: Duration) -> Self {
+    pub(crate) fn new(shortest: Duration) -> Self {
         Self {
             shortest,
             current: Mutex::new(shortest),
@@ -38,13 +38,13 @@ impl AppendTimeout {
     }
 
     /// The timeout, if it has expired since the follower last caught up.
-    pub(super) fn raised(&self) -> Option<Duration> {
+    pub(crate) fn raised(&self) -> Option<Duration> {
         Some(*self.current.lock()).filter(|current| *current > self.shortest)
     }
 
     /// Passes `responses` on. If the timeout expires, it calls `on_expiry` with its length, and
     /// the stream ends with an error.
-    pub(super) fn limit(
+    pub(crate) fn limit(
         &self,
         mut responses: impl Stream<Item = Response> + Unpin,
         pending: PendingRequests,
@@ -82,7 +82,7 @@ impl AppendTimeout {
 
 /// The requests of one stream that have no response yet. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct PendingRequests(Arc<Mutex<Pending>>);
+pub(crate) struct PendingRequests(Arc<Mutex<Pending>>);
 
 #[derive(Default)]
 struct Pending {
@@ -95,7 +95,7 @@ struct Pending {
 
 impl PendingRequests {
     /// Call for each request that is sent.
-    pub(super) fn on_request(&self, request: &AppendRequest) {
+    pub(crate) fn on_request(&self, request: &AppendRequest) {
         let mut pending = self.0.lock();
         pending.count += 1;
         pending.silent_since.get_or_insert_with(Instant::now);

@@ -12,10 +12,10 @@ struct Shared<S> {
 }
 
 /// When this is dropped, it drops the original stream, even if the reader never polls again.
-pub(super) struct RevokeOnDrop<S>(Arc<Mutex<Shared<S>>>);
+pub(crate) struct RevokeOnDrop<S>(Arc<Mutex<Shared<S>>>);
 
 /// Returns the items of `stream` until the guard is dropped.
-pub(super) fn revocable<S: Stream + Unpin>(stream: S) -> (impl Stream<Item = S::Item>, RevokeOnDrop<S>) {
+pub(crate) fn revocable<S: Stream + Unpin>(stream: S) -> (impl Stream<Item = S::Item>, RevokeOnDrop<S>) {
     let shared = Arc::new(Mutex::new(Shared {
         stream: Some(stream),
         reader: None,

@@ -8,9 +8,9 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 
-use super::check_quorum::{CHECK_EVERY, QuorumLoss, step_down};
-use super::leader::LeaderWatch;
-use super::quorum::Quorum;
+use crate::consensus::check_quorum::{CHECK_EVERY, QuorumLoss, step_down};
+use crate::consensus::leader::LeaderWatch;
+use crate::consensus::quorum::Quorum;
 use crate::context::NodeContext;
 use crate::membership::REMOVED;
 use crate::membership::bootstrap::NO_LEADER;

@@ -24,18 +24,18 @@ use tokio_stream::wrappers::ReceiverStream;
 use brama_proto::internal as pb;
 
 use super::append_timeout::{self, AppendTimeout, PendingRequests};
-use super::convert::{
-    append_result_from_pb, append_to_pb, log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb,
-};
-use super::peer_log::Subject;
-use super::peers::{ChannelKind, Client, Peers};
 use super::revocable::revocable;
 use crate::consensus::quorum::Quorum;
 use crate::consistency::log_loss::AcknowledgedIndexes;
-use crate::environment::Environment;
+use crate::network::convert::{
+    append_result_from_pb, append_to_pb, log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb,
+};
+use crate::network::peer_log::Subject;
+use crate::network::peers::{ChannelKind, Client, Peers};
 use crate::storage::formats;
 use crate::storage::log_store::LogHandle;
 use crate::storage::state_store::{Snapshot, SnapshotFile};
+use crate::storage::threads::Threads;
 use crate::types::{AppendRequest, Member, RpcError, TypeConfig, Vote};
 
 /// Bytes of a snapshot in one message.
@@ -50,7 +50,7 @@ pub(crate) struct Network {
     pub(crate) acknowledged: AcknowledgedIndexes,
     pub(crate) quorum: Quorum,
     pub(crate) log: LogHandle,
-    pub(crate) environment: Arc<dyn Environment>,
+    pub(crate) threads: Arc<dyn Threads>,
     /// See [`Timing::lease`](crate::Timing::lease).
     pub(crate) lease: Duration,
 }
@@ -66,7 +66,7 @@ impl Network {
             acknowledged: self.acknowledged.clone(),
             quorum: self.quorum.clone(),
             log: self.log.clone(),
-            environment: self.environment.clone(),
+            threads: self.threads.clone(),
             lease: self.lease,
         }
     }
@@ -98,7 +98,7 @@ pub(crate) struct Connection {
     acknowledged: AcknowledgedIndexes,
     quorum: Quorum,
     log: LogHandle,
-    environment: Arc<dyn Environment>,
+    threads: Arc<dyn Threads>,
     lease: Duration,
 }
 
@@ -373,7 +373,7 @@ impl NetSnapshot<TypeConfig> for Connection {
         };
         // The file is read as fast as the messages are sent. If reading fails, the receiver notices
         // that the snapshot is shorter than announced.
-        let environment = self.environment.clone();
+        let threads = self.threads.clone();
         let read = async move {
             let first = pb::SnapshotChunk {
                 head: Some(head),
@@ -382,7 +382,7 @@ impl NetSnapshot<TypeConfig> for Connection {
             let mut next = sender.send(first).await.is_ok().then_some(0);
             while let Some(offset) = next {
                 let file = file.clone();
-                let chunk = environment.blocking(move || file.read_chunk(offset, SNAPSHOT_CHUNK_BYTES));
+                let chunk = threads.blocking(move || file.read_chunk(offset, SNAPSHOT_CHUNK_BYTES));
                 let data = chunk.await.map_err(io::Error::other)??;
                 next = (!data.is_empty()).then_some(offset + data.len() as u64);
                 let chunk = pb::SnapshotChunk { head: None, data };

@@ -1,4 +1,4 @@
-//! Method names of earlier versions. New code uses the methods that these call.
+//! Paths and names that earlier releases offered. Code of this project uses none of them.
 
 use std::time::Duration;
 
@@ -7,9 +7,14 @@ use tokio_util::sync::CancellationToken;
 
 use brama_core::command::Due;
 
-use super::Replica;
 use crate::errors::{ProposeError, ReadError};
-use crate::stats::NodeStats;
+use crate::replica::Replica;
+use crate::stats::{NodeStats, SnapshotStats};
+
+/// Now [`NodeStats`].
+pub type Figures = NodeStats;
+/// Now [`SnapshotStats`].
+pub type SnapshotFigures = SnapshotStats;
 
 #[doc(hidden)]
 #[allow(missing_docs, clippy::missing_errors_doc)]

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use brama_core::FeatureLevel;
 
-use super::handshake::handshake;
 use crate::context::NodeContext;
 use crate::errors::AdminError;
+use crate::network::handshake::handshake;
 use crate::network::peers::Peers;
 use crate::storage::state_store::SharedState;
 use crate::types::Member;

@@ -16,24 +16,24 @@ use brama_core::format::codec;
 use brama_proto::internal as pb;
 use brama_proto::internal::peer_server::Peer;
 
-use super::convert::{
-    AppendError, append_from_pb, append_result_to_pb, log_id_from_pb, log_id_to_pb, transferring_leader,
-    vote_from_pb, vote_to_pb,
-};
-use super::credentials::PeerIdentity;
 use super::forwarded_requests::ForwardedRequests;
 use super::peer_verification::PeerVerifier;
+use crate::cluster_clock::ClusterClock;
 use crate::consensus::quorum::Quorum;
 use crate::consistency::checker::ConsistencyChecker;
 use crate::consistency::log_loss::LogLossDetector;
 use crate::context::NodeContext;
 use crate::membership::peer_discovery::listed_members;
+use crate::network::convert::{
+    AppendError, append_from_pb, append_result_to_pb, log_id_from_pb, log_id_to_pb, transferring_leader,
+    vote_from_pb, vote_to_pb,
+};
+use crate::network::credentials::PeerIdentity;
 use crate::options::Origin;
 use crate::status::DiskState;
 use crate::storage::formats;
 use crate::storage::log_store::LogHandle;
 use crate::storage::state_store::{IncomingSnapshot, RaftHandle, Snapshot, SnapshotFileError};
-use crate::time::cluster_clock::ClusterClock;
 use crate::types::{AppendRequest, TypeConfig};
 
 /// Requests of one follower that the leader executes at the same time.
@@ -224,16 +224,16 @@ impl Peer for PeerService {
             )));
         }
         // Nothing is read from the connection while a chunk is written to the disk.
-        let environment = &self.node.options.environment;
+        let threads = self.node.options.threads();
         let begin = move || IncomingSnapshot::begin(&folder, head.total_bytes, head.xxh3);
-        let mut incoming = environment
+        let mut incoming = threads
             .blocking(begin)
             .await
             .map_err(internal)?
             .map_err(internal)?;
         while let Some(chunk) = chunks.message().await? {
             let write = move || incoming.write(&chunk.data).map(|()| incoming);
-            incoming = environment
+            incoming = threads
                 .blocking(write)
                 .await
                 .map_err(internal)?
@@ -244,7 +244,7 @@ impl Peer for PeerService {
             let readable = snapshot.check_level();
             Ok::<_, SnapshotFileError>((snapshot, readable))
         };
-        let (snapshot, readable) = environment
+        let (snapshot, readable) = threads
             .blocking(finish)
             .await
             .map_err(internal)?
