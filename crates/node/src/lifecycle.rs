@@ -30,18 +30,17 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
 use brama_core::FeatureLevel;
-use brama_core::command::Bootstrap;
 use brama_core::limits::Limits;
-use brama_raft::fault_build;
-use brama_raft::{Options, Origin, Replica, TimeSource, Timing};
+use brama_raft::{Options, Origin, Replica, TimeSource, Timing, fault_build};
 
 use crate::access::{self, AccessControl};
+use crate::api::grpc::rollouts::Rollouts;
 use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName, grpc};
 use crate::backup::{self, Schedule};
-use crate::config::{Config, DefaultsConfig, OriginConfig};
+use crate::config::{Config, DefaultsConfig, OriginConfig, first_command};
 use crate::control::{Control, Tuning};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
@@ -283,7 +282,14 @@ impl Node {
         let operations = Operations::new(checks.clone(), Arc::new(Metrics::new(&config, sources)));
         let backups = backups.run(replica.clone(), api.backups());
         let sample = api.monitor().run();
-        let rollouts = api.clone().follow_rollouts();
+        let asker = api.clone();
+        let rollouts = Rollouts {
+            replica: replica.clone(),
+            ask_all_nodes: move |question, deadline| {
+                let api = asker.clone();
+                async move { api.ask_all_nodes(question, deadline).await.ok() }
+            },
+        };
         let health_service = HealthServer::new(HealthService::from_health_reporter(health.clone()));
         let guard = Guard::new(&config);
         match grpc::services(api, health_service, guard.clone()) {
@@ -318,7 +324,7 @@ impl Node {
         node.tasks
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         node.spawn_monitor("monitor", sample);
-        node.spawn_monitor("rollouts", rollouts);
+        node.spawn_monitor("rollouts", rollouts.follow());
         node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
         node.spawn_monitor("history repair", history.run(node.stop_monitors.clone()));
         node.spawn_monitor("backups", backups);
@@ -546,19 +552,14 @@ async fn access_control(
         let text = format!("cannot write the token for the owner of node.data_dir: {error}");
         StartError::Security(text.into())
     })?;
-    let access = AccessControl::new(replica.clone(), config, stats.clone(), &owner_token)?;
+    let counted = stats.clone();
+    let access = AccessControl::new(
+        replica.clone(),
+        config,
+        move |reason| counted.count_error(reason),
+        &owner_token,
+    )?;
     Ok(Some(access))
-}
-
-/// The first command of an empty cluster. Its id and feature level are chosen when it is created.
-pub(crate) fn first_command(config: &Config) -> Bootstrap {
-    Bootstrap {
-        defaults: config.defaults.policy.clone(),
-        global_defaults: config.defaults.global,
-        limits: config.limits.cluster,
-        first_token: config.security.as_ref().and_then(|security| security.first_token),
-        ..Bootstrap::default()
-    }
 }
 
 fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Security) -> Options {

@@ -31,7 +31,6 @@ use crate::config::{Config, SecurityMode};
 use crate::errors::problem::{Problem, is_of_dashboard, without_challenge};
 use crate::errors::{self, unauthenticated};
 use crate::security::expiring_tokens::log_expiring_tokens;
-use crate::server::request_stats::RequestStats;
 
 /// The response to a request.
 type ResponseFuture<E> = BoxFuture<'static, Result<Response<Body>, E>>;
@@ -46,7 +45,8 @@ pub(crate) struct AccessControl {
     anonymous: Arc<Grant>,
     trusted_proxies: Vec<IpNet>,
     unprotected: Unprotected,
-    stats: Arc<RequestStats>,
+    /// Counts a refusal for the metrics.
+    count_error: Box<dyn Fn(Option<ErrorReason>) + Send + Sync>,
 }
 
 impl AccessControl {
@@ -57,7 +57,7 @@ impl AccessControl {
     pub(crate) fn new(
         replica: Replica,
         config: &Config,
-        stats: Arc<RequestStats>,
+        count_error: impl Fn(Option<ErrorReason>) + Send + Sync + 'static,
         owner_token: &str,
     ) -> Result<Arc<Self>, prost::DecodeError> {
         let security = config.security.as_ref();
@@ -72,7 +72,7 @@ impl AccessControl {
                 .map(|security| security.trusted_proxies.clone())
                 .unwrap_or_default(),
             unprotected: Unprotected::default(),
-            stats,
+            count_error: Box::new(count_error),
         }))
     }
 
@@ -209,8 +209,7 @@ impl AccessControl {
     /// Counts the refusal of an HTTP request. The client port counts those of gRPC.
     fn counted(&self, status: Status) -> Status {
         let info = status.get_details_error_info();
-        self.stats
-            .count_error(info.and_then(|info| ErrorReason::named(&info.reason)));
+        (self.count_error)(info.and_then(|info| ErrorReason::named(&info.reason)));
         status
     }
 

@@ -12,9 +12,8 @@ use brama_history::{History, Import};
 use brama_raft::{NewDataDir, OldMember, RestorePlan, StoppedNode, TimeSource as _};
 
 use super::{Backup, BackupError};
-use crate::config::{Config, OriginConfig};
+use crate::config::{Config, OriginConfig, first_command};
 use crate::history;
-use crate::lifecycle::first_command;
 use crate::security::Security;
 use crate::system_clock::SystemClock;
 

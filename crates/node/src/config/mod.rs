@@ -33,12 +33,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use brama_core::command::Bootstrap;
 use brama_core::limits::Limits;
 use brama_core::policy::{GlobalOptions, Policy};
 
 pub use backup::BackupConfig;
 pub use error::ConfigError;
 pub use layers::{Loaded, Override, Sources, load};
+pub(crate) use security::{EXPIRES_SOON, expiry_warnings};
 pub use security::{SecurityConfig, SecurityMode};
 pub use settings::Setting;
 pub use webhooks::{Proxy, WebhooksConfig};
@@ -216,4 +218,15 @@ pub struct HistoryConfig {
     pub keep: Option<Duration>,
     /// The size of its files. The oldest days are removed beyond it.
     pub max_bytes: u64,
+}
+
+/// The first command of an empty cluster. Its id and feature level are chosen when it is created.
+pub(crate) fn first_command(config: &Config) -> Bootstrap {
+    Bootstrap {
+        defaults: config.defaults.policy.clone(),
+        global_defaults: config.defaults.global,
+        limits: config.limits.cluster,
+        first_token: config.security.as_ref().and_then(|security| security.first_token),
+        ..Bootstrap::default()
+    }
 }

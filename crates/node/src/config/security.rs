@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use brama_tls::{CertificateFiles, NodeTls, TlsError};
 use ipnet::IpNet;
@@ -10,7 +11,9 @@ use serde::Deserialize;
 use super::error::ConfigError;
 use super::validate::Validator;
 use super::{ClusterConfig, NodeConfig};
-use crate::security::expiry_warnings;
+
+/// A certificate or a token that expires within this time is a reason for a warning.
+pub(crate) const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// `[security]`: encryption and access control.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,4 +190,15 @@ impl Validator<'_> {
             }
         }
     }
+}
+
+/// Warnings about the certificates that have expired, or will soon.
+pub(crate) fn expiry_warnings(tls: &NodeTls) -> impl Iterator<Item = String> {
+    let soon = tls
+        .expiries()
+        .into_iter()
+        .filter(|expiry| expiry.left().unwrap_or_default() < EXPIRES_SOON);
+    soon.map(|expiry| {
+        format!("{expiry}: replace the files in [security]; the node reads them again by itself")
+    })
 }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::value::GLOBAL_OPTIONS;
 use super::write;
-use crate::api::http::json::comment;
+use brama_proto::json::comment;
 
 const DURATION: &str =
     r"(\d+(\.\d+)? ?(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|weeks?) ?)+";

@@ -7,7 +7,8 @@ use brama_proto::convert::{system_time, timestamp};
 use brama_proto::v1;
 use brama_raft::Replica;
 
-use super::{EXPIRES_SOON, RELOAD_INTERVAL};
+use super::RELOAD_INTERVAL;
+use crate::config::EXPIRES_SOON;
 
 /// A token warns for at most one of so many parts of its life, because it may be meant to be short.
 const PARTS_OF_LIFE: u32 = 4;

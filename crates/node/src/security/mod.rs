@@ -13,12 +13,10 @@ use tonic::transport::{Channel, Endpoint};
 use brama_raft::environment::{Environment, SecureSystem, System};
 use brama_tls::{NodeTls, TlsError, tcp_connector};
 
-use crate::config::{Config, SecurityMode};
+use crate::config::{Config, SecurityMode, expiry_warnings};
 
 /// The time between two looks at the files with certificates, and at the ends of tokens.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-/// A certificate or a token that expires within this time is a reason for a warning.
-const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// The certificates of this node, if it has `[security]`. Cheap to clone.
 #[derive(Clone)]
@@ -140,17 +138,6 @@ pub(crate) enum SecurityError {
     Tls(#[from] TlsError),
     #[error("cannot read the certificates: {0}")]
     Panic(#[from] JoinError),
-}
-
-/// Warnings about the certificates that have expired, or will soon.
-pub(crate) fn expiry_warnings(tls: &NodeTls) -> impl Iterator<Item = String> {
-    let soon = tls
-        .expiries()
-        .into_iter()
-        .filter(|expiry| expiry.left().unwrap_or_default() < EXPIRES_SOON);
-    soon.map(|expiry| {
-        format!("{expiry}: replace the files in [security]; the node reads them again by itself")
-    })
 }
 
 fn warnings(config: &Config) -> Vec<String> {

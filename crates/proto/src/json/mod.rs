@@ -22,7 +22,7 @@ mod write;
 use std::sync::LazyLock;
 
 use prost::Message;
-use prost_reflect::DescriptorPool;
+use prost_reflect::{DescriptorPool, FileDescriptor};
 
 pub use self::counts::check_json_counts;
 pub use self::lenient::{Repairs, with_valid_unicode};
@@ -48,4 +48,20 @@ pub static POOL: LazyLock<DescriptorPool> =
 pub fn write_message(name: &str, message: &impl Message, out: &mut Vec<u8>) -> Result<(), Malformed> {
     let message_type = MessageType::named(&format!("brama.v1.{name}")).ok_or(Malformed)?;
     message_type.write(&message.encode_to_vec(), out)
+}
+
+/// The comment of an element of a `.proto` file.
+#[doc(hidden)]
+pub fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
+    let info = file.file_descriptor_proto().source_code_info.as_ref()?;
+    let location = info.location.iter().find(|location| location.path == path)?;
+    let comment = location
+        .leading_comments
+        .as_ref()
+        .or(location.trailing_comments.as_ref())?;
+    let lines: Vec<_> = comment
+        .lines()
+        .map(|line| line.strip_prefix(' ').unwrap_or(line))
+        .collect();
+    Some(lines.join("\n").trim().to_owned())
 }

@@ -17,7 +17,7 @@ mod pagination;
 mod policies;
 mod registrations;
 mod report_stream;
-mod rollouts;
+pub(crate) mod rollouts;
 mod webhooks;
 
 use std::time::Duration;

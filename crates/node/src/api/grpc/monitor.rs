@@ -309,7 +309,7 @@ impl Api {
     }
 
     /// What all members know of the clients that the caller may see. A client can occur repeatedly.
-    pub(super) async fn ask_all_nodes(
+    pub(crate) async fn ask_all_nodes(
         &self,
         mut question: v1::NodeClientsRequest,
         deadline: Instant,

@@ -16,9 +16,9 @@ use brama_core::controller::decision::{Action, Decision};
 use brama_core::policy::deployment::{Release, ReleaseChoice, Rollout, SETTLED_MS};
 use brama_core::{CircuitName, Machine, Name};
 use brama_proto::{convert, v1};
+use brama_raft::Replica;
 
-use super::read_frozen;
-use crate::api::Api;
+use crate::server::blocking;
 
 /// The time between two reviews.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -52,9 +52,20 @@ struct Review {
 
 type Reviews = HashMap<CircuitId, Review>;
 
-impl Api {
+/// The task of a node that follows the rollouts.
+pub(crate) struct Rollouts<A> {
+    pub(crate) replica: Replica,
+    /// Asks all nodes for their clients, until a deadline. `None`: this node cannot answer.
+    pub(crate) ask_all_nodes: A,
+}
+
+impl<A, F> Rollouts<A>
+where
+    A: Fn(v1::NodeClientsRequest, Instant) -> F,
+    F: Future<Output = Option<(v1::NodeClientsResponse, v1::Coverage)>>,
+{
     /// Never ends.
-    pub(crate) async fn follow_rollouts(self) {
+    pub(crate) async fn follow(self) {
         let (mut reviews, mut applied) = (Reviews::new(), self.replica.applied());
         loop {
             sleep(INTERVAL).await;
@@ -64,7 +75,8 @@ impl Api {
                 continue;
             };
             applied.mark_unchanged();
-            match read_frozen(self.replica.read(Machine::freeze), Machine::rollouts).await {
+            let frozen = self.replica.read(Machine::freeze);
+            match blocking::run(move || frozen.reader().rollouts()).await {
                 Ok(all) if !all.is_empty() => reviews = self.review_rollouts(term, all, &earlier).await,
                 // The search reads all circuits, and only a log entry can begin a rollout.
                 Ok(_) => _ = applied.changed().await,
@@ -113,10 +125,7 @@ impl Api {
             by_instance: true,
             ..Default::default()
         };
-        let (known, coverage) = self
-            .ask_all_nodes(question, Instant::now() + INTERVAL)
-            .await
-            .ok()?;
+        let (known, coverage) = (self.ask_all_nodes)(question, Instant::now() + INTERVAL).await?;
         let members = self.replica.status().members;
         let mut silent = members
             .iter()

@@ -37,7 +37,6 @@ use axum::routing::{MethodFilter, get, on};
 use brama_raft::Replica;
 
 use self::call::Calls;
-pub(crate) use self::schema::comment;
 use super::guard::{Guard, check_host};
 use crate::access::AccessControl;
 use crate::errors::problem::Problem;

@@ -6,8 +6,9 @@ use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value, json};
 
 use super::route::{Form, Parameter, Route};
-use super::schema::{Schemas, comment, describe};
+use super::schema::{Schemas, describe};
 use super::{idempotency, policy_files};
+use brama_proto::json::comment;
 
 const DESCRIPTION: &str = "Circuit breakers that a whole fleet shares. 64-bit numbers are JSON numbers. Ignore \
     fields and values that you do not know: newer versions add some.";

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost_reflect::{Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{Cardinality, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
 use brama_core::event::EventSelector;
@@ -17,7 +17,7 @@ use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::status::mode::Mode;
 use brama_core::status::state::StateName;
 use brama_core::webhook::{MAX_MIN_DURATION_MS, MAX_ROUTING_KEY_BYTES, MAX_URL_BYTES};
-use brama_proto::json::enum_name;
+use brama_proto::json::{comment, enum_name};
 
 use crate::api::grpc::history::{MAX_EVENTS as MAX_HISTORY_EVENTS, MAX_SINCE_MS};
 
@@ -459,21 +459,6 @@ pub(super) fn describe(schema: &mut Value, text: Option<String>) {
     if let Some(text) = text {
         schema["description"] = text.into();
     }
-}
-
-/// The comment of an element of a `.proto` file.
-pub(crate) fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
-    let info = file.file_descriptor_proto().source_code_info.as_ref()?;
-    let location = info.location.iter().find(|location| location.path == path)?;
-    let comment = location
-        .leading_comments
-        .as_ref()
-        .or(location.trailing_comments.as_ref())?;
-    let lines: Vec<_> = comment
-        .lines()
-        .map(|line| line.strip_prefix(' ').unwrap_or(line))
-        .collect();
-    Some(lines.join("\n").trim().to_owned())
 }
 
 #[cfg(test)]
