@@ -13,9 +13,9 @@ use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 
 use super::feeds::Feeds;
-use super::memory::MemoryLimit;
+use super::group::{BatchOptions, Priority, Report};
+use super::memory::{MemoryFull, MemoryLimit, Reservation};
 use super::pace::Pace;
-use super::report_queue::{BatchOptions, Priority, Report};
 use super::view::{self, Wanted};
 
 /// The replicated state, as far as one node has applied it.
@@ -185,5 +185,33 @@ impl<S: LocalState> FleetLogic<S> {
     /// How long a client waits after it got no permit, in milliseconds.
     pub fn permit_pause_ms(&self) -> u32 {
         self.pace.lock().permit_pause_ms()
+    }
+
+    /// Tells the streams at once whether this node has a quorum.
+    pub fn set_quorum(&self, has_quorum: bool) {
+        self.feeds.lock().set_quorum(has_quorum);
+    }
+
+    /// How long the streams are not told of a lost quorum.
+    pub fn quorum_grace(&self) -> Duration {
+        self.pace.lock().quorum_grace()
+    }
+
+    /// The number of streams.
+    pub fn streams(&self) -> usize {
+        self.pace.lock().crowd.streams
+    }
+
+    /// Counts memory that a stream needs besides its circuits, until the result is dropped.
+    ///
+    /// # Errors
+    /// [`MemoryFull`].
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, MemoryFull> {
+        self.memory.reserve(bytes)
+    }
+
+    /// The bytes that count for `limits.max_watch_bytes`.
+    pub fn watch_bytes(&self) -> u64 {
+        self.memory.used()
     }
 }

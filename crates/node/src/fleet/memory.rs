@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 )]
 pub struct MemoryFull {
     /// In bytes.
-    pub(crate) limit: u64,
+    pub limit: u64,
 }
 
 /// The bytes that streams may use, and those that they use. Cheap to clone.
@@ -26,7 +26,7 @@ pub(super) struct MemoryLimit {
 
 /// Bytes that count as used until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Reservation {
+pub struct Reservation {
     memory: MemoryLimit,
     bytes: usize,
 }
@@ -70,7 +70,7 @@ impl Reservation {
     }
 
     /// Adds bytes until it has at least these.
-    pub(super) fn grow_to(&mut self, bytes: usize) -> Result<(), MemoryFull> {
+    pub fn grow_to(&mut self, bytes: usize) -> Result<(), MemoryFull> {
         match bytes.saturating_sub(self.bytes) {
             0 => Ok(()),
             missing => self.grow(missing),

@@ -13,6 +13,7 @@ mod calm;
 mod clients;
 mod feed;
 mod feeds;
+mod group;
 mod logic;
 mod memory;
 mod pace;
@@ -21,6 +22,7 @@ mod sampling;
 mod shares;
 mod stream;
 mod view;
+mod view_stream;
 mod watcher;
 
 use std::sync::Arc;
@@ -38,11 +40,11 @@ use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 use brama_raft::Replica;
 
+pub use self::group::{BatchOptions, Group, Queued, Report};
 pub use self::logic::{FleetLogic, LocalState};
 pub use self::memory::MemoryFull;
 use self::memory::Reservation;
 use self::report_queue::{Answer, ReportQueue};
-pub use self::report_queue::{BatchOptions, Group, Queued, Report};
 pub use self::stream::{Stream, StreamOptions};
 pub use self::view::Wanted;
 use crate::control::Control;
@@ -57,18 +59,22 @@ pub const FAST_TICK: Duration = Duration::from_millis(20);
 
 /// The deciding clients of this node.
 pub(crate) struct Fleet {
-    logic: FleetLogic<Replica>,
+    replica: Replica,
+    logic: FleetLogic<Local>,
     reports: ReportQueue,
     pub(crate) control: Control,
 }
 
-impl LocalState for Replica {
+/// The state that this node has applied.
+struct Local(Replica);
+
+impl LocalState for Local {
     fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
-        Replica::read(self, read)
+        self.0.read(read)
     }
 
     fn now(&self) -> ClusterTime {
-        Replica::now(self)
+        self.0.now()
     }
 }
 
@@ -99,7 +105,8 @@ impl Fleet {
         let (reports, propose) = ReportQueue::new(replica.clone());
         let hurry = Waker::from(reports.hurry.clone());
         let fleet = Arc::new(Self {
-            logic: FleetLogic::new(replica, max_watch_bytes, hurry, Instant::now()),
+            logic: FleetLogic::new(Local(replica.clone()), max_watch_bytes, hurry, Instant::now()),
+            replica,
             reports,
             control,
         });
@@ -114,12 +121,12 @@ impl Fleet {
     /// Wakes the streams whose views may have changed.
     async fn follow(self: Arc<Self>, mut quorum: watch::Receiver<bool>) {
         let logic = &self.logic;
-        let mut applied = logic.replica.applied();
+        let mut applied = self.replica.applied();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut fast_ticks = tokio::time::interval(FAST_TICK);
         fast_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        logic.feeds.lock().set_quorum(*quorum.borrow_and_update());
+        logic.set_quorum(*quorum.borrow_and_update());
         // When the streams learn that the quorum is lost.
         let mut lost_at = None;
         loop {
@@ -128,14 +135,14 @@ impl Fleet {
                 Ok(()) = applied.changed() => logic.on_applied(Instant::now()),
                 Ok(()) = quorum.changed() => {
                     let has_quorum = *quorum.borrow_and_update();
-                    lost_at = (!has_quorum).then(|| Instant::now() + logic.pace.lock().quorum_grace());
+                    lost_at = (!has_quorum).then(|| Instant::now() + logic.quorum_grace());
                     if has_quorum {
                         logic.on_quorum(Instant::now());
                     }
                 }
                 Some(()) = OptionFuture::from(lost_at.map(tokio::time::sleep_until)) => {
                     lost_at = None;
-                    logic.feeds.lock().set_quorum(false);
+                    logic.set_quorum(false);
                 }
                 _ = fast_ticks.tick(), if needs_fast_tick => logic.fast_tick(),
                 _ = ticks.tick() => {
@@ -171,7 +178,7 @@ impl Fleet {
 
     /// The number of streams.
     pub(crate) fn clients(&self) -> usize {
-        self.logic.pace.lock().crowd.streams
+        self.logic.streams()
     }
 
     /// Counts memory that a stream needs besides its circuits, until the result is dropped.
@@ -179,12 +186,12 @@ impl Fleet {
     /// # Errors
     /// [`MemoryFull`].
     pub(crate) fn reserve(&self, bytes: usize) -> Result<Reservation, MemoryFull> {
-        self.logic.memory.reserve(bytes)
+        self.logic.reserve(bytes)
     }
 
     /// The bytes that count for `limits.max_watch_bytes`.
     pub(crate) fn watch_bytes(&self) -> u64 {
-        self.logic.memory.used()
+        self.logic.watch_bytes()
     }
 
     /// See [`FleetLogic::refusal`].

@@ -9,7 +9,7 @@ use brama_proto::v1;
 
 use super::SMALL_FLEET;
 use super::clients::Crowd;
-use super::report_queue::MAX_QUIET_DELAY;
+use super::group::MAX_QUIET_DELAY;
 use super::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
 
 /// What a node wants to handle in a second, and the longest interval that it asks for to stay
