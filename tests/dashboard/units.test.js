@@ -3,17 +3,17 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { commandIn } from "../../crates/node/assets/dashboard/commands.js";
-import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
-import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
-import { Model } from "../../crates/node/assets/dashboard/model.js";
-import { changeText, changesIn, eventChangeText, originText } from "../../crates/node/assets/dashboard/policy.js";
-import { problemsOf } from "../../crates/node/assets/dashboard/problems.js";
-import { RecentEvents, repeats } from "../../crates/node/assets/dashboard/recent-events.js";
-import { detail, failures, happened, meaning, stretches } from "../../crates/node/assets/dashboard/state.js";
-import { suspectText, suspectsOf, suspensions } from "../../crates/node/assets/dashboard/suspensions.js";
-import { fittingRange, marks, scale } from "../../crates/node/assets/dashboard/axes.js";
-import { callsIn, failingSince, shownFigures, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
+import { commandIn } from "../../crates/dashboard/assets/commands.js";
+import { readEvents } from "../../crates/dashboard/assets/event-stream.js";
+import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../crates/dashboard/assets/format.js";
+import { Model } from "../../crates/dashboard/assets/model.js";
+import { changeText, changesIn, eventChangeText, originText } from "../../crates/dashboard/assets/policy.js";
+import { problemsOf } from "../../crates/dashboard/assets/problems.js";
+import { RecentEvents, repeats } from "../../crates/dashboard/assets/recent-events.js";
+import { detail, failures, happened, meaning, stretches } from "../../crates/dashboard/assets/state.js";
+import { suspectText, suspectsOf, suspensions } from "../../crates/dashboard/assets/suspensions.js";
+import { fittingRange, marks, scale } from "../../crates/dashboard/assets/axes.js";
+import { callsIn, failingSince, shownFigures, trafficIn } from "../../crates/dashboard/assets/traffic.js";
 
 test("durations are written as they are read", () => {
   for (const [ms, text] of /** @type {[number, string][]} */ ([

@@ -12,17 +12,16 @@ mod background;
 pub mod backup;
 pub mod config;
 pub mod control;
+mod deciding;
 mod errors;
 mod events;
-pub mod filter;
-pub mod fleet;
 mod health;
 mod history;
 pub mod lifecycle;
 pub mod logging;
 mod metrics;
 mod monitor;
-pub mod policy_file;
+mod old_paths;
 mod security;
 mod server;
 pub mod system_clock;
@@ -32,9 +31,8 @@ mod webhooks;
 
 pub use brama_raft::fault_build;
 pub use lifecycle::Node;
-/// The name of [`system_clock`] in the first release.
 #[doc(hidden)]
-pub use system_clock as clock_source;
+pub use old_paths::*;
 
 /// The services' descriptors, for reflection and for the metrics of each method.
 const DESCRIPTORS: [&[u8]; 2] = [brama_proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET];

@@ -6,7 +6,7 @@ use brama_core::circuit::StateName;
 use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange, ShadowStates};
 use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, Metadata};
-use brama_node::filter::Filter;
+use brama_filter::Filter;
 
 use crate::{Target, assert_readable};
 

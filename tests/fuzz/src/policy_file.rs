@@ -1,6 +1,6 @@
 //! Reads and checks policy files, and writes their entries again.
 
-use brama_node::policy_file::{PolicyFiles, write};
+use brama_policy_file::{PolicyFiles, write};
 use brama_proto::v1;
 
 use crate::{Target, assert_readable, project_file};

@@ -10,7 +10,7 @@ use brama_core::command::{Bootstrap, Caller, IfExists, Register};
 use brama_core::controller::decision::Decision;
 use brama_core::limits::MAX_FIRE;
 use brama_core::{Batch, ClusterTime, Command, Machine, Metadata};
-use brama_node::fleet::LocalState;
+use brama_fleet::LocalState;
 use rand::Rng;
 
 use super::network::{self, Alarm, CIRCUIT};

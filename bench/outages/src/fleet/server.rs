@@ -9,7 +9,7 @@ use brama_core::Command;
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::command::reply::{Admission, Reply};
-use brama_node::fleet::{
+use brama_fleet::{
     BatchOptions, FAST_TICK, FleetLogic, Group, LocalState, Queued, Stream, StreamOptions, TICK, Wanted,
 };
 use brama_proto::v1;

@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use brama_core::limits::MAX_APPLIED;
-use brama_node::policy_file::{self, PolicyFiles};
+use brama_policy_file::PolicyFiles;
 use brama_proto::{convert, v1};
 use clap::Args;
 
@@ -83,7 +83,7 @@ pub(crate) struct Apply {
 
 pub(crate) async fn export(args: Export) -> CommandResult {
     if args.schema {
-        return Ok(writeln!(std::io::stdout(), "{:#}", policy_file::schema())?);
+        return Ok(writeln!(std::io::stdout(), "{:#}", brama_policy_file::schema())?);
     }
     let mut request = v1::ExportPoliciesRequest {
         owner: args.owner,
@@ -94,12 +94,12 @@ pub(crate) async fn export(args: Export) -> CommandResult {
     let mut export = args.connection.call(request.clone()).await?;
     while !export.next_page_token.is_empty() {
         request.page_token.clone_from(&export.next_page_token);
-        policy_file::add_page(&mut export, args.connection.call(request.clone()).await?);
+        brama_policy_file::add_page(&mut export, args.connection.call(request.clone()).await?);
     }
     if args.connection.json {
         return print_json(&export);
     }
-    let file = policy_file::write(&request, &export).map_err(|refusal| {
+    let file = brama_policy_file::write(&request, &export).map_err(|refusal| {
         CommandError::new(
             ExitCode::General,
             format!("the cluster has a value of a newer version: {refusal}"),
@@ -128,7 +128,7 @@ pub(crate) async fn diff(args: Diff) -> CommandResult {
         Err(error) => eprint_line(&format!("warning: {error}")),
         Ok(()) => {}
     }
-    let mut rest = policy_file::diff_request(args.files.request(&files));
+    let mut rest = brama_policy_file::diff_request(args.files.request(&files));
     let mut circuits = std::mem::take(&mut rest.circuits).into_iter();
     let mut all = v1::ApplyPoliciesResponse::default();
     for skipped in (0..circuits.len().max(1)).step_by(MAX_APPLIED) {
@@ -190,7 +190,7 @@ pub(crate) async fn apply(args: Apply) -> CommandResult {
     if request.prune && !unread.is_empty() {
         match args
             .connection
-            .call(policy_file::diff_request(request.clone()))
+            .call(brama_policy_file::diff_request(request.clone()))
             .await
         {
             Ok(differences) => pruning::check(&differences.entries, &unread)?,

@@ -27,7 +27,7 @@ use super::notifier::Watcher;
 use super::subscriber_limit::SharedPosition;
 use super::watchers::RecentEvents;
 use crate::access::Caller;
-use crate::filter::{Filter, TooSlow};
+use brama_filter::{Filter, TooSlow};
 
 /// The number of events read from the log at once. The log is locked while they are read.
 const PAGE: usize = 256;

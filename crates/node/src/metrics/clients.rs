@@ -5,8 +5,8 @@ use std::fmt;
 use brama_raft::Replica;
 
 use super::encoder::Encoder;
+use crate::deciding::Fleet;
 use crate::events::subscriber_limit::SubscriberLimit;
-use crate::fleet::Fleet;
 use crate::server::connection_limit::ConnectionLimit;
 
 /// Subscribers are counted above each of these lags, in events.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use brama_node::policy_file::PolicyFiles;
+use brama_policy_file::PolicyFiles;
 
 use super::folders::{Folder, skipped_files};
 use crate::client::format::count;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use brama_node::policy_file::PolicyFiles;
+use brama_policy_file::PolicyFiles;
 use brama_proto::v1;
 
 use super::{changes, input};

@@ -362,5 +362,5 @@ fn generated_file(generator: &mut Generator, owner: &str) -> String {
         owner: Some(owner.to_owned()),
         ..Default::default()
     };
-    brama_node::policy_file::write(&request, &export).unwrap()
+    brama_policy_file::write(&request, &export).unwrap()
 }

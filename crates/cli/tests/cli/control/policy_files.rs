@@ -196,7 +196,7 @@ fn one_apply_takes_1000_circuits_and_refuses_1001() {
         circuits: circuits.collect(),
         ..Default::default()
     };
-    let file = brama_node::policy_file::write(&Default::default(), &export).unwrap();
+    let file = brama_policy_file::write(&Default::default(), &export).unwrap();
     let one_more = "[[circuit]]\nname = 'busy'\nmax_attempts = 2\n";
     let too_large = format!("{file}{one_more}");
 

@@ -2,7 +2,7 @@
 
 use brama_core::policy::spec::OPTIONS;
 use brama_core::policy::{EffectivePolicy, Policy};
-use brama_node::policy_file::{PolicyFiles, schema, write};
+use brama_policy_file::{PolicyFiles, schema, write};
 use brama_proto::v1;
 
 const SAMPLE: &str = include_str!("../../../../../config/policies.toml");

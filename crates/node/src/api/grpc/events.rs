@@ -31,8 +31,8 @@ use crate::events::changes_filter::ChangesFilter;
 use crate::events::subscriber_limit::{SharedPosition, SubscriberSlot};
 use crate::events::subscription::{Delivery, EndReason, EventFilters, Selection, Subscription};
 use crate::events::watchers::Interest;
-use crate::filter::Filter;
 use crate::{access, errors};
+use brama_filter::Filter;
 
 /// The number of circuits in one message of a snapshot.
 const SNAPSHOT_PAGE: usize = 100;

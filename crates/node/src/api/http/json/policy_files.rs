@@ -16,9 +16,9 @@ use super::file_thread::Turn;
 use super::route::Route;
 use crate::errors;
 use crate::errors::problem::Problem;
-use crate::policy_file::{self, FileErrors, PolicyFiles};
 use crate::server::budget::Reservation;
 use crate::server::cost;
+use brama_policy_file::{FileErrors, PolicyFiles};
 
 const TOML: &str = "application/toml";
 /// What errors call the file.
@@ -80,7 +80,7 @@ pub(super) async fn send<F: Future<Output = Result<Bytes, Problem>>>(
         let mut request = files.request();
         add_query(&mut request, &query)?;
         let message = match is_diff {
-            true => policy_file::diff_request(request).encode_to_vec(),
+            true => brama_policy_file::diff_request(request).encode_to_vec(),
             false => request.encode_to_vec(),
         };
         // What leaves the thread has the limits of any other request.
@@ -102,7 +102,7 @@ pub(super) async fn send<F: Future<Output = Result<Bytes, Problem>>>(
 
 fn read(body: &[u8]) -> Result<PolicyFiles, Problem> {
     let separators = body.iter().filter(|byte| b"=[{,.".contains(byte)).count();
-    if separators > MAX_SEPARATORS || policy_file::has_too_many_tables(body) {
+    if separators > MAX_SEPARATORS || brama_policy_file::has_too_many_tables(body) {
         let problem = "has too many keys and values: split it into files with different owners";
         return Err(errors::invalid(FILE_NAME, problem).into());
     }
@@ -153,9 +153,9 @@ pub(super) async fn export<F: Future<Output = Result<Bytes, Problem>>>(
     while !export.next_page_token.is_empty() {
         request.page_token.clone_from(&export.next_page_token);
         let page = call(request.encode_to_vec()).await?;
-        policy_file::add_page(&mut export, decode(&page)?);
+        brama_policy_file::add_page(&mut export, decode(&page)?);
     }
-    let write = move || policy_file::write(&request, &export).map_err(errors::refusal);
+    let write = move || brama_policy_file::write(&request, &export).map_err(errors::refusal);
     let headers = [(CONTENT_TYPE, TOML), (CACHE_CONTROL, "no-store")];
     Ok((headers, turn.run(write).await??).into_response())
 }

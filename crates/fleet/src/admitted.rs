@@ -1,0 +1,45 @@
+//! What an adaptive circuit admits. Most changes of that have no event, so the node compares it.
+
+use brama_core::CircuitName;
+use brama_core::status::shedding::RunningLimit;
+use brama_proto::v1;
+
+use crate::LocalState;
+
+/// The share and the limit that clients obey.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Admitted {
+    pub(crate) share: f64,
+    limit: Option<RunningLimit>,
+    /// The number of clients that are exempt from the share of a stop.
+    exempt: usize,
+}
+
+impl Admitted {
+    pub(crate) const ALL: Self = Self {
+        share: 1.0,
+        limit: None,
+        exempt: 0,
+    };
+
+    pub(crate) fn read(replica: &impl LocalState, name: &CircuitName) -> Self {
+        replica.read(|machine| {
+            let circuit = machine
+                .health(name)
+                .filter(|circuit| circuit.admitted_share() < 1.0);
+            circuit.map_or(Self::ALL, |circuit| Self {
+                share: circuit.admitted_share(),
+                limit: circuit.running_limit(),
+                exempt: circuit.exempt_clients().count(),
+            })
+        })
+    }
+
+    pub(crate) fn of_view(view: &v1::CircuitView, exempt: usize) -> Self {
+        Self {
+            exempt,
+            share: view.shedding.as_ref().map_or(1.0, |shedding| shedding.share),
+            limit: view.limit.map(Into::into),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! How often clients report the calls of a circuit with a window of calls.
+//!
+//! A report after each tenth of the window keeps the calls of all clients in order. But it costs
+//! 50 reports a second for 500 calls and a window of 100. The order matters only while calls fail.
+//! So clients report as for a window of time, until the circuit is *strained*.
+
+use brama_core::policy::{Window, relevance};
+use brama_core::{CircuitName, Machine};
+use brama_proto::v1;
+
+/// The interval of regular reports, as for a window of 10 seconds or more.
+const RELAXED_REPORT_MS: u32 = 1000;
+/// A shorter run of failures can be an accident.
+const MIN_RUN: u32 = 5;
+/// So can fewer failed or slow calls in the window.
+const MIN_BAD_CALLS: u64 = 3;
+
+/// The consecutive failures that strain a circuit with a window of this length.
+fn straining_run(window: u32) -> u32 {
+    (window / 10).max(MIN_RUN)
+}
+
+/// Whether the circuit has a window of calls, and a run of failures or half of a threshold in it.
+pub(crate) fn is_strained(machine: &Machine, name: &CircuitName) -> bool {
+    let Some(status) = machine.status(name) else {
+        return false;
+    };
+    let policy = &status.policy;
+    let Window::Calls(length) = policy.window else {
+        return false;
+    };
+    let has_half_a_rate = status.window.as_ref().is_some_and(|window| {
+        let calls = window.calls.max(policy.minimum_calls.min(length).into()) as f64;
+        let has_half = |bad: u64, threshold: f64| {
+            threshold > 0.0 && bad >= MIN_BAD_CALLS && bad as f64 >= calls * threshold / 2.0
+        };
+        let slow_failures = if policy.slow_as_failure { window.slow } else { 0 };
+        let failures = window.reported_failures.max(window.failures + slow_failures);
+        has_half(failures, policy.failure_rate_threshold)
+            || has_half(window.slow, policy.slow_call_rate_threshold)
+    });
+    has_half_a_rate || status.failure_count >= straining_run(length)
+}
+
+/// Lets the clients of a circuit that is not strained report by time.
+///
+/// Without a rule for runs, clients report no failure early. Then a hold brings the first run of
+/// failures to the node, before the failures of one client can fill the window.
+pub(crate) fn relax(view: &mut v1::CircuitView, machine: &Machine, name: &CircuitName) {
+    let Some((report, (_, policy))) = view.report.as_mut().zip(machine.circuit_config(name)) else {
+        return;
+    };
+    let Window::Calls(length) = policy.window else {
+        return;
+    };
+    (report.every_calls, report.every_ms) = (0, RELAXED_REPORT_MS);
+    // In a new fleet, one sick client would reach the rate before the others have reported at all.
+    let is_new = || {
+        machine
+            .health(name)
+            .is_some_and(|circuit| circuit.totals().successes < u64::from(length))
+    };
+    report.next_success |= policy.window_per_client && is_new();
+    if view.mode.is_none() && policy.failure_rate_threshold > 0.0 && !relevance::has_run_rules(&policy) {
+        view.hold_after = straining_run(length);
+    }
+}

@@ -1,0 +1,176 @@
+//! One watched circuit: its streams, and what its events mean for them.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use brama_core::circuit::StateName;
+use brama_core::event::{Event, EventKind, EventSubkind};
+
+use crate::SMALL_FLEET;
+use crate::clients::ClientId;
+use crate::feeds::StreamId;
+use crate::view::View;
+use crate::watcher::{Deliver, Watcher};
+
+/// More streams are a large fleet, whoever has opened them.
+const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
+
+#[derive(Debug, Default)]
+pub(crate) struct Feed {
+    /// With the index of the circuit in each stream.
+    pub(crate) streams: HashMap<StreamId, usize>,
+    /// Whether so many clients use the circuit that only some of their calls are picked.
+    pub(crate) is_large: bool,
+    /// The revision of the last change.
+    pub(crate) changed_at: u64,
+    /// The last `reporter_suspect` event below feature level 8.
+    pub(crate) suspicion: Option<Arc<Event>>,
+    /// The last view, until it may have changed.
+    pub(crate) view: Option<Arc<View>>,
+    /// Of the last view.
+    pub(crate) has_call_window: bool,
+    pub(crate) is_adaptive: bool,
+    pub(crate) can_be_calm: bool,
+    /// The circuit is not [calm](crate::calm) before this time.
+    pub(crate) picks_until: Option<Instant>,
+    /// Whether the circuit was closed, and had consecutive failures after its last event.
+    pub(crate) has_run: bool,
+    /// The epoch of the last event, if the circuit had no consecutive failures after it.
+    without_run: Option<u32>,
+}
+
+/// What new events mean for the streams of a circuit.
+#[derive(Default)]
+pub(crate) struct News {
+    pub(crate) changes_view: bool,
+    /// The sessions that have begun a pause.
+    pub(crate) suspended: HashSet<u128>,
+    /// Whether the circuit of a large fleet has a run of failures.
+    pub(crate) has_run: bool,
+    /// Whether a call has failed, or the state has changed.
+    pub(crate) has_trouble: bool,
+}
+
+impl Feed {
+    /// Whether only picked calls are reported at once.
+    pub(crate) fn picks_calls(&self) -> bool {
+        self.is_large || self.is_adaptive
+    }
+
+    pub(crate) fn mark(&mut self, streams: &mut HashMap<StreamId, Watcher>, when: Deliver) {
+        self.mark_each(streams, |_, _| Some(when));
+    }
+
+    /// Marks the streams for a change of `report` that thousands of clients need not know at once.
+    pub(crate) fn mark_reporting(&mut self, streams: &mut HashMap<StreamId, Watcher>) {
+        let is_few = self.streams.len() <= MAX_SMALL_STREAMS;
+        self.mark(
+            streams,
+            if is_few {
+                Deliver::Now
+            } else {
+                Deliver::WithHeartbeat
+            },
+        );
+    }
+
+    /// Marks the streams for which `when` returns a time.
+    pub(crate) fn mark_each(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        when: impl Fn(StreamId, &Watcher) -> Option<Deliver>,
+    ) {
+        self.view = None;
+        for (id, index) in &self.streams {
+            if let Some(watcher) = streams.get_mut(id)
+                && let Some(when) = when(*id, watcher)
+            {
+                watcher.mark(*index, when);
+            }
+        }
+    }
+
+    /// Marks the streams of suspended clients, and those that can belong to one. In a large fleet,
+    /// the latter can be thousands, and a suspended client has its view from its report.
+    pub(crate) fn mark_suspended(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        suspended: &HashSet<u128>,
+    ) {
+        let unknown = if self.is_large {
+            Deliver::WithHeartbeat
+        } else {
+            Deliver::Now
+        };
+        self.mark_each(streams, |_, watcher| match watcher.sessions.as_slice() {
+            [] => Some(unknown),
+            sessions => sessions
+                .iter()
+                .any(|id| suspended.contains(id))
+                .then_some(Deliver::Now),
+        });
+    }
+
+    pub(crate) fn remove_stream(&mut self, id: StreamId) {
+        self.streams.remove(&id);
+        // Otherwise one stream could keep the memory of thousands that have ended.
+        if self.streams.len() < self.streams.capacity() / 3 {
+            self.streams.shrink_to_fit();
+        }
+    }
+
+    /// Begins or ends sampling after a client has come or gone. `syncing`: the clients that report
+    /// the circuit without watching it.
+    pub(crate) fn update_size(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        syncing: impl Iterator<Item = ClientId>,
+    ) {
+        let watching = self.streams.keys().filter_map(|id| Some(streams.get(id)?.client));
+        let is_large = self.streams.len() > MAX_SMALL_STREAMS || are_many(watching.chain(syncing));
+        if std::mem::replace(&mut self.is_large, is_large) != is_large {
+            self.mark(streams, Deliver::Now);
+        }
+    }
+
+    /// `has_fleet_rules`: whether the replicated state has the suspended clients.
+    pub(crate) fn on_event(&mut self, event: &Event, epoch: u32, has_fleet_rules: bool, news: &mut News) {
+        let had_run = self.without_run != Some(epoch);
+        self.without_run = (event.failure_count == 0).then_some(epoch);
+        self.has_run = event.failure_count > 0 && event.new_state == Some(StateName::Closed);
+        news.has_trouble |= event.kind == EventKind::Failure || event.changes_state();
+        if event.is_report() {
+            news.changes_view |= !self.picks_calls() && (had_run || event.failure_count > 0);
+            news.has_run = self.is_large && event.failure_count > 0;
+            return;
+        }
+        match (event.kind, event.subkind) {
+            (EventKind::ProbeGranted | EventKind::ProbeExpired, _) => return,
+            (_, Some(EventSubkind::ShadowReporterSuspect)) => return,
+            (_, Some(EventSubkind::ReporterSuspect)) if has_fleet_rules => {
+                let details = event.details.iter();
+                return news
+                    .suspended
+                    .extend(details.flat_map(|details| &details.suspects));
+            }
+            (_, Some(EventSubkind::ReporterSuspect)) => self.suspicion = Some(Arc::new(event.clone())),
+            (_, Some(EventSubkind::ModeChanged)) => self.suspicion = None,
+            _ => {}
+        }
+        self.changed_at = event.revision;
+        news.changes_view = true;
+    }
+}
+
+/// Whether these are more clients than a small fleet. A client can occur several times.
+pub(crate) fn are_many(mut clients: impl Iterator<Item = ClientId>) -> bool {
+    let mut distinct = Vec::new();
+    clients.any(|client| {
+        if !distinct.contains(&client) {
+            distinct.push(client);
+        }
+        distinct.len() > SMALL_FLEET
+    })
+}

@@ -1,0 +1,669 @@
+//! Which streams watch which circuits, and which of their views may have changed.
+//!
+//! A stream has no queue, only a mark for each circuit. So a slow client skips views.
+//!
+//! Each report needs the lock of [`Feeds`]. So nothing here visits all circuits of all streams.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use prost::Message as _;
+use tokio::time::Instant;
+
+use brama_core::CircuitName;
+use brama_core::command::ReportBatch;
+use brama_core::machine::CircuitHealth;
+use brama_proto::v1;
+use brama_proto::view::{RAISE_SHARE_AFTER_MS, SHEDDING_LEASE_MS, calls_per_pick};
+
+use crate::admitted::Admitted;
+use crate::calm::{self, Calm};
+use crate::clients::{ClientId, Clients, Crowd};
+use crate::feed::{self, Feed, News};
+use crate::memory::{MemoryFull, MemoryLimit, Reservation};
+use crate::shares::{Reported, Shares};
+use crate::view::{self, Context, Known, View, Wanted};
+use crate::watcher::{Deliver, Marks, Watched, Watcher};
+use crate::{LocalState, call_window, sampling};
+
+/// Events that are read at once. The state is locked while they are read.
+const EVENT_PAGE: usize = 256;
+/// Circuits that are examined for one message.
+const VIEW_PAGE: usize = 16;
+/// A message gets no further view when it has this size. A stream keeps the buffers of its largest.
+const VIEW_PAGE_BYTES: usize = 3 * 1024;
+/// Streams share a view for this long. Its countdowns are off by as much.
+const VIEW_LIFETIME: Duration = Duration::from_millis(10);
+/// The views that are kept for sharing in one tick.
+const MAX_SHARED_VIEWS: usize = 1024;
+/// After a change of all policies, the streams of so many circuits are woken at a time.
+const REFRESH_PAGE: usize = 2000;
+/// The shortest time for which a window of calls counts as strained.
+const STRAIN_TIME: Duration = Duration::from_secs(2);
+/// The memory of a circuit of a stream: its entries in the stream, in its feed and in the monitor.
+const WATCHED_BYTES: usize = 100;
+/// The memory of a feed, without the text of its name.
+const FEED_BYTES: usize = 400;
+
+pub(crate) type StreamId = u64;
+pub(crate) type FeedMap = HashMap<Arc<CircuitName>, Feed>;
+
+/// All watched circuits and their streams.
+#[derive(Debug)]
+pub(crate) struct Feeds {
+    circuits: FeedMap,
+    streams: HashMap<StreamId, Watcher>,
+    /// The circuits of all `streams` together.
+    watched: usize,
+    clients: Clients,
+    shares: Shares,
+    calm: Calm,
+    /// For `circuits`, and for the circuits of `streams`.
+    memory: Reservation,
+    /// The circuits of large fleets that wait for a picked success before they open, and whether
+    /// their shares are raised for that.
+    waiting: HashMap<CircuitName, bool>,
+    /// The strained windows of calls, and when to check them again. See [`call_window`].
+    strained: HashMap<CircuitName, Instant>,
+    /// The circuits that shed calls, with what their streams were told.
+    shedding: HashMap<CircuitName, Admitted>,
+    /// When the views of those get their next lease. See [`SHEDDING_LEASE_MS`].
+    renews_at: Instant,
+    /// The streams and indexes whose views have a suspension. It ends without an event.
+    suspended: HashSet<(StreamId, usize)>,
+    /// The circuits whose feeds have got a view since the last tick.
+    with_view: HashSet<Arc<CircuitName>>,
+    /// Counts the changes of all circuits. A stream marks its own circuits when it sees another.
+    epoch: u32,
+    /// The streams that are not woken for the last epoch yet.
+    unrefreshed: Vec<StreamId>,
+    next_id: StreamId,
+    /// The marks include the events up to this revision.
+    position: u64,
+    /// The marks include the observations before this position.
+    observed: u64,
+    has_quorum: bool,
+    /// Whether new events have a failure, or change what a client must do.
+    has_trouble: bool,
+}
+
+/// What a stream has to send.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    pub(crate) views: Vec<v1::CircuitView>,
+    /// The revision that all views include. `None`: more follow, or there is no quorum.
+    pub(crate) complete_at: Option<u64>,
+    pub(crate) has_quorum: bool,
+    pub(crate) needs_defaults: bool,
+}
+
+fn feed_bytes(name: &CircuitName) -> usize {
+    FEED_BYTES + name.scope.as_ref().map_or(0, |scope| scope.len()) + name.identifier.len()
+}
+
+impl Feeds {
+    pub(crate) fn new(memory: &MemoryLimit, now: Instant) -> Self {
+        Self {
+            circuits: HashMap::new(),
+            streams: HashMap::new(),
+            watched: 0,
+            clients: Clients::default(),
+            shares: Shares::new(),
+            calm: Calm::default(),
+            memory: memory.nothing(),
+            waiting: HashMap::new(),
+            strained: HashMap::new(),
+            shedding: HashMap::new(),
+            renews_at: now,
+            suspended: HashSet::new(),
+            with_view: HashSet::new(),
+            epoch: 0,
+            unrefreshed: Vec::new(),
+            next_id: 0,
+            position: 0,
+            observed: 0,
+            has_quorum: false,
+            has_trouble: false,
+        }
+    }
+
+    /// Adds a stream, with all its circuits marked. Also returns their shared names.
+    ///
+    /// # Errors
+    /// [`MemoryFull`]. Nothing is added then.
+    pub(crate) fn add(
+        &mut self,
+        replica: &impl LocalState,
+        client: ClientId,
+        sessions: Vec<u128>,
+        mut wanted: Vec<Wanted>,
+        wake: Waker,
+        now: Instant,
+    ) -> Result<(StreamId, Vec<Arc<CircuitName>>), MemoryFull> {
+        // A feed knows one index of each stream.
+        let mut distinct = HashSet::with_capacity(wanted.len());
+        wanted.retain(|wanted| distinct.insert(wanted.name.clone()));
+        let unwatched = wanted
+            .iter()
+            .filter(|wanted| !self.circuits.contains_key(&wanted.name));
+        let new_feeds: usize = unwatched.map(|wanted| feed_bytes(&wanted.name)).sum();
+        self.memory.grow(wanted.len() * WATCHED_BYTES + new_feeds)?;
+
+        self.read_events(replica, now);
+        let id = self.next_id;
+        self.next_id += 1;
+        let watch = |wanted: &Wanted| Watched {
+            name: match self.circuits.get_key_value(&wanted.name) {
+                Some((shared, _)) => shared.clone(),
+                None => Arc::new(wanted.name.clone()),
+            },
+            known: wanted.known.or_seen_at(self.position),
+        };
+        let circuits: Box<[_]> = wanted.iter().map(watch).collect();
+        let names: Vec<_> = circuits.iter().map(|watched| watched.name.clone()).collect();
+        self.watched += circuits.len();
+        if !circuits.is_empty() {
+            self.clients.add_stream(client, id);
+        }
+        self.streams.insert(
+            id,
+            Watcher {
+                client,
+                sessions,
+                marks: Marks::all(circuits.len()),
+                epoch: self.epoch,
+                has_defaults: wanted.iter().any(|wanted| wanted.has_any_view),
+                circuits,
+                max_share: 1.0,
+                wake,
+            },
+        );
+        for (index, name) in names.iter().enumerate() {
+            let feed = self.circuits.entry(name.clone()).or_default();
+            feed.streams.insert(id, index);
+            if !feed.is_large {
+                feed.update_size(&mut self.streams, self.shares.syncing(name));
+            }
+        }
+        Ok((id, names))
+    }
+
+    pub(crate) fn remove(&mut self, id: StreamId) {
+        let Some(watcher) = self.streams.remove(&id) else {
+            return;
+        };
+        self.clients.remove_stream(watcher.client, id);
+        self.watched -= watcher.circuits.len();
+        let mut freed = watcher.circuits.len() * WATCHED_BYTES;
+        for Watched { name, .. } in &watcher.circuits {
+            let Some(feed) = self.circuits.get_mut(name) else {
+                continue;
+            };
+            feed.remove_stream(id);
+            if feed.streams.is_empty() {
+                self.circuits.remove(name);
+                freed += feed_bytes(name);
+            } else if feed.is_large {
+                feed.update_size(&mut self.streams, self.shares.syncing(name));
+            }
+        }
+        self.memory.shrink(freed);
+    }
+
+    pub(crate) fn crowd(&self) -> Crowd {
+        self.clients.crowd(self.streams.len(), self.watched)
+    }
+
+    /// The limit for all shares during a flood of picks.
+    pub(crate) fn flood_share(&self) -> f64 {
+        self.shares.flood_share
+    }
+
+    pub(crate) fn has_calm(&self) -> bool {
+        !self.calm.is_empty()
+    }
+
+    /// Marks the circuits of new events.
+    pub(crate) fn read_events(&mut self, replica: &impl LocalState, now: Instant) {
+        let (newest, level) = replica.read(|machine| (machine.revision(), machine.feature_level()));
+        let mut changed = HashMap::<_, News>::new();
+        let (mut has_new_policies, mut has_lost_events) = (false, false);
+        while self.position < newest && !self.streams.is_empty() {
+            let page = replica.read(|machine| machine.events_after(self.position, EVENT_PAGE));
+            // A snapshot or a large entry has replaced the events.
+            let Some(page) = page.ok().filter(|page| !page.is_empty()) else {
+                has_lost_events = true;
+                break;
+            };
+            for event in &page {
+                self.position = event.revision;
+                has_new_policies |= event.changes_all_policies();
+                if let Some(name) = &event.name
+                    && let Some(feed) = self.circuits.get_mut(name)
+                {
+                    let news = changed.entry(name.clone()).or_default();
+                    feed.on_event(event, self.epoch, level.has_fleet_rules(), news);
+                }
+            }
+        }
+        self.position = self.position.max(newest);
+        // Most decisions about what a circuit admits have no event.
+        replica.read(|machine| {
+            let observations = machine.observations();
+            let new = observations.since(std::mem::replace(&mut self.observed, observations.end()));
+            let decided = new.filter(|seen| seen.is_shedding && seen.calls.is_none());
+            for name in decided.filter_map(|seen| machine.circuit_name(seen.circuit)) {
+                changed.entry(name.clone()).or_default();
+            }
+        });
+        if has_new_policies || has_lost_events {
+            self.epoch = self.epoch.wrapping_add(1);
+            (self.has_trouble, self.calm) = (true, Calm::default());
+            self.forget_views();
+            self.unrefreshed = self.streams.keys().copied().collect();
+            // A lost event can be an opening.
+            self.refresh(if has_lost_events { usize::MAX } else { REFRESH_PAGE });
+        }
+        for (name, news) in changed {
+            let Some(feed) = self.circuits.get_mut(&name) else {
+                continue;
+            };
+            let told = self.shedding.get(&name).copied().unwrap_or(Admitted::ALL);
+            let admitted = if feed.is_adaptive {
+                Admitted::read(replica, &name)
+            } else {
+                told
+            };
+            if admitted != told {
+                set_admitted(&mut self.shedding, &name, admitted);
+            }
+            self.has_trouble |=
+                news.changes_view || news.has_run || admitted != told || !news.suspended.is_empty();
+            if news.has_trouble {
+                self.calm.on_trouble(&name, feed, &mut self.streams, now);
+            }
+            if news.changes_view || admitted != told {
+                self.calm.end(&name);
+                feed.mark(&mut self.streams, Deliver::Now);
+            } else if !news.suspended.is_empty() {
+                feed.mark_suspended(&mut self.streams, &news.suspended);
+            }
+            if feed.has_call_window
+                && !self.strained.contains_key(&name)
+                && replica.read(|machine| call_window::is_strained(machine, &name))
+            {
+                self.strain(&name, now);
+            }
+            if news.has_run && replica.read(|machine| machine.waits_since(&name)).is_some() {
+                self.waiting.entry(name).or_default();
+            }
+        }
+    }
+
+    /// Whether events since the last call have a failure, or change what a client must do.
+    pub(crate) fn take_trouble(&mut self) -> bool {
+        std::mem::take(&mut self.has_trouble)
+    }
+
+    /// Whether nothing waits for this batch, or for the next one of its client. That is so if the
+    /// batch ends no run of failures, and the client reports nothing early but picked calls.
+    pub(crate) fn is_quiet(&self, instance: &str, batch: &ReportBatch) -> bool {
+        let ids = ClientId::of_report(instance, batch).map_or(&[][..], |id| self.clients.streams_of(id));
+        let watched = ids.iter().filter_map(|id| self.streams.get(id));
+        let mut watched = watched.flat_map(|watcher| &watcher.circuits);
+        let has_no_run = |name| {
+            let feed = self.circuits.get(name);
+            feed.is_some_and(|feed| feed.is_large && !feed.has_run)
+        };
+        !ids.is_empty()
+            && (batch.items.iter()).all(|item| item.summary.slow == 0 && has_no_run(&item.name))
+            && watched.all(|watched| watched.known.only_picks)
+    }
+
+    /// Wakes streams that have not seen the last epoch, until they have so many circuits together.
+    /// If all were woken at once, reports would wait behind them.
+    fn refresh(&mut self, mut circuits: usize) {
+        while circuits > 0
+            && let Some(id) = self.unrefreshed.pop()
+        {
+            if let Some(watcher) = self
+                .streams
+                .get(&id)
+                .filter(|watcher| watcher.epoch != self.epoch)
+            {
+                circuits = circuits.saturating_sub(watcher.circuits.len().max(VIEW_PAGE));
+                watcher.wake.wake_by_ref();
+            }
+        }
+    }
+
+    fn strain(&mut self, name: &CircuitName, now: Instant) {
+        if let Some(feed) = self.circuits.get_mut(name) {
+            self.strained.insert(name.clone(), now + STRAIN_TIME);
+            feed.mark_reporting(&mut self.streams);
+        }
+    }
+
+    fn forget_views(&mut self) {
+        for name in self.with_view.drain() {
+            if let Some(feed) = self.circuits.get_mut(&name) {
+                feed.view = None;
+            }
+        }
+    }
+
+    /// Whether [`Feeds::fast_tick`] has work.
+    pub(crate) fn needs_fast_tick(&self) -> bool {
+        !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.calm.needs_fast_tick()
+    }
+
+    /// Raises the shares of the circuits that have waited for a picked success for too long, and
+    /// lowers them afterwards. Wakes the next streams after a change of all policies, or a calm.
+    pub(crate) fn fast_tick(&mut self, replica: &impl LocalState) {
+        self.refresh(REFRESH_PAGE);
+        self.calm.fast_tick(&mut self.circuits, &mut self.streams);
+        self.waiting.retain(|name, is_raised| {
+            let Some(feed) = self.circuits.get_mut(name) else {
+                return false;
+            };
+            let raises = raises_share(replica, name);
+            if std::mem::replace(is_raised, raises == Some(true)) != *is_raised {
+                feed.mark(&mut self.streams, Deliver::Now);
+            }
+            raises.is_some()
+        });
+    }
+
+    /// Tells all streams of a change at once.
+    pub(crate) fn set_quorum(&mut self, has_quorum: bool) {
+        if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum {
+            self.streams
+                .values()
+                .for_each(|watcher| watcher.wake.wake_by_ref());
+        }
+    }
+
+    /// Takes the next marks of a stream. Without a quorum they stay.
+    pub(crate) fn take_changes(
+        &mut self,
+        id: StreamId,
+        replica: &impl LocalState,
+        with_status: bool,
+        now: Instant,
+    ) -> Changes {
+        let Some(watcher) = self.streams.get_mut(&id).filter(|_| self.has_quorum) else {
+            return Changes::default();
+        };
+        if std::mem::replace(&mut watcher.epoch, self.epoch) != self.epoch {
+            (watcher.marks, watcher.has_defaults) = (Marks::all(watcher.circuits.len()), false);
+        }
+        let (mut views, mut bytes, mut strained) = (Vec::new(), 0, Vec::new());
+        for index in std::iter::from_fn(|| watcher.marks.pop_first()).take(VIEW_PAGE) {
+            let Watched { name, known } = &mut watcher.circuits[index];
+            let Some(feed) = self.circuits.get_mut(name) else {
+                continue;
+            };
+            let view = feed.view.clone().filter(|view| can_share(view, known, now));
+            let view = view.unwrap_or_else(|| {
+                let context = Context {
+                    sampling: self.shares.sampling(name),
+                    is_large: feed.is_large,
+                    is_calm: self.calm.has(name),
+                    is_share_raised: self.waiting.get(&**name) == Some(&true) || self.calm.is_ending(name),
+                    is_strained: self.strained.contains_key(&**name),
+                    suspicion: feed.suspicion.clone(),
+                    changed_at: Some(feed.changed_at),
+                };
+                let view = Arc::new(view::build(replica, name, &context, now));
+                if view.is_strained && !context.is_strained {
+                    strained.push(name.clone());
+                }
+                let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
+                (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
+                (feed.is_adaptive, feed.can_be_calm) = (view.is_adaptive, view.can_be_calm);
+                if view.admitted() != Admitted::ALL {
+                    // If the circuit has changed meanwhile, its events still follow.
+                    self.shedding.entry((**name).clone()).or_insert(view.admitted());
+                }
+                view
+            });
+            let message = known.take(name, &view, replica, &watcher.sessions, with_status);
+            if known.has_suspension {
+                self.suspended.insert((id, index));
+            }
+            bytes += message.as_ref().map_or(0, |message| message.encoded_len());
+            views.extend(message);
+            if bytes >= VIEW_PAGE_BYTES {
+                break;
+            }
+        }
+        let changes = Changes {
+            views,
+            complete_at: watcher.marks.is_empty().then_some(self.position),
+            has_quorum: true,
+            needs_defaults: with_status && !std::mem::replace(&mut watcher.has_defaults, true),
+        };
+        strained.iter().for_each(|name| self.strain(name, now));
+        changes
+    }
+
+    pub(crate) fn on_max_share(&mut self, id: StreamId, max_share: f64) {
+        if let Some(watcher) = self.streams.get_mut(&id) {
+            watcher.max_share = max_share;
+        }
+    }
+
+    /// Adds a report to the rates, counts its client, and sets `calls_per_pick` for adaptive
+    /// circuits, unless the client has stated it. `max_share`: that of the response.
+    pub(crate) fn count_calls(
+        &mut self,
+        replica: &impl LocalState,
+        instance: &str,
+        batch: &mut ReportBatch,
+        max_share: f64,
+        now: Instant,
+    ) {
+        let client = ClientId::of_report(instance, batch);
+        // A process that ends after one batch sends no regular reports, and needs no pace.
+        let is_regular = batch.is_deciding && batch.session.is_none_or(|session| session.sequence > 1);
+        let regular = client.filter(|_| is_regular);
+        regular.inspect(|client| self.clients.on_report(*client, now));
+        let ids = client.map_or(&[][..], |client| self.clients.streams_of(client));
+        for item in &mut batch.items {
+            let name = &item.name;
+            let mut feed = self.circuits.get_mut(name);
+            // Before the commit: in an outage, each millisecond costs calls.
+            if let Some(feed) = feed.as_mut().filter(|_| item.summary.failures > 0) {
+                self.calm.on_trouble(name, feed, &mut self.streams, now);
+            }
+            let is_calm = self.calm.has(name);
+            let stream = feed.as_ref().and_then(|feed| {
+                let watched = |id| self.streams.get(id).zip(feed.streams.get(id));
+                ids.iter().rev().find_map(watched)
+            });
+            let known = stream.map(|(watcher, index)| watcher.circuits[*index].known);
+            let (picks, was_told_calm) = known.map_or((None, false), |known| (known.picks(), known.is_calm));
+            let picks_calls = feed.as_ref().is_some_and(|feed| feed.picks_calls());
+            let is_picked = picks_calls || (stream.is_none() && batch.is_deciding);
+            if !is_picked || !(self.shares.has(name) || is_registered(replica, name)) {
+                continue;
+            }
+            // `None`: the circuit is not adaptive.
+            let admitted = match &feed {
+                Some(feed) => feed
+                    .is_adaptive
+                    .then(|| self.shedding.get(name).map_or(1.0, |told| told.share)),
+                None => replica.read(|machine| {
+                    let circuit = machine.health(name).filter(|circuit| circuit.is_adaptive());
+                    circuit.map(CircuitHealth::admitted_share)
+                }),
+            };
+            let current_share =
+                |shares: &Shares| shares.sampling(name).adaptive(admitted.unwrap_or(1.0)).share;
+            let of_stream = stream
+                .zip(picks)
+                .map(|((watcher, _), (share, factor))| (share.min(watcher.max_share), factor));
+            let share = of_stream.map_or(current_share(&self.shares).min(max_share), |(share, _)| share);
+            let reported = Reported {
+                calls: match of_stream {
+                    _ if is_calm || admitted.is_some_and(|admitted| admitted < 1.0) => {
+                        self.shares.wanted_calls(item, now)
+                    }
+                    // Its failure brings the calls of a long time.
+                    _ if was_told_calm => 0.0,
+                    Some((_, factor)) => sampling::estimated_calls(item, share, factor),
+                    None => sampling::stated_calls(item, share),
+                },
+                has_picks: sampling::has_picks(item),
+                streams: feed.as_ref().map_or(0, |feed| feed.streams.len()),
+                syncing: regular.filter(|_| stream.is_none()),
+            };
+            let has_changed = self.shares.count(name, &reported, now);
+            // Sending the new share costs less than the reports until the next heartbeat.
+            if let Some(((watcher, _), (share, _))) = stream.zip(picks)
+                && (2.0 * current_share(&self.shares) < share || (is_calm && !was_told_calm))
+            {
+                watcher.wake.wake_by_ref();
+            }
+            if let Some(feed) = feed.filter(|_| has_changed) {
+                on_new_load(feed, name, &self.shares, &mut self.streams);
+            }
+            if let Some(details) = item
+                .details
+                .as_mut()
+                .filter(|details| admitted.is_some() && details.calls_per_pick == 0)
+            {
+                details.calls_per_pick = calls_per_pick(share);
+            }
+            if was_told_calm {
+                calm::unpick_burst(item);
+            }
+        }
+        for id in ids {
+            if let Some(watcher) = self.streams.get_mut(id) {
+                watcher.max_share = max_share;
+                batch.session.inspect(|session| watcher.on_session(session.id));
+            }
+        }
+    }
+
+    /// Adapts the shares to the rates of calls, looks for calm circuits and for suspensions and
+    /// strains that have ended, and frees the views. `keep`: how long a client without a stream
+    /// counts after a report. `is_stalled`: see [`Shares::tick`].
+    pub(crate) fn tick(&mut self, replica: &impl LocalState, keep: Duration, is_stalled: bool, now: Instant) {
+        self.forget_views();
+        for (id, index) in self.suspended.drain() {
+            if let Some(watcher) = self.streams.get_mut(&id) {
+                watcher.mark(index, Deliver::WithHeartbeat);
+            }
+        }
+        self.strained.retain(|name, until| {
+            let Some(feed) = self.circuits.get_mut(name) else {
+                return false;
+            };
+            if now < *until {
+                return true;
+            }
+            *until = now + STRAIN_TIME;
+            let is_strained = replica.read(|machine| call_window::is_strained(machine, name));
+            if !is_strained {
+                feed.mark_reporting(&mut self.streams);
+            }
+            is_strained
+        });
+        if now >= self.renews_at {
+            self.renews_at = now + Duration::from_millis(SHEDDING_LEASE_MS / 2);
+            self.shedding.retain(|name, told| {
+                let Some(feed) = self.circuits.get_mut(name) else {
+                    return false;
+                };
+                feed.mark(&mut self.streams, Deliver::WithHeartbeat);
+                *told = Admitted::read(replica, name);
+                *told != Admitted::ALL
+            });
+        }
+        self.clients.expire(keep, now);
+        for name in self.shares.tick(self.crowd().syncing, keep, is_stalled, now) {
+            if let Some(feed) = self.circuits.get_mut(&name) {
+                on_new_load(feed, &name, &self.shares, &mut self.streams);
+            }
+        }
+        self.calm.tick(&mut self.circuits, &mut self.streams);
+        for name in self.shares.in_use(now) {
+            if let Some(feed) = self.circuits.get_mut(name) {
+                self.calm.try_begin(name, feed, &mut self.streams, replica, now);
+            }
+        }
+    }
+
+    pub(crate) fn is_large(&self, name: &CircuitName) -> bool {
+        match self.circuits.get(name) {
+            Some(feed) => feed.is_large,
+            None => feed::are_many(self.shares.syncing(name)),
+        }
+    }
+
+    /// A client without a stream always picks: nobody can ask it for its next success.
+    pub(crate) fn context_without_stream(&self, replica: &impl LocalState, name: &CircuitName) -> Context {
+        let sampling = self.shares.sampling(name);
+        Context {
+            sampling,
+            is_large: true,
+            is_calm: false,
+            is_share_raised: sampling.share < 1.0 && raises_share(replica, name) == Some(true),
+            is_strained: self.strained.contains_key(name),
+            suspicion: self.circuits.get(name).and_then(|feed| feed.suspicion.clone()),
+            changed_at: None,
+        }
+    }
+}
+
+/// Whether a view that was built for another stream is good for this one.
+fn can_share(view: &View, known: &Known, now: Instant) -> bool {
+    (known.has(view) && !view.has_suspended_clients) || now < view.built_at + VIEW_LIFETIME
+}
+
+/// Notes that a feed keeps its view. False: too many do.
+fn keep_view(with_view: &mut HashSet<Arc<CircuitName>>, name: &Arc<CircuitName>) -> bool {
+    if with_view.len() >= MAX_SHARED_VIEWS {
+        return with_view.contains(name);
+    }
+    with_view.insert(name.clone());
+    true
+}
+
+/// The share or the clients without a stream of a watched circuit have changed.
+fn on_new_load(
+    feed: &mut Feed,
+    name: &CircuitName,
+    shares: &Shares,
+    streams: &mut HashMap<StreamId, Watcher>,
+) {
+    feed.update_size(streams, shares.syncing(name));
+    if feed.picks_calls() {
+        feed.mark(streams, Deliver::WithHeartbeat);
+    }
+}
+
+/// Whether a circuit has waited for a picked success for too long. `None`: it does not wait.
+fn raises_share(replica: &impl LocalState, name: &CircuitName) -> Option<bool> {
+    let since = replica.read(|machine| machine.waits_since(name))?;
+    Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)
+}
+
+fn set_admitted(shedding: &mut HashMap<CircuitName, Admitted>, name: &CircuitName, admitted: Admitted) {
+    if admitted != Admitted::ALL {
+        shedding.insert(name.clone(), admitted);
+    } else {
+        shedding.remove(name);
+    }
+}
+
+fn is_registered(replica: &impl LocalState, name: &CircuitName) -> bool {
+    replica.read(|machine| machine.available(name, machine.time()).is_some())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,287 @@
+//! What the streams of adaptive and of calm circuits are told, and what reports stand for.
+
+use brama_core::command::{Caller, IfExists, Register, SessionStamp};
+use brama_core::controller::decision::{Action, Decision, Shed};
+use brama_core::policy::Policy;
+use brama_core::report::Outcome;
+use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
+use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
+use brama_proto::convert;
+use brama_proto::view::MIN_SHARE;
+
+use super::*;
+
+const TERM: u64 = 1;
+const TIME: ClusterTime = ClusterTime::from_micros(1_000_000);
+
+struct Node(Machine);
+
+impl LocalState for Node {
+    fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
+        read(&self.0)
+    }
+
+    fn now(&self) -> ClusterTime {
+        TIME
+    }
+}
+
+impl Node {
+    fn with_adaptive_circuit() -> Self {
+        Self::with_circuit(FeatureLevel::NEWEST, Policy::new().adaptive(true))
+    }
+
+    fn with_circuit(level: FeatureLevel, policy: Policy) -> Self {
+        let mut node = Self(Machine::new());
+        node.apply(Command::RaiseFeatureLevel { level });
+        node.apply(Command::Register(Box::new(Register {
+            name: name(),
+            policy,
+            metadata: Metadata::new(),
+            if_exists: IfExists::Refuse,
+            knows_added_options: true,
+            caller: Caller::default(),
+            is_restricted: false,
+        })));
+        node.apply(Command::Report(success(1, None)));
+        node
+    }
+
+    fn apply(&mut self, command: Command) {
+        let batch = Batch {
+            time: TIME,
+            random: 0,
+            commands: vec![command],
+        };
+        self.0.apply(TERM, &batch).remove(0).unwrap();
+    }
+
+    fn limit_to(&mut self, running: f64) {
+        let shed = Shed {
+            shedding: Shedding {
+                share_ppm: 500_000,
+                cause: SheddingCause::Overload,
+                since: TIME,
+                capacity: None,
+            },
+            limit: Some(RunningLimit {
+                running,
+                share: 1.0,
+                ..RunningLimit::default()
+            }),
+            rate: 10.0,
+            is_stopped: false,
+        };
+        let decisions = vec![Decision {
+            circuit: self.0.circuit_id(&name()).unwrap(),
+            generation: 1,
+            action: Action::Shed { shed, lease_ms: 1000 },
+        }];
+        self.apply(Command::Decide {
+            term: TERM,
+            decisions,
+        });
+    }
+}
+
+fn name() -> CircuitName {
+    CircuitName::new(None, "a").unwrap()
+}
+
+/// A picked success of this client.
+fn success(client: u128, load: Option<v1::Load>) -> ReportBatch {
+    let summary = v1::Summary {
+        successes: 1,
+        leading_successes: 1,
+        ..Default::default()
+    };
+    let item = v1::ReportItem {
+        name: Some((&name()).into()),
+        summary: Some(summary),
+        consecutive: Some(summary),
+        load,
+        ..Default::default()
+    };
+    ReportBatch {
+        session: Some(SessionStamp {
+            id: client,
+            sequence: 1,
+        }),
+        items: vec![convert::report_item(item).unwrap()],
+        is_deciding: true,
+        client: None,
+    }
+}
+
+fn feeds() -> Feeds {
+    Feeds::new(&MemoryLimit::new(1 << 20), Instant::now())
+}
+
+#[test]
+fn a_stream_is_told_of_another_limit_although_that_has_no_event() {
+    let (mut node, mut feeds, now) = (Node::with_adaptive_circuit(), feeds(), Instant::now());
+    let (client, wanted) = (ClientId::of_stream("one"), vec![Wanted::new(name(), "", 0)]);
+    let added = feeds.add(&node, client, Vec::new(), wanted, Waker::noop().clone(), now);
+    let (id, _) = added.unwrap();
+    feeds.set_quorum(true);
+    feeds.take_changes(id, &node, false, now);
+    for (running, is_new) in [(4.0, true), (3.0, true), (3.0, false)] {
+        node.limit_to(running);
+        feeds.read_events(&node, now);
+        assert_eq!(feeds.take_trouble(), is_new);
+        let views = feeds.take_changes(id, &node, false, now).views;
+        let told = views.first().map(|view| view.limit.unwrap().running);
+        assert_eq!(told, is_new.then_some(running));
+    }
+}
+
+/// Its stream can be on a node that has another share.
+#[test]
+fn a_pick_stands_for_the_share_that_its_client_states() {
+    let (mut node, mut feeds) = (Node::with_adaptive_circuit(), feeds());
+    let stated = v1::Load {
+        running: u32::MAX,
+        success_us: u64::MAX,
+        timeout_ms: u64::MAX,
+        share: 0.25,
+    };
+    for (client, load, calls) in [(2, Some(stated), 4.0), (3, None, 2.0)] {
+        let mut batch = success(client, load);
+        feeds.count_calls(&node, "", &mut batch, 0.5, Instant::now());
+        node.apply(Command::Report(batch));
+        let seen = node.0.observations().since(0).last().unwrap();
+        let adaptive = seen.calls.as_ref().unwrap().adaptive.unwrap();
+        assert_eq!(adaptive.calls_per_pick, calls);
+        let bounded = adaptive
+            .load
+            .map(|load| (load.running, load.success_us, load.timeout_ms));
+        assert_eq!(bounded, load.map(|_| (1_000_000, 3_600_000_000, 3_600_000)));
+    }
+}
+
+/// Streams of one circuit, of which the first has made calls for two seconds.
+struct Busy {
+    node: Node,
+    feeds: Feeds,
+    streams: Vec<StreamId>,
+    now: Instant,
+}
+
+impl Busy {
+    fn new(node: Node, streams: usize) -> Self {
+        let (mut feeds, now) = (
+            Feeds::new(&MemoryLimit::new(1 << 30), Instant::now()),
+            Instant::now(),
+        );
+        feeds.set_quorum(true);
+        let add = |number: usize| {
+            let (client, wanted) = (
+                ClientId::of_stream(&number.to_string()),
+                Wanted::new(name(), "", 0),
+            );
+            let added = feeds.add(
+                &node,
+                client,
+                Vec::new(),
+                vec![wanted],
+                Waker::noop().clone(),
+                now,
+            );
+            added.unwrap().0
+        };
+        let streams = (0..streams).map(add).collect();
+        let mut busy = Self {
+            node,
+            feeds,
+            streams,
+            now,
+        };
+        busy.told();
+        busy.succeed_for(2);
+        busy
+    }
+
+    fn succeed_for(&mut self, seconds: u32) {
+        for _ in 0..4 * seconds {
+            self.now += crate::TICK;
+            self.feeds
+                .count_calls(&self.node, "0", &mut success(1, None), 1.0, self.now);
+            self.feeds.tick(&self.node, Duration::ZERO, false, self.now);
+        }
+    }
+
+    /// How many streams now get a view without picks, and how many one with picks.
+    fn told(&mut self) -> (usize, usize) {
+        let changes = |id: &StreamId| self.feeds.take_changes(*id, &self.node, false, self.now).views;
+        let reports = self
+            .streams
+            .iter()
+            .flat_map(changes)
+            .filter_map(|view| view.report);
+        let (calm, picking): (Vec<_>, Vec<_>) = reports.partition(|report| report.share == Some(MIN_SHARE));
+        assert!(calm.iter().all(|report| report.failures && report.burst_ms == 0));
+        (calm.len(), picking.len())
+    }
+}
+
+fn plain_circuit() -> Node {
+    Node::with_circuit(FeatureLevel::NEWEST, Policy::new())
+}
+
+fn failure() -> ReportBatch {
+    let mut batch = success(2, None);
+    batch.items[0].summary = Summary::of(Outcome::Failure);
+    batch.items[0].details.as_mut().unwrap().consecutive = Some(Summary::default());
+    batch
+}
+
+#[test]
+fn a_failure_ends_the_calm_for_ten_seconds() {
+    let mut busy = Busy::new(plain_circuit(), 20);
+    assert_eq!(busy.told(), (20, 0));
+    let without_stream = busy.feeds.context_without_stream(&busy.node, &name());
+    assert!(!without_stream.is_calm && without_stream.sampling.share == 1.0);
+
+    let mut burst = failure();
+    burst.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
+    busy.feeds.count_calls(&busy.node, "1", &mut burst, 1.0, busy.now);
+    assert_eq!(burst, failure());
+    assert_eq!(busy.told(), (0, 20));
+    busy.succeed_for(9);
+    assert_eq!(busy.told(), (0, 0));
+    busy.succeed_for(1);
+    assert_eq!(busy.told(), (20, 0));
+}
+
+#[test]
+fn a_crowd_learns_in_two_steps_of_a_failure_on_another_node() {
+    let mut busy = Busy::new(plain_circuit(), 160);
+    assert_eq!(busy.told(), (160, 0));
+    busy.node.apply(Command::Report(failure()));
+    busy.feeds.read_events(&busy.node, busy.now);
+    assert_eq!(busy.told(), (0, 20));
+    while busy.feeds.needs_fast_tick() {
+        assert_eq!(busy.told(), (0, 0));
+        busy.feeds.fast_tick(&busy.node);
+    }
+    assert_eq!(busy.told(), (0, 140));
+}
+
+#[test]
+fn a_circuit_is_calm_only_if_it_needs_no_picks_and_can_begin_them_soon() {
+    let mut has_failed = plain_circuit();
+    has_failed.apply(Command::Report(failure()));
+    for (node, streams) in [
+        (has_failed, 20),
+        (Node::with_adaptive_circuit(), 20),
+        (Node::with_circuit(FeatureLevel::EIGHTH, Policy::new()), 20),
+        (
+            Node::with_circuit(FeatureLevel::NEWEST, Policy::new().max_attempts(1)),
+            20,
+        ),
+        (plain_circuit(), 8),
+        (plain_circuit(), 20_001),
+    ] {
+        assert_eq!(Busy::new(node, streams).told().0, 0, "{streams}");
+    }
+}

@@ -1,0 +1,151 @@
+//! Delays reports that can wait, so that they share a log entry.
+//!
+//! A report that cannot wait takes the delayed ones along, and follows them. If picked failures
+//! overtook picked successes, they would look consecutive.
+//!
+//! Successes change a decision only next to a failure. So *quiet* reports, those of a healthy
+//! fleet, stay for as long as further ones keep coming: their senders would bring a failure just as
+//! soon. When any node has counted a failure, [`Group::hurry`] ends that extra time.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use brama_core::access::TokenId;
+use brama_core::command::{ReportBatch, ReportItem};
+
+use crate::pace::MAX_DELAY;
+
+/// Delayed reports of this size are proposed.
+const MAX_GROUP_BYTES: usize = 128 * 1024;
+/// The longest delay of a quiet report. Its client sends nothing else meanwhile.
+pub(crate) const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
+/// So many reports get no extra time. In an outage, their answers would delay the opening.
+const MAX_QUIET_REPORTS: usize = 20;
+
+/// What a request says about its batch.
+pub struct BatchOptions {
+    /// Whether the batch may wait for others.
+    pub can_wait: bool,
+    /// The size of the request, in bytes.
+    pub bytes: usize,
+    /// The token of the caller.
+    pub token: Option<TokenId>,
+    /// When the caller gives up.
+    pub deadline: Instant,
+}
+
+/// What a report can change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    /// Totals and rates. An overloaded node refuses it first.
+    Regular,
+    /// It can end a run of failures.
+    Picked,
+    /// It can cause a transition, or a caller waits.
+    Urgent,
+}
+
+impl Priority {
+    pub(crate) fn of(batch: &ReportBatch, can_wait: bool) -> Self {
+        let mut picked = batch.items.iter().filter_map(ReportItem::picked);
+        if !can_wait
+            || picked.clone().any(|calls| calls.failures > 0)
+            || batch.items.iter().any(|item| item.permit.is_some())
+        {
+            Self::Urgent
+        } else if picked.any(|calls| calls.successes > 0) {
+            Self::Picked
+        } else {
+            Self::Regular
+        }
+    }
+}
+
+/// A batch that the node has counted.
+pub struct Report {
+    /// As it goes into the log.
+    pub batch: ReportBatch,
+    /// What its request says.
+    pub options: BatchOptions,
+    /// What it can change.
+    pub priority: Priority,
+    /// How long it waits for others, unless it is urgent.
+    pub delay: Duration,
+    /// Whether it can wait for longer: it is the report of a healthy fleet.
+    pub is_quiet: bool,
+}
+
+/// A report that waits for its log entry.
+pub struct Queued<C> {
+    /// The report.
+    pub report: Report,
+    /// Who gets the answer.
+    pub caller: C,
+    /// When it arrived, plus the time for which it was delayed on purpose.
+    pub due_at: Instant,
+}
+
+/// The reports that wait for one log entry.
+pub struct Group<C> {
+    reports: Vec<Queued<C>>,
+    bytes: usize,
+    /// When the group is proposed, unless its reports are quiet.
+    due_at: Instant,
+    /// The latest time for that. It is `due_at` or earlier once the group has to hurry.
+    latest_at: Instant,
+    /// When it is proposed if nothing else happens.
+    pub proposes_at: Instant,
+}
+
+impl<C> Group<C> {
+    /// `delay`: that of its first report.
+    pub fn new(delay: Duration, now: Instant) -> Self {
+        Self {
+            reports: Vec::new(),
+            bytes: 0,
+            due_at: now + delay.min(MAX_DELAY),
+            latest_at: now + delay.max(MAX_QUIET_DELAY),
+            proposes_at: now,
+        }
+    }
+
+    /// Adds a report, and moves `proposes_at`.
+    pub fn add(&mut self, queued: Queued<C>, now: Instant) {
+        let report = &queued.report;
+        self.bytes += report.options.bytes;
+        // A pick must not inherit the long delay of a calm circuit's report.
+        if self
+            .reports
+            .first()
+            .is_some_and(|first| first.report.delay > MAX_DELAY)
+        {
+            self.due_at = self.due_at.min(now + report.delay);
+        }
+        if report.priority == Priority::Urgent || self.bytes >= MAX_GROUP_BYTES {
+            self.latest_at = now;
+        } else if !report.is_quiet {
+            self.latest_at = self.latest_at.min(now + report.delay);
+        }
+        self.proposes_at = self.latest_at.min(now + report.delay);
+        self.reports.push(queued);
+        if self.reports.len() >= MAX_QUIET_REPORTS {
+            self.hurry();
+        }
+    }
+
+    /// A node that is too busy to propose in time does not delay reports on purpose.
+    pub fn into_reports(mut self, now: Instant) -> Vec<Queued<C>> {
+        let held_until = self.proposes_at.min(now);
+        for queued in &mut self.reports {
+            queued.due_at = held_until.clamp(queued.due_at, queued.due_at + MAX_QUIET_DELAY);
+        }
+        self.reports
+    }
+
+    /// Delays the quiet reports no longer than others.
+    pub fn hurry(&mut self) {
+        self.latest_at = self.latest_at.min(self.due_at);
+        self.proposes_at = self.proposes_at.min(self.latest_at);
+    }
+}

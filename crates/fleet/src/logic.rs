@@ -1,0 +1,217 @@
+//! What a node decides for its clients, without tasks, and without a clock or randomness of its
+//! own. A node runs it in real time, and `bench/outages` in simulated time.
+
+use std::task::Waker;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use brama_core::command::reply::Admission;
+use brama_core::command::{PermitId, ReportBatch};
+use brama_core::{CircuitName, ClusterTime, Machine};
+use brama_proto::v1;
+
+use crate::feeds::Feeds;
+use crate::group::{BatchOptions, Priority, Report};
+use crate::memory::{MemoryFull, MemoryLimit, Reservation};
+use crate::pace::Pace;
+use crate::view::{self, Wanted};
+
+/// The replicated state, as far as one node has applied it.
+pub trait LocalState {
+    /// Reads the state machine.
+    fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T;
+    /// The cluster time by the clock of this node.
+    fn now(&self) -> ClusterTime;
+}
+
+/// The pace, the shares and the views of the deciding clients of one node.
+pub struct FleetLogic<S> {
+    pub(crate) replica: S,
+    /// Locked before `pace` and the state machine.
+    pub(crate) feeds: Mutex<Feeds>,
+    pub(crate) pace: Mutex<Pace>,
+    pub(crate) memory: MemoryLimit,
+    pub(crate) started_at: Instant,
+    hurry: Waker,
+}
+
+impl<S: LocalState> FleetLogic<S> {
+    /// Begins without a quorum. `max_watch_bytes`: the memory of all streams together. `hurry` is
+    /// woken when the delayed reports need [`Group::hurry`](crate::Group::hurry).
+    pub fn new(replica: S, max_watch_bytes: u64, hurry: Waker, now: Instant) -> Self {
+        let memory = MemoryLimit::new(max_watch_bytes);
+        Self {
+            replica,
+            feeds: Mutex::new(Feeds::new(&memory, now)),
+            pace: Mutex::new(Pace::new(now)),
+            memory,
+            started_at: now,
+            hurry,
+        }
+    }
+
+    /// Wakes the streams whose views the applied entries may have changed.
+    pub fn on_applied(&self, now: Instant) {
+        self.change_feeds(|feeds| feeds.read_events(&self.replica, now));
+    }
+
+    /// Tells the streams that this node has a quorum.
+    pub fn on_quorum(&self, now: Instant) {
+        let mut feeds = self.feeds.lock();
+        // The first message has the views that have changed meanwhile.
+        feeds.read_events(&self.replica, now);
+        feeds.set_quorum(true);
+    }
+
+    /// Adapts the shares. It is due after each [`TICK`](crate::TICK).
+    pub fn tick(&self, has_quorum: bool, now: Instant) {
+        let (keep, is_slow) = {
+            let pace = self.pace.lock();
+            (pace.syncing_time(), pace.is_slow(now))
+        };
+        self.change_feeds(|feeds| feeds.tick(&self.replica, keep, is_slow || !has_quorum, now));
+    }
+
+    /// Whether [`FleetLogic::fast_tick`] has work.
+    pub fn needs_fast_tick(&self) -> bool {
+        self.feeds.lock().needs_fast_tick()
+    }
+
+    /// The work that cannot wait for a tick. It is due after each [`FAST_TICK`](crate::FAST_TICK).
+    pub fn fast_tick(&self) {
+        self.feeds.lock().fast_tick(&self.replica);
+    }
+
+    /// Changes the feeds. Passes the new number of clients to the pace, and trouble to the queue.
+    pub(crate) fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
+        let mut feeds = self.feeds.lock();
+        let result = change(&mut feeds);
+        if feeds.take_trouble() {
+            self.hurry.wake_by_ref();
+        }
+        let mut pace = self.pace.lock();
+        (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
+        pace.has_calm = feeds.has_calm();
+        result
+    }
+
+    /// Counts a batch, and decides how long it waits for others.
+    pub fn on_batch(
+        &self,
+        instance: &str,
+        mut batch: ReportBatch,
+        options: BatchOptions,
+        now: Instant,
+    ) -> Report {
+        let max_share = self.pace(now).max_share;
+        let is_quiet = self.change_feeds(|feeds| {
+            feeds.count_calls(&self.replica, instance, &mut batch, max_share, now);
+            options.can_wait && feeds.is_quiet(instance, &batch)
+        });
+        if !self.replica.read(Machine::feature_level).has_fleet_rules() {
+            self.replica
+                .read(|machine| machine.extend_certain_runs(&mut batch.items));
+        }
+        let priority = Priority::of(&batch, options.can_wait);
+        let delay = if options.can_wait {
+            self.pace.lock().count_report(&batch, is_quiet, now)
+        } else {
+            Duration::ZERO
+        };
+        if !delay.is_zero() {
+            for item in &mut batch.items {
+                item.details.get_or_insert_default().shares_events = true;
+            }
+        }
+        Report {
+            batch,
+            options,
+            priority,
+            delay,
+            is_quiet,
+        }
+    }
+
+    /// A report has its answer. `took`: its time without the delay that it got on purpose.
+    pub fn on_answer(&self, took: Duration) {
+        self.pace.lock().count_latency(took);
+    }
+
+    /// The view of a circuit for a client without a stream. `None`: the client has it.
+    /// `sessions`: those of the client, as far as this node knows them.
+    pub fn view(
+        &self,
+        wanted: &mut Wanted,
+        sessions: &[u128],
+        with_status: bool,
+        now: Instant,
+    ) -> Option<v1::CircuitView> {
+        let context = self
+            .feeds
+            .lock()
+            .context_without_stream(&self.replica, &wanted.name);
+        let view = view::build(&self.replica, &wanted.name, &context, now);
+        wanted
+            .known
+            .take(&wanted.name, &view, &self.replica, sessions, with_status)
+    }
+
+    /// The pace in the response to a `Sync`.
+    pub fn pace(&self, now: Instant) -> v1::Pace {
+        self.pace.lock().message(now)
+    }
+
+    /// Refuses a permit by the local state, and returns its revision too. A large fleet waits for
+    /// one probe, and a sick client for its turn: neither needs the leader or the log.
+    pub fn refusal(
+        &self,
+        name: &CircuitName,
+        permit: Option<PermitId>,
+        session: Option<u128>,
+    ) -> Option<(Admission, u64)> {
+        let (is_large, now) = (self.feeds.lock().is_large(name), self.replica.now());
+        self.replica.read(|machine| {
+            let refused = machine
+                .available_to(name, session, now)
+                .filter(|own| !own.available)?;
+            let is_retry = permit.is_some_and(|permit| machine.has_permit(name, permit));
+            let is_barred = machine.available(name, now)?.available;
+            (!is_retry && (is_large || is_barred)).then(|| (refused.into(), machine.revision()))
+        })
+    }
+
+    /// How long a client waits after it got no permit, in milliseconds.
+    pub fn permit_pause_ms(&self) -> u32 {
+        self.pace.lock().permit_pause_ms()
+    }
+
+    /// Tells the streams at once whether this node has a quorum.
+    pub fn set_quorum(&self, has_quorum: bool) {
+        self.feeds.lock().set_quorum(has_quorum);
+    }
+
+    /// How long the streams are not told of a lost quorum.
+    pub fn quorum_grace(&self) -> Duration {
+        self.pace.lock().quorum_grace()
+    }
+
+    /// The number of streams.
+    pub fn streams(&self) -> usize {
+        self.pace.lock().crowd.streams
+    }
+
+    /// Counts memory that a stream needs besides its circuits, until the result is dropped.
+    ///
+    /// # Errors
+    /// [`MemoryFull`].
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, MemoryFull> {
+        self.memory.reserve(bytes)
+    }
+
+    /// The bytes that count for `limits.max_watch_bytes`.
+    pub fn watch_bytes(&self) -> u64 {
+        self.memory.used()
+    }
+}

@@ -1,0 +1,245 @@
+//! The shares of the circuits whose calls are picked, and the rates from which they follow.
+//!
+//! Calls are picked in large fleets, for adaptive circuits, and by all clients without a stream.
+//! Each circuit has a share of its own. Quiet and busy circuits have separate budgets, so a busy
+//! one never lowers the share of a quiet one.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use brama_core::CircuitName;
+use brama_core::command::ReportItem;
+use brama_proto::view::{Sampling, wanted_picks};
+
+use crate::clients::ClientId;
+use crate::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
+use crate::{SMALL_FLEET, TICK};
+
+/// The time constant of the rate of calls.
+const MEMORY: Duration = Duration::from_millis(1500);
+/// A circuit with fewer calls a second is forgotten.
+const MIN_RATE: f64 = 0.01;
+/// With fewer calls a second, the picks of a circuit cost next to nothing.
+const IN_USE_RATE: f64 = 1.0;
+/// After so many reports with picks in one tick, the share falls without waiting for the tick.
+const FLOOD_REPORTS: u32 = 32;
+
+/// All circuits with recent picks. They are registered, which limits their number.
+#[derive(Debug)]
+pub(crate) struct Shares {
+    circuits: HashMap<CircuitName, Load>,
+    /// The most picks a second of a busy circuit.
+    busy_limit: f64,
+    /// The limit for all shares during a flood of picks. Below 1 only with very many circuits.
+    pub(crate) flood_share: f64,
+}
+
+/// What clients report of one circuit to this node.
+#[derive(Debug)]
+struct Load {
+    calls: Rate,
+    since: Instant,
+    sampling: Sampling,
+    /// The streams that watched the circuit at its last report.
+    streams: usize,
+    /// Clients without a stream, with their last reports. At most enough for a large fleet.
+    syncing: Vec<(ClientId, Instant)>,
+    calls_in_tick: f64,
+    picks_in_tick: u32,
+}
+
+/// One item of a report.
+pub(crate) struct Reported {
+    /// The calls that it stands for.
+    pub(crate) calls: f64,
+    pub(crate) has_picks: bool,
+    /// The streams that watch its circuit.
+    pub(crate) streams: usize,
+    /// Its client, if that reports regularly and does not watch the circuit.
+    pub(crate) syncing: Option<ClientId>,
+}
+
+impl Load {
+    /// `syncing`: the clients without a stream on this node.
+    fn wanted_picks(&self, syncing: usize) -> f64 {
+        let known = self.syncing.len();
+        wanted_picks(self.streams + if known > SMALL_FLEET { syncing } else { known })
+    }
+
+    /// Returns whether the client is new.
+    fn on_client(&mut self, client: ClientId, now: Instant) -> bool {
+        if let Some((_, at)) = self.syncing.iter_mut().find(|(known, _)| *known == client) {
+            *at = now;
+        } else if self.syncing.len() <= SMALL_FLEET {
+            self.syncing.push((client, now));
+            return true;
+        } else if let Some(oldest) = self.syncing.iter_mut().min_by_key(|(_, at)| *at) {
+            *oldest = (client, now);
+        }
+        false
+    }
+}
+
+impl Shares {
+    pub(crate) fn new() -> Self {
+        Self {
+            circuits: HashMap::new(),
+            busy_limit: BUSY_PICKS,
+            flood_share: 1.0,
+        }
+    }
+
+    pub(crate) fn has(&self, name: &CircuitName) -> bool {
+        self.circuits.contains_key(name)
+    }
+
+    pub(crate) fn sampling(&self, name: &CircuitName) -> Sampling {
+        self.circuits
+            .get(name)
+            .map_or(Sampling::ALL, |load| load.sampling)
+    }
+
+    /// The circuits whose rate is known, and high enough for their picks to matter.
+    pub(crate) fn in_use(&self, now: Instant) -> impl Iterator<Item = &CircuitName> {
+        let is_in_use = move |load: &Load| load.since + MEMORY <= now && load.calls.at(now) >= IN_USE_RATE;
+        let used = self.circuits.iter().filter(move |(_, load)| is_in_use(load));
+        used.map(|(name, _)| name)
+    }
+
+    /// The calls that the client of an item wanted to make. They count while a circuit is calm or
+    /// sheds calls, so that its share of picks is right afterwards. An item with the calls of a
+    /// long time does little.
+    pub(crate) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
+        let rate = self
+            .circuits
+            .get(&item.name)
+            .map_or(0.0, |load| load.calls.at(now));
+        (item.summary.calls().saturating_add(item.summary.rejected) as f64).min(2.0 * rate + 100.0)
+    }
+
+    /// Clients without a stream that report this circuit: all of them, or more than a small fleet.
+    pub(crate) fn syncing(&self, name: &CircuitName) -> impl Iterator<Item = ClientId> {
+        let load = self.circuits.get(name).into_iter();
+        load.flat_map(|load| &load.syncing).map(|(client, _)| *client)
+    }
+
+    /// Counts an item of a registered circuit. Returns whether its share or its clients changed.
+    pub(crate) fn count(&mut self, name: &CircuitName, item: &Reported, now: Instant) -> bool {
+        let load = self.circuits.entry(name.clone()).or_insert_with(|| Load {
+            calls: Rate::new(MEMORY, now),
+            since: now,
+            sampling: Sampling::ALL,
+            streams: 0,
+            syncing: Vec::new(),
+            calls_in_tick: 0.0,
+            picks_in_tick: 0,
+        });
+        load.streams = item.streams;
+        load.calls.add(item.calls, now);
+        load.calls_in_tick += item.calls;
+        load.picks_in_tick += u32::from(item.has_picks);
+        let has_new_client = item.syncing.is_some_and(|client| load.on_client(client, now));
+        if load.picks_in_tick < FLOOD_REPORTS {
+            return has_new_client;
+        }
+        // The moving average needs seconds to reach the rate of a fleet that begins to call.
+        let calls = load.calls_in_tick / TICK.as_secs_f64();
+        let picks = load.wanted_picks(0).min(self.busy_limit);
+        let is_flood = calls * load.sampling.share > 4.0 * picks;
+        if is_flood {
+            load.calls.raise_to(calls, now);
+        }
+        (is_flood && load.sampling.update(load.calls.at(now), picks)) || has_new_client
+    }
+
+    /// Adapts the shares to the rates of calls. Returns the circuits whose shares or clients have
+    /// changed. `syncing`: the clients without a stream, each of which counts for `keep`.
+    ///
+    /// `is_stalled`: clients wait for answers, and report fewer calls than they make. Higher shares
+    /// would flood this node when it recovers.
+    pub(crate) fn tick(
+        &mut self,
+        syncing: usize,
+        keep: Duration,
+        is_stalled: bool,
+        now: Instant,
+    ) -> Vec<CircuitName> {
+        let (mut quiet, mut busy) = (Vec::new(), Vec::new());
+        for load in self.circuits.values() {
+            match (load.calls.at(now), load.wanted_picks(syncing)) {
+                (calls, wanted) if calls <= wanted => quiet.push(calls),
+                (_, wanted) => busy.push(wanted),
+            }
+        }
+        let quiet_limit = sampling::fair_limit(quiet, QUIET_PICKS);
+        let busy_limit = sampling::fair_limit(busy, BUSY_PICKS);
+        let (mut changed, mut rates) = (Vec::new(), Vec::new());
+        self.circuits.retain(|name, load| {
+            let wanted = load.wanted_picks(syncing);
+            let is_quiet = load.calls.at(now) <= wanted;
+            let picks = wanted.min(if is_quiet { quiet_limit } else { busy_limit });
+            if is_stalled && load.sampling.share < 1.0 {
+                load.calls.raise_to(picks / load.sampling.share, now);
+            }
+            let (calls, clients) = (load.calls.at(now), load.syncing.len());
+            load.syncing.retain(|(_, at)| now < *at + keep);
+            if load.sampling.update(calls, picks) || load.syncing.len() != clients {
+                changed.push(name.clone());
+            }
+            (load.calls_in_tick, load.picks_in_tick) = (0.0, 0);
+            rates.push((calls, load.sampling.share));
+            calls >= MIN_RATE || !load.syncing.is_empty()
+        });
+        (self.busy_limit, self.flood_share) = (busy_limit, sampling::flood_share(&rates));
+        changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(number: usize) -> CircuitName {
+        CircuitName::new(None, &number.to_string()).unwrap()
+    }
+
+    fn picked(calls: f64) -> Reported {
+        Reported {
+            calls,
+            has_picks: true,
+            streams: 12,
+            syncing: None,
+        }
+    }
+
+    #[test]
+    fn busy_circuits_leave_the_share_of_a_quiet_one_alone() {
+        let (mut shares, mut now) = (Shares::new(), Instant::now());
+        for _ in 0..40 {
+            now += TICK;
+            shares.count(&name(0), &picked(2.5), now);
+            for busy in 1..=200 {
+                shares.count(&name(busy), &picked(2500.0), now);
+            }
+            shares.tick(0, TICK, false, now);
+            assert_eq!((shares.sampling(&name(0)).share, shares.flood_share), (1.0, 1.0));
+        }
+        assert!(shares.sampling(&name(1)).share < 0.001);
+        shares.tick(0, TICK, false, now + Duration::from_secs(60));
+        assert!(shares.circuits.is_empty());
+    }
+
+    #[test]
+    fn a_flood_lowers_the_share_before_the_next_tick() {
+        let (mut shares, now) = (Shares::new(), Instant::now());
+        let (mut calls, mut reports) = (0.0, 0);
+        while calls < 25_000.0 {
+            let stands_for = shares.sampling(&name(0)).share.recip();
+            shares.count(&name(0), &picked(stands_for), now);
+            (calls, reports) = (calls + stands_for, reports + 1);
+        }
+        assert!(reports < 150, "{reports}");
+    }
+}

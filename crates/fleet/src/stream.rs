@@ -1,0 +1,130 @@
+//! The stream of one client: changed views, and heartbeats between them.
+
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use rand::Rng;
+use tokio::time::Instant;
+
+use brama_core::CircuitName;
+use brama_proto::v1;
+
+use crate::clients::ClientId;
+use crate::feeds::StreamId;
+use crate::memory::MemoryFull;
+use crate::{FleetLogic, LocalState, TICK, Wanted};
+
+/// What a client asks for.
+pub struct StreamOptions {
+    /// The shortest interval of heartbeats, in milliseconds.
+    pub heartbeat_ms: u32,
+    /// Whether views have the status of their circuit.
+    pub with_status: bool,
+    /// Views with errors. The first message with a quorum has them.
+    pub refused: Vec<v1::CircuitView>,
+}
+
+/// What a node has sent to one stream.
+pub struct Stream {
+    id: StreamId,
+    options: StreamOptions,
+    heartbeat_at: Instant,
+    /// What the last message said.
+    has_quorum: bool,
+    more: bool,
+    revision: u64,
+}
+
+impl<S: LocalState> FleetLogic<S> {
+    /// Begins a stream. Also returns the names of its circuits, which all streams share. `wake` is
+    /// woken when the stream may have a message.
+    ///
+    /// # Errors
+    /// [`MemoryFull`].
+    pub fn open_stream(
+        &self,
+        instance: &str,
+        sessions: Vec<u128>,
+        circuits: Vec<Wanted>,
+        options: StreamOptions,
+        wake: Waker,
+        now: Instant,
+    ) -> Result<(Stream, Vec<Arc<CircuitName>>), MemoryFull> {
+        let client = ClientId::of_stream(instance);
+        let (id, names) =
+            self.change_feeds(|feeds| feeds.add(&self.replica, client, sessions, circuits, wake, now))?;
+        let stream = Stream {
+            id,
+            options,
+            heartbeat_at: now,
+            has_quorum: false,
+            more: false,
+            revision: 0,
+        };
+        Ok((stream, names))
+    }
+
+    /// Forgets a stream that has ended.
+    pub fn close_stream(&self, stream: &Stream) {
+        self.change_feeds(|feeds| feeds.remove(stream.id));
+    }
+
+    /// The next message of a stream, without a header.
+    ///
+    /// # Errors
+    /// It has none. Ask again at this time, or when the stream is woken.
+    pub fn next_message(
+        &self,
+        stream: &mut Stream,
+        random: &mut impl Rng,
+        now: Instant,
+    ) -> Result<v1::SyncResponse, Instant> {
+        let with_status = stream.options.with_status;
+        let changes = self
+            .feeds
+            .lock()
+            .take_changes(stream.id, &self.replica, with_status, now);
+        let more = changes.has_quorum && changes.complete_at.is_none();
+        stream.revision = changes.complete_at.unwrap_or(stream.revision);
+        let is_new =
+            !changes.views.is_empty() || changes.needs_defaults || changes.has_quorum != stream.has_quorum;
+        if !(is_new || (stream.more && !more) || now >= stream.heartbeat_at) {
+            return Err(if more { now } else { stream.heartbeat_at });
+        }
+        let pace = self.pace.lock().of_stream(stream.options.heartbeat_ms, now);
+        self.feeds.lock().on_max_share(stream.id, pace.max_share);
+        stream.heartbeat_at =
+            self.next_heartbeat(Duration::from_millis(pace.heartbeat_ms.into()), random, now);
+        (stream.has_quorum, stream.more) = (changes.has_quorum, more);
+        let defaults = || self.replica.read(|machine| (&machine.global_config().1).into());
+        Ok(v1::SyncResponse {
+            has_quorum: changes.has_quorum,
+            pace: Some(pace),
+            views: changes.views,
+            more,
+            defaults: changes.needs_defaults.then(|| Box::new(defaults())),
+            ..Default::default()
+        })
+    }
+
+    /// A time after 80 to 100 % of the interval. It has jitter, because a transition makes all
+    /// streams send at once. Streams share their times, so that the node wakes less often.
+    fn next_heartbeat(&self, interval: Duration, random: &mut impl Rng, now: Instant) -> Instant {
+        let latest = now + interval.mul_f64(random.random_range(0.9..1.0));
+        let step = (interval / 10).min(TICK).as_nanos().max(1);
+        latest - Duration::from_nanos(((latest - self.started_at).as_nanos() % step) as u64)
+    }
+}
+
+impl Stream {
+    /// The revision that all views of the client include after the last message.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Removes the views with errors, for the first message with a quorum.
+    pub fn take_refused(&mut self) -> Vec<v1::CircuitView> {
+        std::mem::take(&mut self.options.refused)
+    }
+}

@@ -1,0 +1,281 @@
+//! The views of this node, and which of them a client has. [`brama_proto::view`] builds them.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use brama_core::CircuitName;
+use brama_core::event::Event;
+use brama_core::machine::CircuitHealth;
+use brama_proto::v1;
+use brama_proto::view::{self, Sampling};
+
+use crate::admitted::Admitted;
+use crate::{LocalState, call_window, calm};
+
+/// What a view depends on besides the replicated state.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) sampling: Sampling,
+    /// Whether calls are picked whatever the policy. An adaptive circuit always picks them.
+    pub(crate) is_large: bool,
+    /// Whether the circuit needs no picks. See [`calm`].
+    pub(crate) is_calm: bool,
+    /// Whether the circuit needs more picks for a moment.
+    pub(crate) is_share_raised: bool,
+    /// Whether its window of calls was strained a moment ago. See [`call_window`].
+    pub(crate) is_strained: bool,
+    /// The last `reporter_suspect` event below feature level 8. From then on, the replicated state
+    /// has the suspended clients.
+    pub(crate) suspicion: Option<Arc<Event>>,
+    /// For streams: the revision of the last change. A client may have seen a change in a `Sync`
+    /// that is undone before its stream looks.
+    pub(crate) changed_at: Option<u64>,
+}
+
+/// A view for all clients of a circuit.
+#[derive(Debug)]
+pub(crate) struct View {
+    message: v1::CircuitView,
+    status: Option<v1::Circuit>,
+    /// The revision at which the missing circuit was unregistered.
+    unregistered_at: Option<u64>,
+    /// Whether the views of single clients can have a suspension.
+    pub(crate) has_suspended_clients: bool,
+    /// The sessions of the clients that are exempt from the share of a stop.
+    exempt: Vec<u128>,
+    /// Whether it has rates in a window of calls, and whether that is strained.
+    pub(crate) has_call_window: bool,
+    pub(crate) is_strained: bool,
+    pub(crate) is_adaptive: bool,
+    /// Whether its policy and its fleet let it be calm, and whether it is.
+    pub(crate) can_be_calm: bool,
+    is_calm: bool,
+    /// See [`Known::only_picks`].
+    only_picks: bool,
+    pub(crate) built_at: Instant,
+}
+
+/// A circuit of a request. See `WantedCircuit`.
+#[derive(Debug)]
+pub struct Wanted {
+    /// The circuit.
+    pub name: CircuitName,
+    pub(crate) known: Known,
+    pub(crate) has_any_view: bool,
+}
+
+/// What a client has of a circuit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Known {
+    /// `None`: it has no view, or none of a node.
+    tag: Option<NonZeroU64>,
+    /// `u64::MAX`: it never had the circuit.
+    seen: u64,
+    /// The `share` and the `failure_factor` of the client.
+    picks: Option<(f32, f32)>,
+    /// Whether its view has a suspension from the replicated state.
+    pub(crate) has_suspension: bool,
+    /// Whether its view admits all calls or none, and asks for early reports only of picked calls,
+    /// or of the failure that ends the calm.
+    pub(crate) only_picks: bool,
+    /// Whether its view is that of a calm circuit.
+    pub(crate) is_calm: bool,
+}
+
+/// The number that a tag of [`view::tag`] spells.
+fn parse_tag(tag: &str) -> Option<NonZeroU64> {
+    NonZeroU64::new(u64::from_str_radix(tag, 16).ok()?)
+}
+
+impl Wanted {
+    /// `tag` and `seen`: those of the request.
+    pub fn new(name: CircuitName, tag: &str, seen: u64) -> Self {
+        Self {
+            name,
+            known: Known {
+                tag: parse_tag(tag),
+                seen: if seen > 0 { seen } else { u64::MAX },
+                picks: None,
+                has_suspension: false,
+                only_picks: false,
+                is_calm: false,
+            },
+            has_any_view: !tag.is_empty(),
+        }
+    }
+
+    /// Whether the client had the circuit before somebody unregistered it at this revision.
+    pub fn was_unregistered(&self, at: Option<u64>) -> bool {
+        self.known.was_unregistered(at)
+    }
+}
+
+impl Known {
+    /// For a stream that begins at this revision: its client learns of later unregistrations.
+    pub(crate) fn or_seen_at(self, revision: u64) -> Self {
+        let seen = if self.seen == u64::MAX {
+            revision
+        } else {
+            self.seen
+        };
+        Self { seen, ..self }
+    }
+
+    fn was_unregistered(&self, at: Option<u64>) -> bool {
+        at.is_some_and(|at| at > self.seen)
+    }
+
+    /// The `share` and the `failure_factor` of the client.
+    pub(crate) fn picks(&self) -> Option<(f64, f64)> {
+        self.picks.map(|(share, factor)| (share.into(), factor.into()))
+    }
+
+    pub(crate) fn has(&self, view: &View) -> bool {
+        self.has_tag(&view.message.tag)
+    }
+
+    fn has_tag(&self, tag: &str) -> bool {
+        self.tag.is_some() && self.tag == parse_tag(tag)
+    }
+
+    /// The message for the client, unless it has the view. `sessions`: those of the client, as far
+    /// as this node knows them.
+    pub(crate) fn take(
+        &mut self,
+        name: &CircuitName,
+        view: &View,
+        replica: &impl LocalState,
+        sessions: &[u128],
+        with_status: bool,
+    ) -> Option<v1::CircuitView> {
+        self.picks = view
+            .message
+            .report
+            .and_then(|report| Some((report.share? as f32, report.failure_factor as f32)));
+        let suspended = view.suspended(replica, name, sessions);
+        (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
+        self.only_picks = view.only_picks && suspended.is_none();
+        let own = suspended.or_else(|| view.exempted(sessions));
+        if self.has_tag(&own.as_ref().unwrap_or(&view.message).tag) {
+            return None;
+        }
+        let message = own.unwrap_or_else(|| view.message.clone());
+        self.tag = parse_tag(&message.tag);
+        if view.status.is_some() {
+            self.seen = message.revision;
+        }
+        Some(v1::CircuitView {
+            status: view.status.as_ref().filter(|_| with_status).cloned(),
+            unregistered: self.was_unregistered(view.unregistered_at),
+            ..message
+        })
+    }
+}
+
+impl View {
+    pub(crate) fn admitted(&self) -> Admitted {
+        Admitted::of_view(&self.message, self.exempt.len())
+    }
+
+    /// The message for the client with these sessions, if it is exempt from the share of a stop.
+    fn exempted(&self, sessions: &[u128]) -> Option<v1::CircuitView> {
+        sessions.iter().find(|session| self.exempt.contains(session))?;
+        let mut message = self.message.clone();
+        message.limit.as_mut()?.share = 1.0;
+        message.tag = view::tag(&message, &self.message.tag);
+        Some(message)
+    }
+
+    /// The message for the client with these sessions, if it has a suspension.
+    fn suspended(
+        &self,
+        replica: &impl LocalState,
+        name: &CircuitName,
+        sessions: &[u128],
+    ) -> Option<v1::CircuitView> {
+        if !self.has_suspended_clients {
+            return None;
+        }
+        let now = replica.now();
+        let suspension = replica
+            .read(|machine| machine.suspension(name, sessions, now))
+            .filter(|suspension| suspension.generation == self.message.generation)?;
+        let mut message = self.message.clone();
+        view::suspend(&mut message, &suspension, !sessions.is_empty(), now);
+        message.tag = view::tag(&message, (&self.message.tag, &suspension.sessions));
+        Some(message)
+    }
+}
+
+fn has_only_picks(view: &v1::CircuitView) -> bool {
+    let is_picked = |report: v1::Reporting| {
+        report.share.is_some()
+            && !(report.failures || report.rates || report.slow_calls || report.retry_after)
+    };
+    matches!(view.admit(), v1::Admit::All | v1::Admit::None)
+        && view.ramp.is_none()
+        && view.report.is_some_and(is_picked)
+}
+
+/// The view by the local state.
+pub(crate) fn build(
+    replica: &impl LocalState,
+    name: &CircuitName,
+    context: &Context,
+    built_at: Instant,
+) -> View {
+    let now = replica.now();
+    let sampling = if context.is_share_raised {
+        context.sampling.raised()
+    } else {
+        context.sampling
+    };
+    let (mut built, cluster) = replica.read(|machine| {
+        let mut message = view::of_machine(machine, name, now, context.is_large.then_some(sampling));
+        let policy = message.status.as_ref().and_then(|status| status.policy.as_ref());
+        let is_adaptive = policy.is_some_and(|policy| policy.adaptive);
+        if is_adaptive && !context.is_large {
+            message = view::of_machine(machine, name, now, Some(sampling));
+        }
+        let has_call_window = message.report.is_some_and(|report| report.every_calls > 0);
+        let is_strained = has_call_window && (context.is_strained || call_window::is_strained(machine, name));
+        if has_call_window && !is_strained {
+            call_window::relax(&mut message, machine, name);
+        }
+        let only_picks = context.is_large && has_only_picks(&message);
+        // The limit of an adaptive circuit also needs the picks of a healthy dependency.
+        let can_be_calm = context.is_large && !is_adaptive && calm::is_possible(&message);
+        let is_calm = context.is_calm && can_be_calm;
+        if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
+            calm::stop_picking(report);
+        }
+        let stopped = message.limit.and_then(|_| machine.health(name));
+        let built = View {
+            exempt: stopped
+                .into_iter()
+                .flat_map(CircuitHealth::exempt_clients)
+                .collect(),
+            only_picks,
+            can_be_calm,
+            is_calm,
+            unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),
+            message,
+            status: None,
+            has_suspended_clients: machine.has_suspended_clients(name),
+            has_call_window,
+            is_strained,
+            is_adaptive,
+            built_at,
+        };
+        (built, machine.cluster_id().map(|id| id.0))
+    });
+    let message = &mut built.message;
+    if let Some(event) = &context.suspicion {
+        message.suspension = view::suspension(event, message, now);
+    }
+    message.tag = view::tag(message, (cluster, context.changed_at, built.unregistered_at));
+    built.status = message.status.take();
+    built
+}

@@ -1,0 +1,104 @@
+//! The part of a stream that events change: its circuits, and a mark for each.
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use brama_core::CircuitName;
+
+use crate::clients::ClientId;
+use crate::view::Known;
+
+/// When streams send a changed view.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Deliver {
+    Now,
+    WithHeartbeat,
+}
+
+/// A circuit of a stream. A node has millions of them, so it is small.
+#[derive(Debug)]
+pub(crate) struct Watched {
+    /// Shared by all streams.
+    pub(crate) name: Arc<CircuitName>,
+    pub(crate) known: Known,
+}
+
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    /// A client has two streams while it replaces one.
+    pub(crate) client: ClientId,
+    /// The last sessions of the client, as far as this node knows them. The newest is at the end.
+    pub(crate) sessions: Vec<u128>,
+    pub(crate) circuits: Box<[Watched]>,
+    /// The circuits whose views may have changed.
+    pub(crate) marks: Marks,
+    /// The changes of all circuits that the marks include.
+    pub(crate) epoch: u32,
+    pub(crate) has_defaults: bool,
+    /// What the client was told last.
+    pub(crate) max_share: f64,
+    pub(crate) wake: Waker,
+}
+
+impl Watcher {
+    pub(crate) fn mark(&mut self, index: usize, when: Deliver) {
+        self.marks.insert(index);
+        if when == Deliver::Now {
+            self.wake.wake_by_ref();
+        }
+    }
+
+    /// Keeps the current and the previous session: a client obeys the suspensions of both.
+    pub(crate) fn on_session(&mut self, session: u128) {
+        if !self.sessions.contains(&session) {
+            self.sessions.drain(..self.sessions.len().saturating_sub(1));
+            self.sessions.push(session);
+        }
+    }
+}
+
+/// A set of indexes, with a bit for each.
+#[derive(Debug)]
+pub(crate) struct Marks(Box<[u64]>);
+
+impl Marks {
+    /// All indexes below `count`. No other can be inserted.
+    pub(crate) fn all(count: usize) -> Self {
+        let word = |first: usize| u64::MAX >> (64 - (count - first).min(64));
+        Self((0..count).step_by(64).map(word).collect())
+    }
+
+    fn insert(&mut self, index: usize) {
+        self.0[index / 64] |= 1 << (index % 64);
+    }
+
+    pub(crate) fn pop_first(&mut self) -> Option<usize> {
+        let (position, word) = self.0.iter_mut().enumerate().find(|(_, word)| **word != 0)?;
+        let bit = word.trailing_zeros() as usize;
+        *word &= *word - 1;
+        Some(position * 64 + bit)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.iter().all(|word| *word == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_are_taken_in_order() {
+        for count in [0, 1, 63, 64, 65, 1000] {
+            let mut marks = Marks::all(count);
+            assert!(std::iter::from_fn(|| marks.pop_first()).eq(0..count));
+            assert!(marks.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_watched_circuit_is_small() {
+        assert!(size_of::<Watched>() <= 40);
+    }
+}
