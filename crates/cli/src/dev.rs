@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use brama_node::config::{Config, LogConfig, Override, Sources};
-use brama_node::{Node, config, logging};
+use brama_node::Node;
+use brama_node::config::{self, Config, LogConfig, Override, Sources, logging};
 use clap::Args;
 use futures::future::{join_all, select_all};
 

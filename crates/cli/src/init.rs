@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use brama_node::token;
+use brama_node::security::token;
 use brama_tls::{Identity, issue};
 use clap::Args;
 

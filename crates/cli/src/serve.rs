@@ -4,8 +4,8 @@ use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use brama_node::config::Config;
-use brama_node::{Node, fault_build, logging};
+use brama_node::config::{Config, logging};
+use brama_node::{Node, fault_build};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::ConfigArgs;

@@ -1,33 +1,47 @@
 //! The Brama server: API, event streams, timers, configuration and metrics around the replicated
 //! state.
 //!
-//! [`lifecycle::Node`] starts and stops the parts. `brama_raft::Replica` replicates the state,
-//! `api` serves clients over gRPC and HTTP, `events` notifies subscribers, and [`timers`] ends open
-//! periods and expires probes while this node is the leader. `history` keeps what happened for
-//! weeks.
+//! [`lifecycle::Node`] starts and stops the parts, and `brama_raft::Replica` replicates the state.
+//! The modules are declared below from the lowest layer to the highest, and each imports only those
+//! before it.
+
+// What all parts use.
+mod background;
+pub mod config;
+mod errors;
+pub mod system_clock;
+
+// The client port: certificates and tokens, the rights of callers, and connections.
+pub mod security;
 
 mod access;
-pub mod api;
-mod background;
-pub mod backup;
-pub mod config;
-pub mod control;
-mod deciding;
-mod errors;
-mod events;
-mod health;
-mod history;
-pub mod lifecycle;
-pub mod logging;
-mod metrics;
-mod monitor;
-mod old_paths;
-mod security;
+
 mod server;
-pub mod system_clock;
-pub mod timers;
-pub mod token;
-mod webhooks;
+
+// What happened in the last weeks, and copies of the whole state.
+mod history;
+
+pub mod backup;
+
+// What follows each applied entry: subscriptions, and the figures about clients and health.
+mod events;
+mod monitor;
+
+// The work that no request asks for.
+pub mod tasks;
+
+// Serves the clients that decide locally.
+mod deciding;
+
+mod metrics;
+
+// The requests of gRPC and HTTP.
+pub mod api;
+
+// Starts and stops all of this.
+pub mod lifecycle;
+
+mod old_paths;
 
 pub use brama_raft::fault_build;
 pub use lifecycle::Node;

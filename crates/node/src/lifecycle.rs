@@ -34,26 +34,27 @@ use brama_core::limits::Limits;
 use brama_raft::{Options, Origin, Replica, TimeSource, Timing, fault_build};
 
 use crate::access::{self, AccessControl};
-use crate::api::grpc::rollouts::Rollouts;
 use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName, grpc};
-use crate::backup::{self, Schedule};
 use crate::config::{Config, DefaultsConfig, OriginConfig, first_command};
-use crate::control::{Control, Tuning};
 use crate::deciding::Fleet;
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
-use crate::health::{Health, advise_without_majority, log_lag};
 use crate::history::NodeHistory;
 use crate::metrics::{Metrics, Sources};
+use crate::monitor::health::{Health, advise_without_majority, log_lag};
 use crate::security::{Security, SecurityError};
 use crate::server::connection_limit::ConnectionLimit;
 use crate::server::request_stats::RequestStats;
 use crate::server::{self, GrpcService, Services, accept};
 use crate::system_clock::SystemClock;
-use crate::{DESCRIPTORS, timers, webhooks};
+use crate::tasks::backups::Schedule;
+use crate::tasks::controller::{Control, Tuning};
+use crate::tasks::rollouts::Rollouts;
+use crate::tasks::{timers, webhooks};
+use crate::{DESCRIPTORS, backup};
 
 /// The time between two runs of the health checks: while the node is ready, and while it is not.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use brama_node::token;
+use brama_node::security::token;
 use brama_tls::issue::{self, Issued};
 use brama_tls::{ClientFiles, ClientTls, Identity};
 use toml::Table;

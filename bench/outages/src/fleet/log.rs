@@ -1,5 +1,5 @@
 //! The model of Raft: one state machine, which all nodes see change at the same time.
-//! Each node has a controller of its own, as in `brama_node::control`.
+//! Each node has a controller of its own, as in `brama_node::tasks::controller`.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -208,7 +208,7 @@ impl Log {
         clock.after(FOLLOW_TIME, Event::Follow);
     }
 
-    /// Proposes the decisions and the timers that are due, as `brama_node::timers` does.
+    /// Proposes the decisions and the timers that are due, as `brama_node::tasks::timers` does.
     pub(super) fn fire_timers(&mut self, clock: &mut Clock<Fleet>) {
         if !self.has_leader(clock) {
             return self.timer.set(self.elected_at, Event::Timer, clock);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use brama_node::config::{self, Sources};
-use brama_node::token::{OWNER_FILE, expiry_warning};
+use brama_node::security::token::{OWNER_FILE, expiry_warning};
 use brama_proto::convert::system_time;
 use brama_proto::v1;
 use clap::{Args, Subcommand, ValueEnum};

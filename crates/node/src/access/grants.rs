@@ -25,7 +25,7 @@ use super::caller::{Grant, Means};
 use super::claim::Claim;
 use super::session::Sealed;
 use crate::errors::{self, unauthenticated};
-use crate::token;
+use crate::security::token;
 
 /// How long an unknown caller waits until this node has caught up with the leader.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::token;
+use crate::security::token;
 
-use crate::token::OWNER_FILE;
+use crate::security::token::OWNER_FILE;
 
 /// Writes a new token for the owner of the data directory. Nobody else can read it. Returns it.
 ///

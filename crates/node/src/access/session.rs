@@ -19,7 +19,7 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use brama_core::ClusterTime;
 use brama_core::command::ClusterId;
 
-use crate::token;
+use crate::security::token;
 
 /// The longest session, in milliseconds.
 pub(super) const LIFETIME_MS: u64 = 8 * 3600 * 1000;

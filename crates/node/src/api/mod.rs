@@ -38,7 +38,9 @@ use crate::history::NodeHistory;
 use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::server::request_stats::RequestStats;
-use crate::{backup, errors, webhooks};
+use crate::tasks::backups::Schedule;
+use crate::tasks::webhooks;
+use crate::{backup, errors};
 
 /// How long the response to a change waits until this node has applied the change.
 const MAX_CATCH_UP: Duration = Duration::from_millis(200);
@@ -48,7 +50,7 @@ const MAX_CATCH_UP: Duration = Duration::from_millis(200);
 pub struct Api {
     replica: Replica,
     backups: backup::Source,
-    schedule: Arc<backup::Schedule>,
+    schedule: Arc<Schedule>,
     cluster_name: Arc<str>,
     /// The cluster's id as text. Set once this node belongs to a cluster; it never changes.
     cluster_id: Arc<OnceLock<String>>,
@@ -93,7 +95,7 @@ impl Api {
         end_streams: CancellationToken,
         security: Security,
         access: Option<Arc<AccessControl>>,
-        schedule: Arc<backup::Schedule>,
+        schedule: Arc<Schedule>,
     ) -> Self {
         let joined = match &config.cluster.origin {
             OriginConfig::Members(_) => OnceLock::from(()),

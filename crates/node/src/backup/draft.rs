@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 use super::{BackupError, Verified};
 
 /// The end of the name of a draft. It begins with the name of the backup.
-pub(super) const SUFFIX: &str = ".partial";
+pub(crate) const SUFFIX: &str = ".partial";
 
 /// A backup that is being written, with mode 0600. Dropping it deletes it. All methods block.
 #[derive(Debug)]

@@ -87,7 +87,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    pub(super) fn io(action: &'static str, path: &Path) -> impl Fn(io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Io {
             action,
             path: path.to_owned(),

@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 
 use brama_core::ClusterTime;
 
-use super::schedule::EXTENSION;
 use super::{Backup, BackupError, Origin, draft, restore::time_text};
 use crate::config::Config;
+
+pub(crate) const EXTENSION: &str = ".backup";
 
 /// The result of [`newest_sound`].
 #[derive(Debug)]

@@ -5,16 +5,14 @@
 //! | [`format`](mod@format) | the bytes of a backup |
 //! | [`source`] | makes a backup of a running node |
 //! | [`draft`] | replaces a file only with a complete backup |
-//! | [`schedule`] | regular backups |
 //! | [`folder`] | lists a folder of backups, and chooses one |
 //! | [`restore`](mod@restore) | prepares the data directory of a new cluster |
 
-mod draft;
+pub(crate) mod draft;
 mod error;
-mod folder;
+pub(crate) mod folder;
 mod format;
 mod restore;
-mod schedule;
 mod source;
 
 pub use brama_raft::{OldMember, StoppedNode, discard, is_data_dir};
@@ -28,5 +26,4 @@ pub use self::restore::{
     NewCluster, PendingRestore, begin_empty, recover, restore, restore_copy, running_members,
     serving_majority,
 };
-pub(crate) use self::schedule::Schedule;
 pub(crate) use self::source::Source;

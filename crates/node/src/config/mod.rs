@@ -20,6 +20,7 @@ mod defaults;
 mod error;
 mod keys;
 mod layers;
+pub mod logging;
 mod raw;
 mod raw_options;
 mod security;

@@ -20,7 +20,7 @@ use brama_proto::v1;
 use brama_raft::Replica;
 
 use self::report_queue::{Answer, ReportQueue};
-use crate::control::Control;
+use crate::tasks::controller::Control;
 
 /// The deciding clients of this node.
 pub(crate) struct Fleet {

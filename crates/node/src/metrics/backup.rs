@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::encoder::Encoder;
-use crate::backup::Schedule;
+use crate::tasks::backups::Schedule;
 
 pub(super) fn write(encoder: &mut Encoder<'_>, schedule: &Schedule) -> fmt::Result {
     encoder.gauge(

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::encoder::Encoder;
-use crate::health::{CHECKS, Health};
+use crate::monitor::health::{CHECKS, Health};
 
 pub(super) fn write(encoder: &mut Encoder<'_>, health: &Health) -> fmt::Result {
     let checks = || {

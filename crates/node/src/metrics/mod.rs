@@ -17,7 +17,7 @@
 //! | [`backup`] | [`Schedule`] |
 //! | [`webhooks`] | the state machine |
 //! | [`process`] | `/proc`, the runtime |
-//! | [`health`] | [`crate::health`] |
+//! | [`health`] | [`crate::monitor::health`] |
 //!
 //! [`by_circuit`] is a page of its own, which reads all circuits.
 
@@ -51,16 +51,16 @@ use brama_raft::Replica;
 use self::encoder::{Encoder, MetricGroup};
 use self::process::Process;
 use crate::access::AccessControl;
-use crate::backup::Schedule;
 use crate::config::Config;
 use crate::deciding::Fleet;
 use crate::events::subscriber_limit::SubscriberLimit;
-use crate::health::Health;
 use crate::history::NodeHistory;
 use crate::monitor::Monitor;
+use crate::monitor::health::Health;
 use crate::security::Security;
 use crate::server::connection_limit::ConnectionLimit;
 use crate::server::request_stats::RequestStats;
+use crate::tasks::backups::Schedule;
 
 /// The format of a scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@
 
 mod clients;
 mod conditions;
+pub(crate) mod health;
 mod incident_log;
 pub(crate) mod merge;
 mod traffic;

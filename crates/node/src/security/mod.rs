@@ -1,6 +1,7 @@
 //! Encrypted connections of a node, and warnings about what is not protected.
 
 pub(crate) mod expiring_tokens;
+pub mod token;
 
 use std::sync::Arc;
 use std::time::Duration;

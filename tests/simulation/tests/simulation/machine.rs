@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use brama_node::control::{Control, Tuning};
+use brama_node::tasks::controller::{Control, Tuning};
 use brama_raft::environment::{BoxFuture, Environment, Incoming, LogWriter, PeerStream};
 use brama_raft::{Options, Replica, TimeSource};
 use brama_simulation::Broken;
@@ -390,7 +390,11 @@ async fn run(
     sim.log(format!("node {id} has started"));
     *slot.lock() = Some(replica.clone());
     let control = Control::new(replica.clone(), tuning(id));
-    tokio::spawn(brama_node::timers::run_with(replica.clone(), control, stopped));
+    tokio::spawn(brama_node::tasks::timers::run_with(
+        replica.clone(),
+        control,
+        stopped,
+    ));
     let of_failure = (replica.clone(), sim.clone());
     tokio::spawn(async move {
         let (replica, sim) = of_failure;

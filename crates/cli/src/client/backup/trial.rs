@@ -10,9 +10,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use brama_node::backup;
-use brama_node::config::{self, Config, Override, Sources};
-use brama_node::{Node, logging};
+use brama_node::config::{self, Config, Override, Sources, logging};
+use brama_node::{Node, backup};
 use clap::Args;
 use serde_json::json;
 

@@ -10,8 +10,9 @@ use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
 use super::open;
+use crate::access;
 use crate::api::{Api, unexpected};
-use crate::{access, token};
+use crate::security::token;
 
 #[tonic::async_trait]
 impl Access for Api {

@@ -17,7 +17,6 @@ mod pagination;
 mod policies;
 mod registrations;
 mod report_stream;
-pub(crate) mod rollouts;
 mod webhooks;
 
 use std::time::Duration;

@@ -16,7 +16,7 @@ use brama_proto::{convert, v1};
 use super::{open, read_frozen, selector};
 use crate::api::Api;
 use crate::errors;
-use crate::webhooks::Target;
+use crate::tasks::webhooks::Target;
 
 #[tonic::async_trait]
 impl Webhooks for Api {

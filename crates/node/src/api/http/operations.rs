@@ -16,8 +16,8 @@ use brama_core::access::Rights;
 
 use super::json;
 use crate::access;
-use crate::health::Health;
 use crate::metrics::{Format, Metrics};
+use crate::monitor::health::Health;
 
 /// The timeout of a scrape, including the wait for earlier ones.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,7 +8,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
@@ -17,11 +18,11 @@ use tokio::time::Instant;
 
 use brama_raft::Replica;
 
-use super::{BackupError, Draft, Source, draft};
 use crate::background;
+use crate::backup::folder::EXTENSION;
+use crate::backup::{BackupError, Draft, Source, draft};
 use crate::config::BackupConfig;
 
-pub(super) const EXTENSION: &str = ".backup";
 /// The longest pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! Runs the [controller](brama_control) of this node.
 //!
 //! Every node feeds its controller, so that of a new leader is ready. The leader proposes the
-//! decisions beside its [timers](crate::timers).
+//! decisions beside its [timers](crate::tasks::timers).
 
 mod reasons;
 
@@ -50,7 +50,7 @@ struct Figures {
 }
 
 impl Control {
-    /// It does nothing until [`timers::run_with`](crate::timers::run_with) runs it.
+    /// It does nothing until [`timers::run_with`](crate::tasks::timers::run_with) runs it.
     pub fn new(replica: Replica, tuning: Tuning) -> Self {
         let controller = Arc::new(Mutex::new(Controller::new(tuning)));
         Self {

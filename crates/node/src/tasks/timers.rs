@@ -21,7 +21,7 @@ use brama_core::mutants::{self, Mutant};
 use brama_raft::Replica;
 use brama_raft::failpoints::{self, Point};
 
-use crate::control::{Control, Tuning};
+use super::controller::{Control, Tuning};
 
 /// Sleeps end this much early, and the rest is waited for in short steps, because tokio's timer
 /// rounds up to the next millisecond.

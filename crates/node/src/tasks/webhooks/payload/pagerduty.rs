@@ -53,7 +53,7 @@ pub(super) fn event(source: &Source, change: &Change) -> String {
 }
 
 /// Resolves the alert of a circuit. PagerDuty ignores it if there is none.
-pub(in crate::webhooks) fn resolve(source: &Source, name: &CircuitName) -> String {
+pub(in crate::tasks::webhooks) fn resolve(source: &Source, name: &CircuitName) -> String {
     action(source, "resolve", &key(source, name)).to_string()
 }
 

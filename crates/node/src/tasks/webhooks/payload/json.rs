@@ -38,7 +38,7 @@ pub(super) fn envelope(kind: &str, source: &Source, content: &Content<'_>) -> St
 }
 
 /// The bytes that a change adds to a message.
-pub(in crate::webhooks) fn json_bytes(source: &Source, sealed_at: ClusterTime, item: &Item) -> usize {
+pub(in crate::tasks::webhooks) fn json_bytes(source: &Source, sealed_at: ClusterTime, item: &Item) -> usize {
     change_json(source, sealed_at, item).to_string().len() + 1
 }
 
