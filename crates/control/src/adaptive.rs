@@ -45,17 +45,16 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::status::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Shedding, SheddingCause};
 
 use self::check::Check;
-pub(crate) use self::demand::ClientLoad;
 use self::demand::Demand;
 use self::limit::{Limit, Step};
 use self::numbers::OUTLIER;
-pub(crate) use self::numbers::REPORT_TIME;
 use self::outage::Outage;
 use self::refusals::Refusal;
 use self::streak::Streaks;
 use self::tally::Tally;
 use self::traffic::Traffic;
 use crate::judge::Judge;
+use crate::table::load::ClientLoad;
 use crate::{Reason, Rule};
 
 /// A shedding outlasts an election, and ends soon if no controller renews it.

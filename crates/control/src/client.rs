@@ -8,8 +8,8 @@ use brama_core::limits::MAX_CLASSES;
 use brama_core::{ClusterTime, Name};
 
 use crate::Tuning;
-use crate::adaptive::ClientLoad;
-use crate::rates::RecentCalls;
+use crate::table::load::ClientLoad;
+use crate::table::window::RecentCalls;
 
 /// The entry of a row in the map of its table, and what the allocator adds to a row or to its run.
 const OVERHEAD_BYTES: usize = 56;

@@ -7,8 +7,7 @@ use brama_core::command::CircuitId;
 use brama_core::controller::decision::{Decision, MAX_CLIENTS};
 use brama_core::{ClusterTime, Machine};
 
-use crate::judge::Judge;
-use crate::table::Table;
+use crate::circuit::Circuit;
 use crate::{Explained, Tuning};
 
 /// No table is cut below this many rows, so that it still knows a fleet from a single client.
@@ -18,12 +17,12 @@ const MIN_ROWS: usize = 8;
 #[derive(Debug, Default)]
 pub struct Controller {
     tuning: Tuning,
-    tables: BTreeMap<CircuitId, Box<Table>>,
-    /// The sum of [`Table::bytes`].
+    circuits: BTreeMap<CircuitId, Box<Circuit>>,
+    /// The sum of [`Circuit::bytes`].
     bytes: usize,
     /// How often the rows of a table are halved, to stay within [`Tuning::max_bytes`].
     halvings: u32,
-    /// Each table once, by its [`Table::due_at`].
+    /// Each circuit once, by the time at which it is judged next.
     schedule: BTreeSet<(ClusterTime, CircuitId)>,
     /// The position of the next observation.
     position: u64,
@@ -44,10 +43,15 @@ impl Controller {
         let observations = machine.observations();
         for seen in observations.since(self.position) {
             let max_rows = self.max_rows();
-            self.change(seen.circuit, |table, tuning| {
-                let is_due = table.observe(seen, tuning);
-                table.trim(max_rows, tuning, seen.at);
-                table.due_at.into_iter().chain(is_due.then_some(seen.at)).min()
+            self.change(seen.circuit, |known, tuning| {
+                let is_due = known.observe(seen, tuning);
+                known.trim(max_rows, tuning, seen.at);
+                known
+                    .table
+                    .due_at
+                    .into_iter()
+                    .chain(is_due.then_some(seen.at))
+                    .min()
             });
             if self.bytes > self.tuning.max_bytes {
                 self.shrink(seen.at);
@@ -72,7 +76,7 @@ impl Controller {
 
     /// Whether a circuit needs [`Controller::decide`], as of the last [`Controller::follow`].
     pub fn is_due(&self, id: CircuitId, now: ClusterTime) -> bool {
-        let due_at = self.tables.get(&id).and_then(|table| table.due_at);
+        let due_at = self.circuits.get(&id).and_then(|known| known.table.due_at);
         due_at.is_some_and(|at| at <= now)
     }
 
@@ -91,13 +95,11 @@ impl Controller {
         if !self.is_due(id, now) {
             return decisions;
         }
-        self.change(id, |table, tuning| {
-            let circuit = machine.controlled(id)?;
-            let sweep_at = table.update(&circuit, tuning, now);
-            let mut adaptive = table.adaptive.take().filter(|_| circuit.policy.adaptive);
-            let (actions, wake_at) = Judge::new(table, &circuit, tuning, now).run(adaptive.as_deref_mut());
-            table.adaptive = adaptive;
-            let (circuit, generation) = (id, circuit.generation);
+        self.change(id, |known, tuning| {
+            let replicated = machine.controlled(id)?;
+            let sweep_at = known.table.update(&replicated, tuning, now);
+            let (actions, wake_at) = known.judge(&replicated, tuning, now);
+            let (circuit, generation) = (id, replicated.generation);
             decisions.extend(actions.into_iter().map(|(action, reason)| Explained {
                 decision: Decision {
                     circuit,
@@ -113,8 +115,7 @@ impl Controller {
 
     /// Whether it has a stop or a limit for an adaptive circuit, applied or not.
     pub fn limits_calls(&self, id: CircuitId) -> bool {
-        let adaptive = self.tables.get(&id).and_then(|table| table.adaptive.as_ref());
-        adaptive.is_some_and(|adaptive| !adaptive.is_free())
+        self.circuits.get(&id).is_some_and(|known| known.limits_calls())
     }
 
     /// An estimate of all its memory. Reports never raise it above [`Tuning::max_bytes`].
@@ -132,21 +133,21 @@ impl Controller {
     ///
     /// All nodes feed the same reports to their controllers, so one panic would stop them all.
     /// Instead it removes the table, which is all that `change` can have left inconsistent.
-    fn change(&mut self, id: CircuitId, change: impl FnOnce(&mut Table, &Tuning) -> Option<ClusterTime>) {
-        let table = self.tables.entry(id).or_default();
-        let earlier = table.due_at;
-        self.bytes -= earlier.map_or(0, |_| table.bytes());
-        let changed = catch_unwind(AssertUnwindSafe(|| change(table, &self.tuning)));
+    fn change(&mut self, id: CircuitId, change: impl FnOnce(&mut Circuit, &Tuning) -> Option<ClusterTime>) {
+        let known = self.circuits.entry(id).or_default();
+        let earlier = known.table.due_at;
+        self.bytes -= earlier.map_or(0, |_| known.bytes());
+        let changed = catch_unwind(AssertUnwindSafe(|| change(known, &self.tuning)));
         self.panics += u64::from(changed.is_err());
         let due_at = changed.ok().flatten();
         if due_at != earlier {
             earlier.inspect(|at| _ = self.schedule.remove(&(*at, id)));
             self.schedule.extend(due_at.map(|at| (at, id)));
         }
-        table.due_at = due_at;
+        known.table.due_at = due_at;
         match due_at {
-            Some(_) => self.bytes += table.bytes(),
-            None => drop(self.tables.remove(&id)),
+            Some(_) => self.bytes += known.bytes(),
+            None => drop(self.circuits.remove(&id)),
         }
     }
 
@@ -161,11 +162,11 @@ impl Controller {
         while self.bytes > target && self.max_rows() > MIN_ROWS {
             self.halvings += 1;
             let max_rows = self.max_rows();
-            let large = self.tables.iter().filter(|(_, table)| table.exceeds(max_rows));
+            let large = self.circuits.iter().filter(|(_, known)| known.exceeds(max_rows));
             for id in large.map(|(id, _)| *id).collect::<Vec<_>>() {
-                self.change(id, |table, tuning| {
-                    table.trim(max_rows, tuning, now);
-                    table.due_at
+                self.change(id, |known, tuning| {
+                    known.trim(max_rows, tuning, now);
+                    known.table.due_at
                 });
             }
         }
@@ -173,9 +174,9 @@ impl Controller {
             return;
         }
         let mut ranked: Vec<_> = self
-            .tables
+            .circuits
             .iter()
-            .map(|(id, table)| (table.worth(), *id))
+            .map(|(id, known)| (known.worth(), *id))
             .collect();
         ranked.sort_unstable();
         for (_, id) in ranked {

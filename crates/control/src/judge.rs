@@ -1,14 +1,13 @@
 //! One judgement of one circuit, and the questions that its rules share.
 
 use brama_core::ClusterTime;
-use brama_core::circuit::StateName;
 use brama_core::controller::decision::Action;
 use brama_core::machine::ControlledCircuit;
 
-use crate::adaptive::{Adaptive, REPORT_TIME};
 use crate::client::Client;
 use crate::table::Table;
-use crate::{Reason, Rule, Tuning};
+use crate::tuning::REPORT_TIME;
+use crate::{Reason, Tuning};
 
 pub(crate) struct Judge<'a> {
     pub(crate) table: &'a Table,
@@ -18,9 +17,9 @@ pub(crate) struct Judge<'a> {
     pub(crate) actions: Vec<(Action, Reason)>,
     /// With `adaptive`: the share of failures that an overload explains.
     pub(crate) failures_of_load: f64,
-    /// With `adaptive`: see [`Adaptive::longest_latency`].
-    longest_latency: f64,
-    wake_at: Option<ClusterTime>,
+    /// With `adaptive`: the longest time that a success can plausibly take, in seconds.
+    pub(crate) longest_latency: f64,
+    pub(crate) wake_at: Option<ClusterTime>,
 }
 
 impl<'a> Judge<'a> {
@@ -40,40 +39,6 @@ impl<'a> Judge<'a> {
             longest_latency: 0.0,
             wake_at: None,
         }
-    }
-
-    /// Returns the actions, and when the circuit must be judged again without a report.
-    pub(crate) fn run(
-        mut self,
-        mut adaptive: Option<&mut Adaptive>,
-    ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
-        self.longest_latency = adaptive.as_deref().map_or(0.0, Adaptive::longest_latency);
-        if self.circuit.state != StateName::Closed {
-            self.resume_after_opening();
-            self.order_probes();
-        } else {
-            let has_grace = self.circuit.grace_ends_at.is_some_and(|end| !self.has_come(end));
-            if !has_grace {
-                self.judge_opening();
-            }
-            match &mut adaptive {
-                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.judge(&mut self),
-                None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
-                    self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
-                }
-                _ => {}
-            }
-            if self.actions.is_empty() {
-                self.failures_of_load = adaptive.map_or(0.0, |adaptive| adaptive.failures_of_load(self.now));
-                self.suspend_sick_clients(has_grace);
-            }
-        }
-        let wake_at = if self.actions.is_empty() {
-            self.wake_at
-        } else {
-            Some(self.now)
-        };
-        (self.actions, wake_at)
     }
 
     pub(crate) fn act(&mut self, action: Action, reason: Reason) {

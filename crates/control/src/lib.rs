@@ -40,6 +40,7 @@
 //! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
 
 mod adaptive;
+mod circuit;
 mod client;
 mod controller;
 mod judge;

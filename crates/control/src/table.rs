@@ -1,7 +1,9 @@
 //! The table of the clients of one circuit.
 
 mod failure_rate;
+pub(crate) mod load;
 mod room;
+pub(crate) mod window;
 
 use std::collections::BTreeMap;
 
@@ -13,10 +15,10 @@ use brama_core::machine::ControlledCircuit;
 
 use self::failure_rate::{EndedRun, FailureRate};
 use self::room::ProvenClients;
+use self::window::WindowClock;
 use crate::Tuning;
-use crate::adaptive::{Adaptive, REPORT_TIME, Reporter};
 use crate::client::Client;
-use crate::rates::WindowClock;
+use crate::tuning::REPORT_TIME;
 
 /// The time between two searches for sessions that have ended, in milliseconds.
 const SWEEP_MS: u64 = 60_000;
@@ -44,7 +46,6 @@ pub(crate) struct Table {
     pub(crate) stray_failures: FailureRate,
     pub(crate) run: FleetRun,
     pub(crate) window: WindowClock,
-    pub(crate) adaptive: Option<Box<Adaptive>>,
 }
 
 /// The failures since the last success of any caller.
@@ -77,36 +78,22 @@ impl FleetRun {
 }
 
 impl Table {
-    /// Returns whether the circuit must be judged.
-    pub(crate) fn observe(&mut self, seen: &Observation, tuning: &Tuning) -> bool {
+    /// Returns whether the circuit must be judged. `is_stopped`: whether it is adaptive, and admits
+    /// only a trickle.
+    pub(crate) fn observe(&mut self, seen: &Observation, is_stopped: bool, tuning: &Tuning) -> bool {
         let has_changed = std::mem::replace(&mut self.generation, seen.generation) != seen.generation;
         if seen.state != StateName::Closed {
             self.outage_since.get_or_insert(seen.at);
         } else if has_changed {
-            self.on_closed();
+            self.on_closed(is_stopped);
         }
         let Some(calls) = &seen.calls else { return true };
         self.window.count_clients(&self.clients, calls, tuning, seen.at);
         self.reports += 1;
         let is_new = calls.client.is_some_and(|id| self.take_row(id));
-        let reported_at = calls
-            .client
-            .and_then(|id| self.clients.get(&id))
-            .map(|client| client.reported_at);
-        let mut is_suspect = self.count(calls, seen.at, tuning);
-        let clients = self.clients.len();
-        let row = calls.client.and_then(|id| Some((id, self.clients.get_mut(&id)?)));
-        self.row_bytes += row.as_ref().map_or(0, |(_, client)| client.bytes());
-        if let Some(more) = &calls.adaptive {
-            let reporter = row.map(|(session, client)| Reporter {
-                session,
-                load: &mut client.load,
-                reported_at: reported_at.filter(|at| *at != ClusterTime::ZERO),
-            });
-            let adaptive = self.adaptive.get_or_insert_default();
-            is_suspect |= adaptive.count(calls, more, reporter, clients, seen.at);
-            is_suspect |= calls.summary.trailing_failures > 0 && self.run.length() >= tuning.witnesses as u64;
-        }
+        let is_suspect = self.count(calls, is_stopped, seen.at, tuning);
+        let row = calls.client.and_then(|id| self.clients.get(&id));
+        self.row_bytes += row.map_or(0, |client| client.bytes());
         has_changed
             || self.due_at.is_none()
             || seen.is_waiting
@@ -126,12 +113,8 @@ impl Table {
     }
 
     /// Each client begins again, unless the state machine still has its suspension.
-    fn on_closed(&mut self) {
+    fn on_closed(&mut self, is_stop: bool) {
         // A stop raises the generation too. If it is wrong, its run shows the new failure rate.
-        let is_stop = self
-            .adaptive
-            .as_ref()
-            .is_some_and(|adaptive| adaptive.is_stopped());
         let counted = if is_stop { self.run.counted } else { 0 };
         (self.outage_since, self.run, self.proven) = Default::default();
         (self.run.counted, self.run.has_stopped) = (counted, is_stop);
@@ -143,7 +126,7 @@ impl Table {
     }
 
     /// Returns whether the calls can lead to a suspension or an opening.
-    fn count(&mut self, calls: &ReportedCalls, at: ClusterTime, tuning: &Tuning) -> bool {
+    fn count(&mut self, calls: &ReportedCalls, is_trickle: bool, at: ClusterTime, tuning: &Tuning) -> bool {
         let (summary, is_closed) = (&calls.summary, self.outage_since.is_none());
         let mut plain = Client::default();
         let client = calls
@@ -213,10 +196,6 @@ impl Table {
         let has_failed = summary.trailing_failures > 0 || summary.slow > 0;
         if has_failed {
             // The failures of a trickle are those of the outage.
-            let is_trickle = self
-                .adaptive
-                .as_ref()
-                .is_some_and(|adaptive| adaptive.is_stopped());
             (client.failed_at, client.needs_pause) = (at, !is_trickle);
         }
         if summary.trailing_failures > 0 {

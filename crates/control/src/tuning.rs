@@ -1,5 +1,8 @@
 //! The numbers of the controller.
 
+/// The time within which a picked call is reported. Failures within it can be one short blip.
+pub(crate) const REPORT_TIME: f64 = 0.25;
+
 /// Nodes with different numbers can be in one cluster. Times are milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {

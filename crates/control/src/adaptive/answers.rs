@@ -6,9 +6,10 @@
 
 use brama_core::ClusterTime;
 
-use super::demand::{ClientLoad, LONGEST_CALL};
+use super::demand::LONGEST_CALL;
 use super::queue::NOISE;
 use super::seconds;
+use crate::table::load::ClientLoad;
 
 /// Two times that differ by more than this factor belong to different kinds of calls.
 const APART: f64 = 3.0;

@@ -5,17 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::status::shedding::RunningLimit;
 
 use super::numbers::{FEW, OUTLIER};
 use super::seconds;
 use super::traffic::Traffic;
 use crate::judge::Judge;
+use crate::table::load::DEMAND_TIME;
 
-/// The demand of a client is that of about this time, and of at least these calls.
-const DEMAND_TIME: f64 = 1.0;
-const DEMAND_CALLS: f64 = 8.0;
 /// Clients whose demands differ by less than this factor form one group.
 const GROUP: f64 = 1.5;
 /// A client's tokens act too late below this rate. A share then sets the rate of the fleet, and the
@@ -29,22 +26,6 @@ const FEW_UNKNOWN: f64 = 0.125;
 /// The time after which a call gives its place back, while no client has stated a timeout.
 pub(super) const LONGEST_CALL: f64 = 30.0;
 
-/// What one client asks of the dependency.
-#[derive(Debug, Default)]
-pub(crate) struct ClientLoad {
-    /// Its recent calls, the rejected ones too, and their time.
-    calls: f64,
-    time: f64,
-    /// Those of the calls that have ended. The others are only its claim.
-    ended: f64,
-    running: u32,
-    pub(super) timeout_ms: u64,
-    /// The time of its last success. 0: it states none.
-    pub(crate) latency: f64,
-    /// The mean time that its calls take beyond the latency of the fleet, as on a slow path.
-    excess: f64,
-}
-
 /// What one client that is not suspended asks for.
 #[derive(Clone, Copy, Default)]
 struct Ask {
@@ -52,36 +33,6 @@ struct Ask {
     ended_rate: f64,
     running: f64,
     excess: f64,
-}
-
-impl ClientLoad {
-    /// `gap`: the time since its last report. `None`: this is its first. Returns the change of
-    /// its running calls.
-    pub(crate) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, gap: Option<f64>) -> f64 {
-        let load = more.load.unwrap_or_default();
-        let begun = f64::from(load.running) - f64::from(self.running);
-        (self.running, self.timeout_ms) = (load.running, load.timeout_ms);
-        self.latency = load.success_us as f64 / 1e6;
-        let Some(gap) = gap else { return 0.0 };
-        let all = &calls.summary;
-        let ended = (all.successes + all.failures + all.ignored) as f64;
-        let added = ended + all.rejected as f64 + begun;
-        let expected = gap * self.calls / self.time.max(f64::MIN_POSITIVE);
-        let kept = (-(gap / DEMAND_TIME).min(added.max(expected) / DEMAND_CALLS)).exp();
-        (self.calls, self.time) = ((kept * self.calls + added).max(0.0), kept * self.time + gap);
-        self.ended = kept * self.ended + ended;
-        begun
-    }
-
-    /// Counts the time that a success has taken beyond the latency of the fleet.
-    pub(super) fn count_excess(&mut self, excess: f64) {
-        self.excess += (excess.max(0.0) - self.excess) / DEMAND_CALLS;
-    }
-
-    /// Its timeout, unless the usual call of the fleet would not fit into it.
-    pub(super) fn timeout(&self, traffic: &Traffic) -> Option<f64> {
-        Some(self.timeout_ms as f64 / 1000.0).filter(|timeout| *timeout > traffic.usual_latency())
-    }
 }
 
 /// What the clients ask for that are present and not suspended.
@@ -113,7 +64,7 @@ impl Demand {
         for (id, client) in judge.clients().filter(|(_, client)| judge.is_present(client)) {
             let load = &client.load;
             clients += 1.0;
-            timeouts.extend(load.timeout(traffic));
+            timeouts.extend(load.timeout(traffic.usual_latency()));
             without_timeout += usize::from(load.timeout_ms == 0 && load.latency > 0.0);
             if judge.is_suspended(id) {
                 continue;

@@ -9,8 +9,6 @@ pub(super) const SILENT_CALLS: f64 = 5.0;
 /// The picked calls of a quick measurement, and of a careful one.
 pub(super) const PICKS: f64 = 12.0;
 pub(super) const MANY_PICKS: f64 = 30.0;
-/// The time within which a picked call is reported. Failures within it can be one short blip.
-pub(crate) const REPORT_TIME: f64 = 0.25;
 /// The time until a change of the limit shows in the measurements: views, reports and the mean.
 pub(super) const LAG: f64 = 0.6;
 /// The longest pause of a client that decides alone.

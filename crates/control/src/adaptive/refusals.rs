@@ -2,13 +2,14 @@
 
 use super::check::FIRST_WAIT;
 use super::limit::{Change, Law, Limit, Start};
-use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, PICKS, REPORT_TIME};
+use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, PICKS};
 use super::streak::{MEASURED, Streak};
 use super::tally::Tally;
 use super::traffic::Calls;
 use super::{Fleet, seconds};
 use crate::Rule;
 use crate::judge::Judge;
+use crate::tuning::REPORT_TIME;
 
 /// The share of 429s that begins a limit. No limit aims at a higher share of refusals.
 const MANY_THROTTLED: f64 = 0.1;

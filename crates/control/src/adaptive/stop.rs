@@ -3,10 +3,11 @@
 use brama_core::ClusterTime;
 
 use super::limit::{Law, Limit};
-use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS, REPORT_TIME};
+use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS};
 use super::{Fleet, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
+use crate::tuning::REPORT_TIME;
 
 /// The shortest run of picked failures that stops a fleet.
 const MIN_RUN: u64 = 10;

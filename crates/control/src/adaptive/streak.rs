@@ -3,11 +3,11 @@
 use brama_core::ClusterTime;
 
 use super::check::RECENT;
-use super::numbers::REPORT_TIME;
 use super::refusals::Refusal;
 use super::seconds;
 use super::tally::Tally;
 use crate::Rule;
+use crate::tuning::REPORT_TIME;
 
 /// The fewest refusals that begin a limit. A measurement needs `4 * MEASURED` calls.
 pub(super) const MEASURED: f64 = 20.0;

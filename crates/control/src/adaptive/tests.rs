@@ -5,7 +5,7 @@ use brama_core::report::{Load, Outcome};
 use brama_core::{ClusterTime, Summary};
 
 use super::check::{Check, Claim};
-use super::demand::{ClientLoad, Demand};
+use super::demand::Demand;
 use super::limit::{Law, Limit, Start, Step};
 use super::queue::Queue;
 use super::refusals::Refusal;
@@ -14,6 +14,7 @@ use super::tally::{Tally, Yield};
 use super::traffic::Traffic;
 use super::{Fleet, after, stop};
 use crate::Rule;
+use crate::table::load::ClientLoad;
 
 const CLIENTS: usize = 10;
 

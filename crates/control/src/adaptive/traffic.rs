@@ -6,9 +6,10 @@ use brama_core::ClusterTime;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
 use super::answers::{LastAnswers, Pace};
-use super::demand::ClientLoad;
-use super::numbers::{FEW, MANY_PICKS, PAUSE, REPORT_TIME, SILENT_CALLS};
+use super::numbers::{FEW, MANY_PICKS, PAUSE, SILENT_CALLS};
 use super::seconds;
+use crate::table::load::ClientLoad;
+use crate::tuning::REPORT_TIME;
 
 /// The history has this many slices. Each has at least this time, and an eighth of the latency.
 const SLICES: usize = 64;
@@ -202,7 +203,9 @@ impl Traffic {
         }
         if let Some((session, load)) = client.filter(|(_, load)| new.successes > 0.0 && load.latency > 0.0) {
             // A success can seem longer than its timeout if its process has stalled.
-            let took = load.latency.min(load.timeout(self).unwrap_or(f64::MAX));
+            let took = load
+                .latency
+                .min(load.timeout(self.usual_latency()).unwrap_or(f64::MAX));
             let counted = match self.answers.judge(session, load, clients, at) {
                 Pace::Typical => {
                     self.count_rise(took, is_free, at);

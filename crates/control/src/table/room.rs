@@ -74,8 +74,7 @@ impl ProvenClients {
 impl Table {
     /// An estimate of its memory. O(1).
     pub(crate) fn bytes(&self) -> usize {
-        let adaptive = self.adaptive.as_ref().map_or(0, |adaptive| adaptive.bytes());
-        size_of::<Self>() + TABLE_OVERHEAD_BYTES + self.row_bytes + self.proven.bytes() + adaptive
+        size_of::<Self>() + TABLE_OVERHEAD_BYTES + self.row_bytes + self.proven.bytes()
     }
 
     /// Whether clients with successes have lost their rows.
@@ -87,17 +86,8 @@ impl Table {
         self.row_bytes = self.clients.values().map(|client| client.bytes()).sum();
     }
 
-    /// Whether [`Table::trim`] may free anything.
-    pub(crate) fn exceeds(&self, max_rows: usize) -> bool {
-        self.clients.len() > max_rows
-            || (self.adaptive.as_ref()).is_some_and(|adaptive| adaptive.slices() >= max_rows)
-    }
-
-    /// Keeps at most `max_rows` rows, and as many old slices of a circuit that admits all calls.
+    /// Keeps at most `max_rows` rows.
     pub(crate) fn trim(&mut self, max_rows: usize, tuning: &Tuning, now: ClusterTime) {
-        if let Some(adaptive) = &mut self.adaptive {
-            adaptive.trim(max_rows, now);
-        }
         if self.clients.len() <= max_rows {
             return;
         }
@@ -135,9 +125,8 @@ impl Table {
     /// Of two tables, the controller keeps the one with the higher value: that of a circuit in
     /// trouble, or else the one with more reports. O(n).
     pub(crate) fn worth(&self) -> (bool, u64) {
-        let has_trouble = self.outage_since.is_some()
-            || self.adaptive.as_ref().is_some_and(|adaptive| !adaptive.is_free())
-            || self.clients.values().any(|client| client.failures() > 0);
+        let has_trouble =
+            self.outage_since.is_some() || self.clients.values().any(|client| client.failures() > 0);
         (has_trouble, self.reports)
     }
 }

@@ -1,0 +1,123 @@
+//! What the controller remembers of one circuit, and the order in which the rules judge it.
+
+use brama_core::ClusterTime;
+use brama_core::circuit::StateName;
+use brama_core::controller::decision::Action;
+use brama_core::controller::observation::Observation;
+use brama_core::machine::ControlledCircuit;
+
+use crate::adaptive::{Adaptive, Reporter};
+use crate::judge::Judge;
+use crate::table::Table;
+use crate::{Reason, Rule, Tuning};
+
+#[derive(Debug, Default)]
+pub(crate) struct Circuit {
+    pub(crate) table: Table,
+    /// `None`: the circuit is not adaptive, or has had no report.
+    pub(crate) adaptive: Option<Box<Adaptive>>,
+}
+
+impl Circuit {
+    /// Counts an observation. Returns whether the circuit must be judged.
+    pub(crate) fn observe(&mut self, seen: &Observation, tuning: &Tuning) -> bool {
+        let (table, session) = (
+            &mut self.table,
+            seen.calls.as_ref().and_then(|calls| calls.client),
+        );
+        let reported_at = session.and_then(|id| Some(table.clients.get(&id)?.reported_at));
+        let is_stopped = self.adaptive.as_deref().is_some_and(Adaptive::is_stopped);
+        let is_due = table.observe(seen, is_stopped, tuning);
+        let Some((calls, more)) =
+            (seen.calls.as_ref()).and_then(|calls| Some((calls, calls.adaptive.as_ref()?)))
+        else {
+            return is_due;
+        };
+        let has_run = calls.summary.trailing_failures > 0 && table.run.length() >= tuning.witnesses as u64;
+        let clients = table.clients.len();
+        let reporter = session.and_then(|session| {
+            Some(Reporter {
+                session,
+                load: &mut table.clients.get_mut(&session)?.load,
+                reported_at: reported_at.filter(|at| *at != ClusterTime::ZERO),
+            })
+        });
+        let adaptive = self.adaptive.get_or_insert_default();
+        let has_sign = adaptive.count(calls, more, reporter, clients, seen.at);
+        is_due || ((has_sign || has_run) && seen.state == StateName::Closed)
+    }
+
+    /// Returns the actions, and when the circuit must be judged again without a report.
+    pub(crate) fn judge(
+        &mut self,
+        replicated: &ControlledCircuit,
+        tuning: &Tuning,
+        now: ClusterTime,
+    ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
+        self.adaptive.take_if(|_| !replicated.policy.adaptive);
+        Judge::new(&self.table, replicated, tuning, now).run(self.adaptive.as_deref_mut())
+    }
+
+    /// An estimate of its memory. O(1).
+    pub(crate) fn bytes(&self) -> usize {
+        self.table.bytes() + size_of_val(&self.adaptive) + self.adaptive.as_deref().map_or(0, Adaptive::bytes)
+    }
+
+    /// Whether [`Circuit::trim`] may free anything.
+    pub(crate) fn exceeds(&self, max_rows: usize) -> bool {
+        self.table.clients.len() > max_rows
+            || (self.adaptive.as_ref()).is_some_and(|adaptive| adaptive.slices() >= max_rows)
+    }
+
+    /// Keeps at most `max_rows` rows, and as many old slices of a circuit that admits all calls.
+    pub(crate) fn trim(&mut self, max_rows: usize, tuning: &Tuning, now: ClusterTime) {
+        if let Some(adaptive) = &mut self.adaptive {
+            adaptive.trim(max_rows, now);
+        }
+        self.table.trim(max_rows, tuning, now);
+    }
+
+    /// Whether it has a stop or a limit, applied or not.
+    pub(crate) fn limits_calls(&self) -> bool {
+        self.adaptive.as_ref().is_some_and(|adaptive| !adaptive.is_free())
+    }
+
+    /// As [`Table::worth`]. A stop or a limit counts as trouble.
+    pub(crate) fn worth(&self) -> (bool, u64) {
+        let (has_trouble, reports) = self.table.worth();
+        (has_trouble || self.limits_calls(), reports)
+    }
+}
+
+impl Judge<'_> {
+    /// Applies the rules in their order.
+    fn run(mut self, mut adaptive: Option<&mut Adaptive>) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
+        self.longest_latency = adaptive.as_deref().map_or(0.0, Adaptive::longest_latency);
+        if self.circuit.state != StateName::Closed {
+            self.resume_after_opening();
+            self.order_probes();
+        } else {
+            let has_grace = self.circuit.grace_ends_at.is_some_and(|end| !self.has_come(end));
+            if !has_grace {
+                self.judge_opening();
+            }
+            match &mut adaptive {
+                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.judge(&mut self),
+                None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
+                    self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
+                }
+                _ => {}
+            }
+            if self.actions.is_empty() {
+                self.failures_of_load = adaptive.map_or(0.0, |adaptive| adaptive.failures_of_load(self.now));
+                self.suspend_sick_clients(has_grace);
+            }
+        }
+        let wake_at = if self.actions.is_empty() {
+            self.wake_at
+        } else {
+            Some(self.now)
+        };
+        (self.actions, wake_at)
+    }
+}
