@@ -1,11 +1,16 @@
 //! One judgement of one circuit, and the questions that its rules share.
 
+mod opening;
+mod probes;
+mod rates;
+mod suspensions;
+
 use brama_core::ClusterTime;
 use brama_core::controller::decision::Action;
 use brama_core::machine::ControlledCircuit;
 
-use crate::client::Client;
 use crate::table::Table;
+use crate::table::client::Client;
 use crate::tuning::REPORT_TIME;
 use crate::{Reason, Tuning};
 

@@ -7,7 +7,7 @@
 //! Each decision names its [`Rule`] and the figures behind it, for the log of the leader.
 //!
 //! # The table
-//! Each circuit has one table of its clients (`table.rs`, `client.rs`). A client is:
+//! Each circuit has one table of its clients (`table/`). A client is:
 //!
 //! | term | if |
 //! | --- | --- |
@@ -22,35 +22,39 @@
 //!
 //! # A closed circuit
 //! 1. **A sick client is suspended** if others make calls. Its pauses double from half a second,
-//!    and it also probes whenever a breaker of its own would (`suspensions.rs`).
+//!    and it also probes whenever a breaker of its own would (`judge/suspensions.rs`).
 //! 2. **A run of failures at its limit** is dismissed if it needs the failures of clients that are
 //!    not proven, and a steady, proven client is healthy. Otherwise the circuit opens when five
-//!    clients have failed, when no healthy one is left, or when the wait ends (`opening.rs`).
+//!    clients have failed, no healthy one is left, or the wait ends (`judge/opening.rs`).
 //! 3. **A rate at its threshold** is dismissed if the rest of the fleet stays far below it. The
-//!    clients that cause it are suspended. Otherwise the circuit opens (`rates.rs`).
+//!    clients that cause it are suspended. Otherwise the circuit opens (`judge/rates.rs`).
 //! 4. **If no client works**, the circuit opens, although suspended clients count for no rule.
 //!
 //! # An outage
 //! 5. **A wrong opening is cheap.** If the policy leaves it open, the first open period of an
 //!    established fleet is a second. Each failed probe adds a quarter, up to the built-in expiry.
 //! 6. **The clients with the fewest failures probe first.** Somebody probes in each open period,
-//!    and the failed probe of a sick client keeps no healthier one waiting (`probes.rs`).
+//!    and the failed probe of a sick client keeps no healthier one waiting (`judge/probes.rs`).
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
 //!
 //! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
 
-mod adaptive;
-mod circuit;
-mod client;
-mod controller;
-mod judge;
-mod opening;
-mod probes;
-mod rates;
+// The modules, from the lowest layer to the highest. Each imports only those before it.
 mod reason;
-mod suspensions;
-mod table;
 mod tuning;
+
+// What the reports say about each client.
+mod table;
+
+// The rules for all policies.
+mod judge;
+
+// The laws of the option `adaptive`, and the check above them.
+mod adaptive;
+
+// One circuit, and all of them.
+mod circuit;
+mod controller;
 
 pub use controller::Controller;
 pub use reason::{Explained, Reason, Rule};

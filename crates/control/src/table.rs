@@ -1,5 +1,6 @@
 //! The table of the clients of one circuit.
 
+pub(crate) mod client;
 mod failure_rate;
 pub(crate) mod load;
 mod room;
@@ -13,11 +14,11 @@ use brama_core::controller::observation::{Observation, ReportedCalls};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
 
+use self::client::Client;
 use self::failure_rate::{EndedRun, FailureRate};
 use self::room::ProvenClients;
 use self::window::WindowClock;
 use crate::Tuning;
-use crate::client::Client;
 use crate::tuning::REPORT_TIME;
 
 /// The time between two searches for sessions that have ended, in milliseconds.

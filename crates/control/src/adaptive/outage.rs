@@ -10,8 +10,8 @@ use super::check::Claim;
 use super::numbers::{FEW, OUTLIER, PAUSE};
 use super::{Fleet, after, seconds};
 use crate::Rule;
-use crate::client::Client;
 use crate::judge::Judge;
+use crate::table::client::Client;
 
 /// The trickle has at most `FIRST_TRICKLE / sqrt(age)` calls a second. `age` begins at 1 s.
 const FIRST_TRICKLE: f64 = 22.0;

@@ -9,8 +9,8 @@ use std::cmp::Reverse;
 use brama_core::ClusterTime;
 
 use super::Table;
+use super::client::Client;
 use crate::Tuning;
-use crate::client::Client;
 
 /// A client keeps its claim to a row for this long after a report, in milliseconds. An overloaded
 /// node asks for a report every 80 s.

@@ -9,12 +9,12 @@ use brama_core::ClusterTime;
 use brama_core::controller::observation::ReportedCalls;
 use brama_core::policy::Window;
 
+use super::client::Client;
 use crate::Tuning;
-use crate::client::Client;
 
 /// The weight of a call after one window. With it, a total outage reaches 50 % after half of a
 /// window, as it does in an exact one.
-const FADED: f64 = 0.25;
+pub(crate) const FADED: f64 = 0.25;
 
 /// How far the window of a circuit has moved.
 #[derive(Debug, Default)]

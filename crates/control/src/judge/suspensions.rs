@@ -8,8 +8,8 @@ use brama_core::status::shedding::MAX_PAUSE_MS;
 use brama_core::types::text::cut;
 
 use crate::Rule;
-use crate::client::Client;
 use crate::judge::Judge;
+use crate::table::client::Client;
 
 /// With `adaptive`, the suspended clients together probe about this often, in milliseconds.
 const ADAPTIVE_PROBE_MS: u64 = 150;

@@ -5,8 +5,8 @@ use brama_core::controller::decision::{Action, ProbeOrder};
 use brama_core::limits::MAX_EXPIRY_MS;
 
 use crate::Rule;
-use crate::client::Client;
 use crate::judge::Judge;
+use crate::table::client::Client;
 
 impl Judge<'_> {
     /// Waits until the open period almost ends, because calls that were in flight still fail.

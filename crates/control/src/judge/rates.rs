@@ -5,8 +5,9 @@ use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::policy::Window;
 
 use crate::Rule;
-use crate::client::Client;
 use crate::judge::Judge;
+use crate::table::client::Client;
+use crate::table::window::FADED;
 
 /// The rate of some clients by one rule.
 #[derive(Default)]
