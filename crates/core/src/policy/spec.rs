@@ -15,6 +15,8 @@ pub struct OptionSpec {
     pub name: &'static str,
     /// The field of [`Policy`] and of the protocol.
     pub field: &'static str,
+    /// What it does, in one line for the help of its flag.
+    pub help: &'static str,
     /// The allowed values.
     pub kind: Kind,
     /// The feature level that added the option.
@@ -50,11 +52,11 @@ pub enum Kind {
     },
     /// 1 ms to 30 days.
     Duration,
-    /// The same, or 0 for off.
+    /// 1 ms to 30 days, or 0 for off.
     DurationOrOff,
     /// More than 0, and at most 1.
     Rate,
-    /// The same, or 0 for off.
+    /// More than 0 and at most 1, or 0 for off.
     RateOrOff,
     /// 1.0 to `max`.
     Factor {
@@ -109,10 +111,12 @@ values! {
 macro_rules! options {
     (
         PolicyOption { $(
+            $(#[doc = $first_help:literal])+
             $first:ident, $first_name:ident $(($first_argument:ty))?, $first_kind:expr,
             $first_field:ident: $first_type:ty $(= $first_built_in:expr)?;
         )* }
         AddedOption { $(
+            $(#[doc = $help:literal])+
             $added:ident, $name:ident $(($argument:ty))?, $kind:expr, $level:ident,
             $field:ident: $type:ty = $built_in:expr;
         )* }
@@ -163,19 +167,29 @@ macro_rules! options {
 
         options! {
             @all
-            $(PolicyOption::$first as usize, $first_name $(($first_argument))?, $first_kind, FIRST,
+            $(PolicyOption::$first as usize, concat!($($first_help),+),
+                $first_name $(($first_argument))?, $first_kind, FIRST,
                 $first_field: $first_type $(= $first_built_in)?;)*
-            $(AddedOption::$added.row(), $name $(($argument))?, $kind, $level, $field: $type = $built_in;)*
+            $(AddedOption::$added.row(), concat!($($help),+),
+                $name $(($argument))?, $kind, $level, $field: $type = $built_in;)*
         }
     };
     (@all $(
-        $row:expr, $name:ident $(($argument:ty))?, $kind:expr, $level:ident,
+        $row:expr, $help:expr, $name:ident $(($argument:ty))?, $kind:expr, $level:ident,
         $field:ident: $type:ty $(= $built_in:expr)?;
     )*) => {
+        /// Calls a macro with the field of each option.
+        #[doc(hidden)]
+        #[macro_export]
+        macro_rules! with_option_fields {
+            ($then:ident) => { $then! { $($field)* } };
+        }
+
         /// All options of circuits.
         pub const OPTIONS: &[OptionSpec] = &[$(OptionSpec {
             name: stringify!($name),
             field: stringify!($field),
+            help: $help.trim_ascii(),
             kind: $kind,
             level: FeatureLevel::$level,
             path: concat!("policy.", stringify!($field)),
