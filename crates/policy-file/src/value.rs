@@ -1,5 +1,6 @@
 //! Reads the value of an option by its [`Kind`], so a new row in the table of options needs no code
-//! here. An error continues a sentence that begins with the key.
+//! here. Policy files, flags and the configuration of a node all use this reader. An error
+//! continues a sentence that begins with the key.
 
 use brama_core::circuit::StateName;
 use brama_core::policy::spec::{Kind, OptionSpec, Value};
@@ -11,13 +12,61 @@ use toml_edit::Item;
 use crate::text::excerpt;
 use crate::{nearest, write};
 
-/// A duration that only the whole cluster has.
-pub(crate) struct GlobalOption {
-    pub(crate) name: &'static str,
-    pub(crate) field: fn(&mut GlobalOptions) -> &mut Option<u64>,
+/// Where a value stands. All sources take the same spellings, except for some that can mislead: a
+/// source takes those only if a release did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A policy file takes no such spelling.
+    PolicyFile,
+    /// A flag also takes `1` for 100 %, and several rules for one class, of which the last applies.
+    Flag,
+    /// `[defaults]` takes what a flag takes, and also `3.0` for 3, `M` for months, and an empty
+    /// text for no classes.
+    Configuration,
 }
 
-pub(crate) const GLOBAL_OPTIONS: [GlobalOption; 3] = [
+/// A value as somebody has written it.
+#[derive(Clone, Debug)]
+pub struct Written(Item);
+
+impl Written {
+    /// The text of a flag or of an environment variable.
+    pub fn text(text: &str) -> Self {
+        Self(Item::Value(text.into()))
+    }
+
+    /// A value in the syntax of TOML. `None`: it is not one.
+    pub fn toml(value: &str) -> Option<Self> {
+        value.parse().ok().map(|value| Self(Item::Value(value)))
+    }
+
+    /// A policy that sets only this option. Its range is not checked.
+    ///
+    /// # Errors
+    /// What is wrong, as in "is 5, which has no unit".
+    pub fn policy(&self, option: &OptionSpec, source: Source) -> Result<Policy, String> {
+        parse(option, &self.0, source)
+    }
+
+    /// A duration, in whole milliseconds.
+    ///
+    /// # Errors
+    /// As [`Written::policy`].
+    pub fn milliseconds(&self, source: Source) -> Result<u64, String> {
+        duration(&self.0, "", source)
+    }
+}
+
+/// A duration that only the whole cluster has.
+pub struct GlobalOption {
+    /// Its key.
+    pub name: &'static str,
+    /// Its value in milliseconds.
+    pub field: fn(&mut GlobalOptions) -> &mut Option<u64>,
+}
+
+/// All such durations.
+pub const GLOBAL_OPTIONS: [GlobalOption; 3] = [
     GlobalOption {
         name: "inactive_threshold",
         field: |global| &mut global.inactive_threshold_ms,
@@ -36,7 +85,7 @@ impl GlobalOption {
     /// Sets the option if the value is valid.
     pub(crate) fn read(&self, item: &Item, global: &mut GlobalOptions) -> Result<(), String> {
         let mut alone = GlobalOptions::default();
-        *(self.field)(&mut alone) = Some(duration(item, "")?);
+        *(self.field)(&mut alone) = Some(duration(item, "", Source::PolicyFile)?);
         alone.validate().map_err(out_of_range)?;
         *global = global.overlaid(&alone);
         Ok(())
@@ -45,28 +94,50 @@ impl GlobalOption {
 
 /// Sets an option if the value is valid.
 pub(crate) fn read(option: &OptionSpec, item: &Item, policy: &mut Policy) -> Result<(), String> {
+    let alone = parse(option, item, Source::PolicyFile)?;
+    alone.validate().map_err(|refusal| match option.kind {
+        Kind::CountOrOff { .. } => format!("{}, or \"off\"", problem(refusal)),
+        Kind::Classes => problem(refusal),
+        _ => out_of_range(refusal),
+    })?;
+    *policy = policy.overlaid(&alone);
+    Ok(())
+}
+
+/// A policy that sets only this option.
+fn parse(option: &OptionSpec, item: &Item, source: Source) -> Result<Policy, String> {
     let mut alone = Policy::new();
     let mut set = |value: Value<'_>| option.set(&mut alone, value);
     let is = |word: &str| item.as_str().is_some_and(|text| plain(text) == word);
     // Zero is the same in every unit.
     let is_off = is(OFF) || number(item) == Some(0.0);
+    let count = |item: &Item, or| match item.as_float() {
+        Some(number) if source == Source::Configuration && f64::from(number as u32) == number => {
+            Ok(number as u32)
+        }
+        _ => count(item, or),
+    };
     match option.kind {
         Kind::CountOrOff { off } if is(OFF) => set(Value::Count(&off)),
         Kind::CountOrOff { .. } => set(Value::Count(&count(item, ", or \"off\"")?)),
         Kind::Count { .. } => set(Value::Count(&count(item, "")?)),
         Kind::DurationOrOff if is_off => set(Value::Ms(&0)),
-        Kind::DurationOrOff => set(Value::Ms(&duration(item, ", or \"off\"")?)),
-        Kind::Duration => set(Value::Ms(&duration(item, "")?)),
+        Kind::DurationOrOff => set(Value::Ms(&duration(item, ", or \"off\"", source)?)),
+        Kind::Duration => set(Value::Ms(&duration(item, "", source)?)),
         Kind::RateOrOff if is_off => set(Value::Fraction(&0.0)),
-        Kind::RateOrOff => set(Value::Fraction(&rate(item, ", or \"off\"")?)),
-        Kind::Rate => set(Value::Fraction(&rate(item, "")?)),
+        Kind::RateOrOff => set(Value::Fraction(&rate(item, ", or \"off\"", source)?)),
+        Kind::Rate => set(Value::Fraction(&rate(item, "", source)?)),
         Kind::Factor { .. } => {
             let factor = number(item).ok_or_else(|| expected(item, "a number such as 1.5"))?;
             set(Value::Fraction(&factor));
         }
         Kind::Switch => set(Value::Switch(&switch(item)?)),
         Kind::Expiry if is("never") => set(Value::Expiry(&Expiry::Never)),
-        Kind::Expiry => set(Value::Expiry(&Expiry::Ms(duration(item, ", or \"never\"")?))),
+        Kind::Expiry => set(Value::Expiry(&Expiry::Ms(duration(
+            item,
+            ", or \"never\"",
+            source,
+        )?))),
         Kind::Strategy => {
             let words = [
                 ("fixed", ExpiryStrategy::Fixed),
@@ -78,17 +149,11 @@ pub(crate) fn read(option: &OptionSpec, item: &Item, policy: &mut Policy) -> Res
             let words = [("open", StateName::Open), ("closed", StateName::Closed)];
             set(Value::State(&choice(item, words)?));
         }
-        Kind::Window => set(Value::Window(&window(item)?)),
+        Kind::Window => set(Value::Window(&window(item, source)?)),
         Kind::Classes if is(NO_CLASSES) => set(Value::Classes(&ClassRules::new())),
-        Kind::Classes => set(Value::Classes(&classes(item)?)),
+        Kind::Classes => set(Value::Classes(&classes(item, source)?)),
     }
-    alone.validate().map_err(|refusal| match option.kind {
-        Kind::CountOrOff { .. } => format!("{}, or \"off\"", problem(refusal)),
-        Kind::Classes => problem(refusal),
-        _ => out_of_range(refusal),
-    })?;
-    *policy = policy.overlaid(&alone);
-    Ok(())
+    Ok(alone)
 }
 
 /// A refusal without the field of the protocol.
@@ -163,7 +228,7 @@ pub(crate) fn count(item: &Item, or: &str) -> Result<u32, String> {
 }
 
 /// In milliseconds.
-fn duration(item: &Item, or: &str) -> Result<u64, String> {
+fn duration(item: &Item, or: &str, source: Source) -> Result<u64, String> {
     if let Some(number) = number(item).filter(|number| (0.001..1e15).contains(number)) {
         let found = found(item);
         return Err(format!(
@@ -171,24 +236,29 @@ fn duration(item: &Item, or: &str) -> Result<u64, String> {
         ));
     }
     let text = item.as_str().unwrap_or_default();
-    if has_months(text) {
+    if has_months(text) && source != Source::Configuration {
         let found = found(item);
         return Err(format!(
             "is {found}, and M can mean months: write m for minutes, or d for days"
         ));
     }
     let allowed = format!("a duration such as \"500ms\", \"30s\" or \"1h 30m\"{or}");
-    let duration = humantime::parse_duration(&plain(text)).map_err(|_| expected(item, &allowed))?;
+    let text = if has_months(text) {
+        text.to_owned()
+    } else {
+        plain(text)
+    };
+    let duration = humantime::parse_duration(&text).map_err(|_| expected(item, &allowed))?;
     if !duration.subsec_nanos().is_multiple_of(1_000_000) {
         return Err(expected(item, "whole milliseconds"));
     }
     u64::try_from(duration.as_millis()).map_err(|_| expected(item, &allowed))
 }
 
-fn rate(item: &Item, or: &str) -> Result<f64, String> {
+fn rate(item: &Item, or: &str, source: Source) -> Result<f64, String> {
     let has_point = item.is_float() || item.as_str().is_some_and(|text| text.contains('.'));
     let rate = match number(item) {
-        Some(1.0) if !has_point => {
+        Some(1.0) if !has_point && source == Source::PolicyFile => {
             return Err("is 1, which can mean 1% or 100%: write \"1%\" or \"100%\"".to_owned());
         }
         Some(percent) if percent > 1.0 && percent <= 100.0 => {
@@ -200,7 +270,9 @@ fn rate(item: &Item, or: &str) -> Result<f64, String> {
         Some(share) => Some(share),
         None => item.as_str().and_then(|text| parse_rate(&plain(text))),
     };
-    let rate = rate.filter(|rate| (0.0..=1.0).contains(rate) && (*rate > 0.0 || !or.is_empty()));
+    // The other sources check the range later.
+    let takes_zero = !or.is_empty() || source != Source::PolicyFile;
+    let rate = rate.filter(|rate| (0.0..=1.0).contains(rate) && (*rate > 0.0 || takes_zero));
     rate.ok_or_else(|| {
         expected(
             item,
@@ -227,7 +299,7 @@ fn choice<T: Copy>(item: &Item, words: [(&str, T); 2]) -> Result<T, String> {
     Err(expected(item, &format!("\"{first}\" or \"{second}\"")) + &advice.unwrap_or_default())
 }
 
-fn window(item: &Item) -> Result<Window, String> {
+fn window(item: &Item, source: Source) -> Result<Window, String> {
     if let Some(number) = number(item).filter(|number| (1.0..1e15).contains(number)) {
         let found = found(item);
         return Err(format!(
@@ -236,12 +308,12 @@ fn window(item: &Item) -> Result<Window, String> {
     }
     match item.as_str().and_then(|text| parse_calls(&plain(text))) {
         Some(calls) => Ok(Window::Calls(calls)),
-        None => duration(item, ", or calls such as \"100 calls\"").map(Window::Ms),
+        None => duration(item, ", or calls such as \"100 calls\"", source).map(Window::Ms),
     }
 }
 
-/// `{ timeout = 3, 404 = "ignored" }`, or as in the configuration of a node: `["timeout=3"]`.
-fn classes(item: &Item) -> Result<ClassRules, String> {
+/// `{ timeout = 3, 404 = "ignored" }`, `["timeout=3"]`, or `"timeout=3,404=ignored"`.
+fn classes(item: &Item, source: Source) -> Result<ClassRules, String> {
     const ALLOWED: &str = "rules such as { timeout = 3, 404 = \"ignored\" }, or \"none\"";
     let mut rules = ClassRules::new();
     if let Some(table) = item.as_table_like() {
@@ -256,15 +328,21 @@ fn classes(item: &Item) -> Result<ClassRules, String> {
         }
         return Ok(rules);
     }
-    for rule in item.as_array().ok_or_else(|| expected(item, ALLOWED))? {
-        let text = rule.as_str().ok_or_else(|| expected(item, ALLOWED))?;
+    let texts: Option<Vec<_>> = match item.as_str() {
+        Some(list) => {
+            let is_wanted = |text: &&str| source != Source::Configuration || !text.trim().is_empty();
+            Some(list.split(',').filter(is_wanted).collect())
+        }
+        None => (item.as_array()).and_then(|list| list.iter().map(toml_edit::Value::as_str).collect()),
+    };
+    for text in texts.ok_or_else(|| expected(item, ALLOWED))? {
         let (class, rule) = parse_class_rule(text).ok_or_else(|| {
             format!(
                 "has \"{}\": write CLASS=N, CLASS=off or CLASS=ignored",
                 excerpt(text)
             )
         })?;
-        if rules.insert(class.clone(), rule).is_some() {
+        if rules.insert(class.clone(), rule).is_some() && source == Source::PolicyFile {
             return Err(format!("has two rules for \"{}\"", excerpt(&class)));
         }
     }
@@ -279,4 +357,77 @@ pub(crate) fn has_replacement_character(item: &Item) -> bool {
     item.as_str().is_some_and(has)
         || entries.any(|(key, item)| has(key) || has_replacement_character(item))
         || list.any(|value| has_replacement_character(&Item::Value(value.clone())))
+}
+
+#[cfg(test)]
+mod tests {
+    use brama_core::policy::spec::OPTIONS;
+
+    use super::Source::{Configuration, Flag, PolicyFile};
+    use super::*;
+
+    fn read(name: &str, value: &str, source: Source) -> Result<Policy, String> {
+        let option = OPTIONS.iter().find(|option| option.name == name).unwrap();
+        Written::toml(value).unwrap().policy(option, source)
+    }
+
+    #[test]
+    fn all_sources_take_the_spellings_that_cannot_mislead() {
+        for (name, spellings) in [
+            ("max_attempts", &["5", "'5'", "' 5'"][..]),
+            ("max_attempts", &["'off'", "'OFF'"]),
+            ("slow_call_duration", &["'off'", "0", "'0'", "'0s'"]),
+            ("expiry", &["'90s'", "'1m 30s'", "'90S'"]),
+            ("failure_rate_threshold", &["'50%'", "0.5", "'0.5'", "'50 %'"]),
+            ("adaptive", &["true", "'true'", "'yes'", "'On'"]),
+            ("expiry_strategy", &["'fixed'", "'Fixed'"]),
+            (
+                "classes",
+                &[
+                    "{ a = 3, b = 'ignored' }",
+                    "['a=3', 'b=ignored']",
+                    "'a=3, b=ignored'",
+                ],
+            ),
+            ("classes", &["'none'", "[]", "{}"]),
+        ] {
+            let meant = read(name, spellings[0], PolicyFile).unwrap();
+            for spelling in spellings {
+                for source in [PolicyFile, Flag, Configuration] {
+                    assert_eq!(
+                        read(name, spelling, source).as_ref(),
+                        Ok(&meant),
+                        "{spelling} in {source:?}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_spelling_that_can_mislead_keeps_its_meaning_where_it_was_released() {
+        for (name, spelling, meant, sources) in [
+            (
+                "failure_rate_threshold",
+                "1",
+                "'100%'",
+                &[Flag, Configuration][..],
+            ),
+            ("classes", "['a=1', 'a=2']", "['a=2']", &[Flag, Configuration]),
+            ("classes", "''", "[]", &[Configuration]),
+            ("max_attempts", "3.0", "3", &[Configuration]),
+            ("expiry", "'1M'", "'1month'", &[Configuration]),
+        ] {
+            for source in [PolicyFile, Flag, Configuration] {
+                let expected = read(name, meant, source)
+                    .ok()
+                    .filter(|_| sources.contains(&source));
+                assert_eq!(
+                    read(name, spelling, source).ok(),
+                    expected,
+                    "{spelling} in {source:?}"
+                );
+            }
+        }
+    }
 }

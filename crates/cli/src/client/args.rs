@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use brama_core::Name;
-use brama_core::policy::ClassRule;
 use brama_core::status::condition::Condition;
-use brama_proto::convert::{OFF, has_months};
+use brama_policy_file::{Source, Written};
+use brama_proto::convert::has_months;
 pub(crate) use brama_proto::convert::{parse_mode, parse_state};
 use brama_proto::{convert, v1};
 use clap::{Args, ValueEnum};
@@ -97,163 +96,6 @@ impl OptionalNameArg {
     }
 }
 
-/// Policy options. An option that is not given is inherited. docs/concepts/policies.md says how to
-/// choose.
-#[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Policy")]
-pub(crate) struct PolicyArgs {
-    /// Number of failures in a row that opens the circuit, or off
-    #[arg(long, value_name = "N", value_parser = parse_max_attempts)]
-    max_attempts: Option<u32>,
-    /// How long the circuit stays open, e.g. 30s or 5m; never: until it is closed manually
-    #[arg(long, value_name = "TIME", value_parser = parse_expiry)]
-    expiry: Option<v1::Expiry>,
-    /// fixed: each open period has the same length; progressive: they get longer until the circuit
-    /// closes
-    #[arg(long, value_name = "STRATEGY")]
-    strategy: Option<Strategy>,
-    /// Progressive: length of the first open period
-    #[arg(long, value_name = "TIME", value_parser = parse_milliseconds)]
-    initial_expiry: Option<u64>,
-    /// Progressive: maximum length of an open period
-    #[arg(long, value_name = "TIME", value_parser = parse_milliseconds)]
-    max_expiry: Option<u64>,
-    /// Progressive: factor from one open period to the next, 1.0 to 100.0
-    #[arg(long, value_name = "FACTOR")]
-    backoff_factor: Option<f64>,
-    /// Number of probes that may run at the same time while half-open, over all clients
-    #[arg(long, value_name = "N")]
-    half_open_max_probes: Option<u32>,
-    /// Number of successful probes that closes the circuit
-    #[arg(long, value_name = "N")]
-    half_open_successes: Option<u32>,
-    /// How long to wait for the report of a probe before another one may take its place
-    #[arg(long, value_name = "TIME", value_parser = parse_milliseconds)]
-    probe_timeout: Option<u64>,
-    /// Share of failed calls that opens the circuit, e.g. 50% or 0.5, or off
-    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    failure_rate_threshold: Option<f64>,
-    /// Number of failed calls in the window that opens the circuit, or off
-    #[arg(long, value_name = "N", value_parser = parse_number_or_off)]
-    failure_count_threshold: Option<u32>,
-    /// The calls over which rates and counts are computed, e.g. 10s or "100 calls"
-    #[arg(long, value_name = "WINDOW", value_parser = parse_window)]
-    window: Option<v1::Window>,
-    /// Number of calls in the window that rates need
-    #[arg(long, value_name = "N")]
-    minimum_calls: Option<u32>,
-    /// Calls that take longer are slow, or off
-    #[arg(long, value_name = "TIME", value_parser = parse_milliseconds_or_off)]
-    slow_call_duration: Option<u64>,
-    /// Share of slow calls that opens the circuit, e.g. 80%
-    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    slow_call_rate_threshold: Option<f64>,
-    /// Whether slow calls count as failed calls in the window
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    slow_as_failure: Option<bool>,
-    /// Number of clients that must report the failures, 1 to 16
-    #[arg(long, value_name = "N")]
-    min_reporters: Option<u32>,
-    /// Number of failures in a row of an error class that opens the circuit, or off, or ignored;
-    /// may be repeated, and replaces all rules of classes (none: no rules)
-    #[arg(long = "class", value_name = "CLASS=N", value_parser = parse_class, value_delimiter = ',')]
-    classes: Vec<ClassArg>,
-    /// Number of failed probes that opens a half-open circuit again
-    #[arg(long, value_name = "N")]
-    half_open_failures: Option<u32>,
-    /// How long the circuit can be half-open, or off
-    #[arg(long, value_name = "TIME", value_parser = parse_milliseconds_or_off)]
-    half_open_timeout: Option<u64>,
-    /// The state after --half-open-timeout
-    #[arg(long, value_name = "STATE")]
-    half_open_timeout_to: Option<TimeoutState>,
-    /// How long clients admit only a rising share of the calls after the circuit closed, or off
-    #[arg(long, value_name = "TIME", value_parser = parse_milliseconds_or_off)]
-    ramp_duration: Option<u64>,
-    /// The share of the calls at the start of the ramp, e.g. 10%
-    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    ramp_min: Option<f64>,
-    /// Lengthens each open period by a random part of itself, up to this share, or off
-    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    expiry_jitter: Option<f64>,
-    /// Whether a failure with a time to retry after opens the circuit for that time
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    honor_retry_after: Option<bool>,
-    /// Whether to shed calls by the results of the whole fleet, instead of opening for all
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    adaptive: Option<bool>,
-    /// Whether --minimum-calls and a window of calls grow with the number of clients
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    window_per_client: Option<bool>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Strategy {
-    Fixed,
-    Progressive,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum TimeoutState {
-    Open,
-    Closed,
-}
-
-/// A value of `--class`.
-#[derive(Clone, Debug)]
-enum ClassArg {
-    Rule(Name, ClassRule),
-    /// `none`: no class has a rule of its own.
-    NoRules,
-}
-
-impl PolicyArgs {
-    pub(crate) fn policy(self) -> v1::Policy {
-        let rules = self.classes.iter().filter_map(|class| match class {
-            ClassArg::Rule(name, rule) => Some((name.to_string(), (*rule).into())),
-            ClassArg::NoRules => None,
-        });
-        let classes = v1::ClassRules {
-            rules: rules.collect(),
-        };
-        v1::Policy {
-            max_attempts: self.max_attempts,
-            expiry: self.expiry,
-            expiry_strategy: self.strategy.map(|strategy| match strategy {
-                Strategy::Fixed => v1::ExpiryStrategy::Fixed.into(),
-                Strategy::Progressive => v1::ExpiryStrategy::Progressive.into(),
-            }),
-            initial_expiry_ms: self.initial_expiry,
-            max_expiry_ms: self.max_expiry,
-            backoff_factor: self.backoff_factor,
-            half_open_max_probes: self.half_open_max_probes,
-            half_open_successes: self.half_open_successes,
-            probe_timeout_ms: self.probe_timeout,
-            window: self.window,
-            minimum_calls: self.minimum_calls,
-            failure_rate_threshold: self.failure_rate_threshold,
-            failure_count_threshold: self.failure_count_threshold,
-            slow_call_duration_ms: self.slow_call_duration,
-            slow_call_rate_threshold: self.slow_call_rate_threshold,
-            slow_as_failure: self.slow_as_failure,
-            min_reporters: self.min_reporters,
-            classes: (!self.classes.is_empty()).then_some(classes),
-            half_open_failures: self.half_open_failures,
-            half_open_timeout_ms: self.half_open_timeout,
-            half_open_timeout_to: self.half_open_timeout_to.map(|state| match state {
-                TimeoutState::Open => v1::State::Open.into(),
-                TimeoutState::Closed => v1::State::Closed.into(),
-            }),
-            ramp_duration_ms: self.ramp_duration,
-            ramp_min: self.ramp_min,
-            expiry_jitter: self.expiry_jitter,
-            honor_retry_after: self.honor_retry_after,
-            adaptive: self.adaptive,
-            window_per_client: self.window_per_client,
-        }
-    }
-}
-
 /// How up to date a response must be.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ConsistencyArg {
@@ -298,51 +140,6 @@ pub(crate) fn parse_expiry(text: &str) -> Result<v1::Expiry, String> {
     Ok(v1::Expiry { kind: Some(kind) })
 }
 
-/// Parses a number, or `off`.
-fn parse_max_attempts(text: &str) -> Result<u32, String> {
-    convert::parse_number_or_off(text, u32::MAX).ok_or_else(|| "expected a number, or off".to_owned())
-}
-
-/// Parses a number, or `off` for 0.
-fn parse_number_or_off(text: &str) -> Result<u32, String> {
-    convert::parse_number_or_off(text, 0).ok_or_else(|| "expected a number, or off".to_owned())
-}
-
-/// Parses a duration in whole milliseconds, or `off` for 0.
-fn parse_milliseconds_or_off(text: &str) -> Result<u64, String> {
-    if text == OFF {
-        return Ok(0);
-    }
-    parse_milliseconds(text).map_err(|problem| format!("{problem}, or off"))
-}
-
-/// Parses `50%`, `0.5`, or `off` for 0.
-fn parse_rate(text: &str) -> Result<f64, String> {
-    convert::parse_rate(text).ok_or_else(|| "expected a share such as 50% or 0.5, or off".to_owned())
-}
-
-/// Parses `10s` or `100 calls`.
-fn parse_window(text: &str) -> Result<v1::Window, String> {
-    let kind = match convert::parse_calls(text) {
-        Some(calls) => v1::window::Kind::Calls(calls),
-        None => v1::window::Kind::Ms(parse_milliseconds(text).map_err(|_| {
-            "expected a duration such as 10s or 5m, or a number of calls such as \"100 calls\"".to_owned()
-        })?),
-    };
-    Ok(v1::Window { kind: Some(kind) })
-}
-
-/// Parses `timeout=3`, `timeout=off`, `404=ignored` or `none`.
-fn parse_class(text: &str) -> Result<ClassArg, String> {
-    if text == "none" {
-        return Ok(ClassArg::NoRules);
-    }
-    match convert::parse_class_rule(text) {
-        Some((class, rule)) => Ok(ClassArg::Rule(class, rule)),
-        None => Err("expected CLASS=N, CLASS=off or CLASS=ignored, such as timeout=3, or none".to_owned()),
-    }
-}
-
 /// Quotes a text so that a shell reads it as one word. Invisible characters would be lost when the
 /// text is copied from a terminal, so they are written as escapes, which bash, zsh and ksh read.
 fn shell_quote(text: &str) -> String {
@@ -367,14 +164,13 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     (!has_months(text)).then_some(duration)
 }
 
+/// What a flag with a duration takes.
+pub(super) const DURATION: &str = "a duration in whole milliseconds, such as 500ms, 30s or 1h 30m";
+
 /// Parses a duration in whole milliseconds.
 pub(crate) fn parse_milliseconds(text: &str) -> Result<u64, String> {
-    let expected = || "expected a duration in whole milliseconds, such as 500ms, 30s or 1h 30m".to_owned();
-    let duration = parse_duration(text).ok_or_else(expected)?;
-    if !duration.subsec_nanos().is_multiple_of(1_000_000) {
-        return Err(expected());
-    }
-    u64::try_from(duration.as_millis()).map_err(|_| expected())
+    let ms = Written::text(text).milliseconds(Source::Flag);
+    ms.map_err(|_| format!("expected {DURATION}"))
 }
 
 /// Parses `KEY=VALUE`.

@@ -8,9 +8,8 @@ use brama_proto::{VOCABULARY, convert, v1};
 use clap::{ArgGroup, Args, ValueEnum};
 use v1::bulk_request::Action;
 
-use super::args::ConsistencyArg;
 use super::args::{
-    NameArg, OptionalNameArg, PolicyArgs, parse_consistency, parse_expiry, parse_key_value,
+    ConsistencyArg, NameArg, OptionalNameArg, parse_consistency, parse_expiry, parse_key_value,
     parse_milliseconds, require_field,
 };
 use super::bulk::{BulkArgs, Target, TargetArgs};
@@ -18,6 +17,7 @@ use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
 use super::json::print_json;
 use super::output::{print_circuit, print_field, print_policy, print_policy_with_origins};
+use super::policy_flags::PolicyArgs;
 use super::{format, limits, names, policy_notes};
 use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::unicode;

@@ -11,11 +11,12 @@ use brama_proto::v1;
 use clap::Args;
 use prost_types::Timestamp;
 
-use super::args::{NameArg, PolicyArgs, parse_milliseconds};
+use super::args::{NameArg, parse_milliseconds};
 use super::connection::Connection;
 use super::format::{self, count, event_time, pad, percent, system_time};
 use super::json::print_json;
 use super::period::PeriodArgs;
+use super::policy_flags::PolicyArgs;
 use super::{event_line, fleet, names};
 use crate::exit::CommandResult;
 

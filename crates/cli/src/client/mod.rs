@@ -25,6 +25,7 @@ mod names;
 mod output;
 mod period;
 mod policy_files;
+mod policy_flags;
 mod policy_notes;
 mod profiles;
 mod queries;

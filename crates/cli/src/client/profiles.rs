@@ -9,11 +9,12 @@ use brama_proto::rpc::Idempotency;
 use brama_proto::{convert, v1};
 use clap::{Args, Subcommand};
 
-use super::args::{ConsistencyArg, PolicyArgs, parse_consistency};
+use super::args::{ConsistencyArg, parse_consistency};
 use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
 use super::json::{print_json, print_json_lines};
 use super::output::print_field;
+use super::policy_flags::PolicyArgs;
 use super::selector::{self, parse_selector};
 use super::{format, policy_notes};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};

@@ -2,56 +2,33 @@
 
 use std::sync::LazyLock;
 
-use brama_core::policy::spec::{self, OPTIONS};
+use brama_core::policy::spec::OPTIONS;
 
 /// How the text of an environment variable or a flag is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Unchanged: paths, addresses, names, durations.
+    /// Unchanged: paths, addresses, names, durations, and the options of policies.
     Text,
     /// A whole number.
     Number,
-    /// A decimal number.
-    Fraction,
     /// `host:port,host:port`, or only hosts.
     List,
     /// `1=host:port,2=host:port`.
     Members,
-    /// A whole number, or `off`.
-    NumberOrOff,
-    /// `0.5`, `50%` or `off`.
-    Rate,
     /// `true` or `false`.
     Switch,
-    /// `timeout=3,404=ignored`, or `none`.
-    Classes,
 }
 
-use Kind::{Classes, Fraction, List, Members, Number, NumberOrOff, Rate, Switch, Text};
+use Kind::{List, Members, Number, Switch, Text};
 
 /// All keys, in the order of display.
 pub(super) static KEYS: LazyLock<Vec<(&str, Kind)>> = LazyLock::new(|| {
     let policy = OPTIONS.iter().map(|option| {
         let key: &str = format!("defaults.{}", option.name).leak();
-        (key, option.kind.into())
+        (key, Text)
     });
     [BEFORE_POLICY, &policy.collect::<Vec<_>>(), AFTER_POLICY].concat()
 });
-
-impl From<spec::Kind> for Kind {
-    fn from(kind: spec::Kind) -> Self {
-        use spec::Kind as K;
-        match kind {
-            K::Count { .. } => Number,
-            K::CountOrOff { .. } => NumberOrOff,
-            K::Factor { .. } => Fraction,
-            K::Rate | K::RateOrOff => Rate,
-            K::Switch => Switch,
-            K::Classes => Classes,
-            K::Duration | K::DurationOrOff | K::Expiry | K::Strategy | K::Window | K::OpenOrClosed => Text,
-        }
-    }
-}
 
 const BEFORE_POLICY: &[(&str, Kind)] = &[
     ("node.id", Number),

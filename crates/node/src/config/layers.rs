@@ -7,7 +7,7 @@ use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 use serde::de::Error as _;
 
-use brama_proto::convert::{OFF, has_months, parse_number_or_off, parse_rate};
+use brama_proto::convert::has_months;
 
 use super::Config;
 use super::error::ConfigError;
@@ -253,7 +253,7 @@ fn is_duration(key: &str, text: &str) -> bool {
         let layer = Layer::of(key, Value::from(text), String::new());
         Figment::from(&layer).extract::<Raw>().is_ok()
     };
-    takes(text) && !takes("no duration")
+    humantime::parse_duration(text).is_ok() && takes(text) && !takes("no duration")
 }
 
 /// Settings in the file that are probably mistakes. They are warnings and not errors, because
@@ -276,32 +276,12 @@ fn parse(kind: Kind, text: &str) -> Result<Value, &'static str> {
             .parse::<u64>()
             .map(Value::from)
             .map_err(|_| "a whole number"),
-        Kind::Fraction => text
-            .trim()
-            .parse::<f64>()
-            .map(Value::from)
-            .map_err(|_| "a number"),
-        Kind::NumberOrOff => parse_number_or_off(text, 0)
-            .map(|number| {
-                if text.trim() == OFF {
-                    Value::from(OFF)
-                } else {
-                    Value::from(number)
-                }
-            })
-            .ok_or("a whole number, or off"),
-        Kind::Rate => parse_rate(text)
-            .map(Value::from)
-            .ok_or("a share such as 50% or 0.5, or off"),
         Kind::Switch => text
             .trim()
             .parse::<bool>()
             .map(Value::from)
             .map_err(|_| "true or false"),
-        Kind::Classes if text.trim() == brama_proto::convert::NO_CLASSES => {
-            Ok(Value::from(Vec::<Value>::new()))
-        }
-        Kind::List | Kind::Classes => Ok(Value::from(parts(text).map(Value::from).collect::<Vec<_>>())),
+        Kind::List => Ok(Value::from(parts(text).map(Value::from).collect::<Vec<_>>())),
         Kind::Members => {
             let expected = "a list like 1=host:port,2=host:port,3=host:port";
             let member = |part: &str| {

@@ -22,7 +22,6 @@ mod keys;
 mod layers;
 pub mod logging;
 mod raw;
-mod raw_options;
 mod security;
 mod settings;
 #[cfg(test)]

@@ -7,9 +7,10 @@ use std::time::Duration;
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
 
+use brama_proto::convert::OFF;
+
 use super::backup::RawBackup;
 use super::defaults::RawDefaults;
-use super::raw_options::RawDurationOrOff;
 use super::security::RawSecurity;
 use super::webhooks::RawWebhooks;
 
@@ -120,50 +121,44 @@ pub(super) enum RawFormat {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawDuration(pub(super) Duration);
 
-/// A duration, or `never`.
+/// A duration, or `off` for 0.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum RawDurationOrNever {
-    Duration(Duration),
-    Never,
-}
+pub(super) struct RawDurationOrOff(pub(super) Duration);
 
 impl<'de> Deserialize<'de> for RawDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match deserializer.deserialize_str(DurationVisitor { allow_never: false })? {
-            RawDurationOrNever::Duration(duration) => Ok(Self(duration)),
-            RawDurationOrNever::Never => Err(de::Error::custom("`never` is not allowed here")),
-        }
+        deserializer
+            .deserialize_str(DurationVisitor { allow_off: false })
+            .map(Self)
     }
 }
 
-impl<'de> Deserialize<'de> for RawDurationOrNever {
+impl<'de> Deserialize<'de> for RawDurationOrOff {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_str(DurationVisitor { allow_never: true })
+        deserializer
+            .deserialize_str(DurationVisitor { allow_off: true })
+            .map(Self)
     }
 }
 
 struct DurationVisitor {
-    allow_never: bool,
+    allow_off: bool,
 }
 
 impl Visitor<'_> for DurationVisitor {
-    type Value = RawDurationOrNever;
+    type Value = Duration;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a duration in quotes, such as \"500ms\", \"10s\" or \"1h 30m\"")?;
-        if self.allow_never {
-            f.write_str(", or \"never\"")
-        } else {
-            Ok(())
-        }
+        f.write_str(match self.allow_off {
+            true => "a duration in quotes, such as \"500ms\" or \"10s\", or \"off\"",
+            false => "a duration in quotes, such as \"500ms\", \"10s\" or \"1h 30m\"",
+        })
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<RawDurationOrNever, E> {
-        if self.allow_never && text == "never" {
-            return Ok(RawDurationOrNever::Never);
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Duration, E> {
+        if self.allow_off && text == OFF {
+            return Ok(Duration::ZERO);
         }
-        humantime::parse_duration(text)
-            .map(RawDurationOrNever::Duration)
-            .map_err(|_| E::invalid_value(de::Unexpected::Str(text), &self))
+        humantime::parse_duration(text).map_err(|_| E::invalid_value(de::Unexpected::Str(text), &self))
     }
 }

@@ -10,9 +10,9 @@ use brama_raft::Timing;
 use super::error::ConfigError;
 use super::layers::Origins;
 use super::raw::{
-    Raw, RawCluster, RawDuration, RawFormat, RawHistory, RawHttp, RawLimits, RawLog, RawNode, RawRaft,
+    Raw, RawCluster, RawDuration, RawDurationOrOff, RawFormat, RawHistory, RawHttp, RawLimits, RawLog,
+    RawNode, RawRaft,
 };
-use super::raw_options::RawDurationOrOff;
 use super::{
     ClusterConfig, Config, EventsConfig, HistoryConfig, HttpConfig, LimitsConfig, LogConfig, LogFormat,
     MemberConfig, NodeConfig, OriginConfig, RaftConfig,
