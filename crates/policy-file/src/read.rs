@@ -328,6 +328,13 @@ impl Reader<'_> {
                     "is an unknown key: write its options directly in the entry",
                 );
             }
+            "timeout" | "call_timeout" => {
+                return self.invalid(
+                    entry,
+                    key,
+                    "is an unknown key: a call gets its timeout in the client",
+                );
+            }
             other => other,
         };
         let advice = nearest::advice(meant, valid.iter().copied());
