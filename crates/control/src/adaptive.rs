@@ -182,6 +182,11 @@ impl Adaptive {
         matches!(self.phase, Phase::Stopped(_))
     }
 
+    /// The mean time of the last successes, in seconds. `None`: no client states times.
+    pub(crate) fn success_time(&self, now: ClusterTime) -> Option<f64> {
+        self.traffic.last(f64::MAX, 0.0, now).latency.get()
+    }
+
     /// The longest time that the last success of one client can plausibly have taken.
     pub(crate) fn longest_latency(&self) -> f64 {
         OUTLIER * self.traffic.latency

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use brama_core::command::CircuitId;
 use brama_core::controller::decision::{Decision, MAX_CLIENTS};
@@ -116,6 +117,12 @@ impl Controller {
     /// Whether it has a stop or a limit for an adaptive circuit, applied or not.
     pub fn limits_calls(&self, id: CircuitId) -> bool {
         self.circuits.get(&id).is_some_and(|known| known.limits_calls())
+    }
+
+    /// The mean time of the last successes of an adaptive circuit. `None`: its clients state none.
+    pub fn success_time(&self, id: CircuitId, now: ClusterTime) -> Option<Duration> {
+        let seconds = self.circuits.get(&id)?.adaptive.as_ref()?.success_time(now)?;
+        Duration::try_from_secs_f64(seconds).ok()
     }
 
     /// An estimate of all its memory. Reports never raise it above [`Tuning::max_bytes`].

@@ -94,7 +94,7 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
       <${Callers} callers=${callers} problem=${problem} />
       <${Incidents} name=${name} incidents=${incidents} />
       <div class="columns">
-        <${Figures} circuit=${circuit} now=${now} />
+        <${Figures} circuit=${circuit} successMs=${traffic?.success_ms} now=${now} />
         <${Policy} circuit=${circuit} />
       </div>
       <${Events} name=${name} events=${events} empty=${noEvents(isLoading)} clients=${callers?.failing} now=${now} />
@@ -127,8 +127,8 @@ function chartStart({ mode, registered_at: registeredAt }, last, now) {
   return Math.max(now - HOUR_MS / 2, registeredAt ? Date.parse(registeredAt) : now);
 }
 
-/** @param {{ circuit: Circuit, now: number }} props */
-function Figures({ circuit, now }) {
+/** @param {{ circuit: Circuit, successMs?: number, now: number }} props */
+function Figures({ circuit, successMs, now }) {
   const { totals, metadata, mode } = circuit;
   const time = (/** @type {string | undefined} */ at) =>
     at && html`<time datetime=${at} title=${at}>${clock(at)}</time> (${ago(now - Date.parse(at))})`;
@@ -145,6 +145,7 @@ function Figures({ circuit, now }) {
     ["Openings in a row", circuit.openings_in_a_row || undefined],
     ["Last failure", time(circuit.last_failure_at)],
     ["Last success", time(circuit.last_success_at)],
+    ["Latency of successes", successMs === undefined ? undefined : `${number(Number(successMs.toPrecision(2)))} ms`],
     ["Successful calls", totals && number(totals.successes)],
     ["Failed calls", totals && number(totals.failures)],
     ["Rejected calls", totals && number(totals.rejected)],

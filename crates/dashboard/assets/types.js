@@ -157,6 +157,7 @@
  * @property {{ calls: number[], failures: number[], rejected: number[], ignored?: number[] }} [series]
  *   The oldest first.
  * @property {number} [stopped_clients]
+ * @property {number} [success_ms] The mean time of the last successes of an adaptive circuit.
  *
  * @typedef {{ header: Header, circuits: CircuitTraffic[], total: number, incomplete: boolean,
  *   step_ms: number }} TrafficList

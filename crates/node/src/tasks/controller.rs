@@ -16,7 +16,7 @@ pub use brama_control::Tuning;
 use brama_control::{Controller, Explained};
 use brama_core::command::{CircuitId, Due, ReportBatch};
 use brama_core::controller::decision::Action;
-use brama_core::{ClusterTime, Machine};
+use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_raft::{ProposeError, Replica};
 
 use self::reasons::Reasons;
@@ -78,6 +78,11 @@ impl Control {
     /// The memory of the controller, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.figures.bytes.load(Relaxed)
+    }
+
+    /// See [`Controller::success_time`].
+    pub(crate) fn success_time(&self, name: &CircuitName) -> Option<Duration> {
+        self.with(|controller, machine, now| controller.success_time(machine.circuit_id(name)?, now))
     }
 
     /// How often the controller has panicked.

@@ -75,6 +75,9 @@ impl Monitor for Api {
         self.ensure_consistency(None, Level::Local(true), deadline)
             .await?;
         let rights = access::limited_rights().unwrap_or(Rights::ALL);
+        let success_time = only
+            .as_ref()
+            .and_then(|name| self.fleet.control.success_time(name));
         let (monitor, replica) = (self.monitor.clone(), self.replica.clone());
         let (mut response, shown) = blocking(move || {
             monitor.with_traffic(|traffic| {
@@ -114,6 +117,7 @@ impl Monitor for Api {
                         stopped_clients: machine.suspended_clients(name, now).len() as u32,
                         condition: v1::Condition::from(conditions.of(circuit, now)).into(),
                         admitted_share: conditions.admitted_share(circuit, now),
+                        success_ms: success_time.map(|time| 1000.0 * time.as_secs_f64()),
                         ..rates
                     })
                 });
