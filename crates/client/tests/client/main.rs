@@ -20,7 +20,6 @@ mod fleet;
 mod guide;
 mod hooks;
 mod layer;
-mod layers;
 mod local;
 mod macros;
 mod modes;

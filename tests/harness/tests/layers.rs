@@ -1,0 +1,145 @@
+//! The structure of the crates: modules import only downwards, and the client's logic is pure.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// These declare their modules in `lib.rs` from the lowest layer to the highest.
+const LAYERED: [&str; 5] = ["core", "control", "raft", "node", "client"];
+/// These modules stand outside of the layers.
+const EXEMPT: [&str; 2] = ["old_paths", "testing"];
+
+fn crates() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates")
+}
+
+/// The files of a module, each with its code: without comments and tests.
+fn code_of(module: &Path) -> Vec<(PathBuf, String)> {
+    let mut files = Vec::new();
+    let file = module.with_extension("rs");
+    if module
+        .file_stem()
+        .is_some_and(|name| name == "tests" || name == "pinned")
+    {
+        return files;
+    }
+    if let Ok(text) = fs::read_to_string(&file) {
+        let lines = text.split("#[cfg(test)]\nmod tests {").next().unwrap().lines();
+        let code: Vec<_> = lines
+            .filter(|line| !line.trim_start().starts_with("//"))
+            .collect();
+        files.push((file, code.join("\n")));
+    }
+    let entries = fs::read_dir(module).into_iter().flatten();
+    let children: BTreeSet<_> = entries
+        .map(|entry| entry.unwrap().path().with_extension(""))
+        .collect();
+    files.extend(children.iter().flat_map(|child| code_of(child)));
+    files
+}
+
+fn words(code: &str) -> impl Iterator<Item = &str> {
+    let words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+    words.filter(|word| !word.is_empty())
+}
+
+/// The names at the root of the crate that a file uses. `depth`: the `super`s that lead there.
+fn imports(code: &str, depth: usize) -> Vec<&str> {
+    // An indented `super` can be that of an inline module.
+    let to_root = format!("\nuse {}", "super::".repeat(depth));
+    let paths = code.split("crate::").skip(1).chain(code.split(&to_root).skip(1));
+    let mut names = Vec::new();
+    for path in paths {
+        let list = path.strip_prefix('{').map(|list| list.split('}').next().unwrap());
+        let parts = list.map_or(vec![path], |list| list.split(',').collect());
+        names.extend(parts.into_iter().filter_map(|part| words(part).next()));
+    }
+    names
+}
+
+#[test]
+fn no_import_runs_upwards() {
+    let mut wrong = Vec::new();
+    for name in LAYERED {
+        let source = crates().join(name).join("src");
+        let (_, root) = code_of(&source.join("lib")).remove(0);
+        let layers: Vec<_> = (root.lines())
+            .filter_map(|line| {
+                line.trim_start_matches("pub ")
+                    .strip_prefix("mod ")?
+                    .strip_suffix(';')
+            })
+            .collect();
+        assert!(layers.len() > 5, "{layers:?}");
+        // An item that the root exports belongs to its module. The root's own items have layer 0.
+        let layer_of = |item: &str| {
+            let position = |module: &str| layers.iter().position(|layer| *layer == module);
+            let mut exports = root
+                .split("pub use ")
+                .skip(1)
+                .map(|rest| rest.split(';').next().unwrap());
+            position(item).or_else(
+                || match exports.find(|export| words(export).any(|word| word == item)) {
+                    Some(export) => Some(words(export).find_map(position).unwrap_or(0)),
+                    None => words(&root).any(|word| word == item).then_some(0),
+                },
+            )
+        };
+        for (index, layer) in layers
+            .iter()
+            .enumerate()
+            .filter(|(_, layer)| !EXEMPT.contains(layer))
+        {
+            for (file, code) in code_of(&source.join(layer)) {
+                let file = file.strip_prefix(&source).unwrap();
+                let depth = file.iter().filter(|part| *part != "mod.rs").count();
+                for item in imports(&code, depth) {
+                    if layer_of(item).is_none_or(|used| used > index) {
+                        wrong.push(format!("{name}/src/{} imports {item}", file.display()));
+                    }
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn no_source_folder_has_more_than_20_modules() {
+    for folder in fs::read_dir(crates()).unwrap() {
+        let source = folder.unwrap().path().join("src");
+        let entries = fs::read_dir(&source).unwrap();
+        let modules: BTreeSet<_> = entries
+            .map(|entry| entry.unwrap().path().with_extension(""))
+            .collect();
+        assert!(
+            modules.len() <= 20,
+            "group the modules of {} by topic",
+            source.display()
+        );
+    }
+}
+
+#[test]
+fn the_logic_of_the_client_has_no_clock_lock_task_or_randomness_of_its_own() {
+    let forbidden = [
+        "::now()",
+        ".elapsed()",
+        "tokio",
+        "Mutex",
+        "Atomic",
+        "thread",
+        "os_rng",
+        "rand::rng",
+        "HashMap",
+    ];
+    let files = code_of(&crates().join("client/src/logic"));
+    assert!(!files.is_empty());
+    for (file, code) in files {
+        let code = code.replace("rand::rngs", "");
+        let found = forbidden.iter().find(|word| code.contains(**word));
+        assert_eq!(found, None, "{}", file.display());
+    }
+}
