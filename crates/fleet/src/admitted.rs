@@ -1,4 +1,5 @@
-//! What an adaptive circuit admits. Most changes of that have no event, so the node compares it.
+//! What an adaptive circuit admits. Most changes of its share and its concurrency limit have no
+//! event, so the node compares both with what its streams were told.
 
 use brama_core::CircuitName;
 use brama_core::status::shedding::RunningLimit;
@@ -6,7 +7,7 @@ use brama_proto::v1;
 
 use crate::LocalState;
 
-/// The share and the limit that clients obey.
+/// The share of admitted calls and the concurrency limit that clients obey.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Admitted {
     pub(crate) share: f64,

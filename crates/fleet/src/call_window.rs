@@ -8,11 +8,13 @@ use brama_core::policy::{Window, relevance};
 use brama_core::{CircuitName, Machine};
 use brama_proto::v1;
 
-/// The interval of regular reports, as for a window of 10 seconds or more.
+/// The interval of regular reports while a circuit is not strained, in milliseconds. A window of 10
+/// seconds or more has the same interval.
 const RELAXED_REPORT_MS: u32 = 1000;
-/// A shorter run of failures can be an accident.
+/// The fewest consecutive failures that strain a circuit. A shorter run can be an accident.
 const MIN_RUN: u32 = 5;
-/// So can fewer failed or slow calls in the window.
+/// The fewest failed or slow calls in the window whose rate strains a circuit. Fewer calls can be
+/// an accident.
 const MIN_BAD_CALLS: u64 = 3;
 
 /// The consecutive failures that strain a circuit with a window of this length.
@@ -20,7 +22,8 @@ fn straining_run(window: u32) -> u32 {
     (window / 10).max(MIN_RUN)
 }
 
-/// Whether the circuit has a window of calls, and a run of failures or half of a threshold in it.
+/// Whether the circuit is strained: it has a window of calls, and either a run of failures, or a
+/// rate of failed or slow calls of at least half the threshold.
 pub(crate) fn is_strained(machine: &Machine, name: &CircuitName) -> bool {
     let Some(status) = machine.status(name) else {
         return false;

@@ -1,11 +1,13 @@
-//! The circuits of large fleets that pick no calls, because nothing has failed for a while.
+//! Calm circuits. A circuit is *calm* while this node asks its clients for no picks, because
+//! nothing has failed for a while. Only the circuit of a large fleet can be calm.
 //!
-//! A success changes a decision only next to a failure. So the clients of a *calm* circuit report
+//! A success changes a decision only next to a failure. So the clients of a calm circuit report
 //! each failure at once, and pick nothing. These failures are no run, because the successes between
-//! them are unknown. The first one ends the calm.
+//! them are unknown. The first failure ends the calm.
 //!
-//! A view for thousands of streams takes longer than an opening needs. So a random part of them
-//! gets it first, with a raised share, and picks about as many failures as all would.
+//! Sending a view to thousands of streams takes longer than an opening needs. So when a calm ends,
+//! a random part of the streams gets the view first, with a raised share. That part picks about as
+//! many failures as all streams would.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -23,26 +25,29 @@ use crate::feed::Feed;
 use crate::feeds::{FeedMap, StreamId};
 use crate::watcher::{Deliver, Watcher};
 
-/// A circuit picks calls for this long after a failure or a transition.
+/// How long a circuit picks calls after a failure or a transition, before it can become calm.
 const PICKING_TIME: Duration = Duration::from_secs(10);
-/// The streams of all calm circuits together. One sick client can end the calm of all, and the
-/// views for that must not delay an opening.
+/// The most streams of all calm circuits together. One sick client can end the calm of all
+/// circuits, and the resulting views must not delay an opening.
 const MAX_STREAMS: usize = 20_000;
-/// So many streams learn at once that the calm has ended.
+/// The most streams of a circuit that all learn at once that its calm has ended.
 const FEW_STREAMS: usize = 64;
-/// Of more streams, one in so many learns it first.
+/// If a circuit has more than `FEW_STREAMS` streams, one stream in `FIRST_PART` learns first that
+/// the calm has ended.
 const FIRST_PART: u64 = 8;
-/// The others follow after so many fast ticks. In an outage, the circuit has opened by then.
+/// The fast ticks after the end of a calm until the remaining streams learn of it. In an outage,
+/// the circuit has opened by then.
 const HEAD_START: u32 = 8;
 
+/// The calm circuits of this node, and the circuits whose calm is ending.
 #[derive(Debug, Default)]
 pub(crate) struct Calm {
     circuits: HashSet<CircuitName>,
-    /// The streams of `circuits`, as of the last tick.
+    /// The number of streams of all calm circuits together, as of the last tick.
     streams: usize,
     /// The circuits of which only some streams pick again, and the fast ticks until all do.
     ending: HashMap<CircuitName, u32>,
-    /// Chooses the streams that are first.
+    /// Rotates the choice of the streams that learn first that a calm has ended.
     turn: u64,
 }
 
@@ -109,7 +114,8 @@ impl Calm {
         });
     }
 
-    /// Lets a circuit pick calls. The caller marks all its streams.
+    /// Ends the calm of a circuit without a head start. The caller marks all streams of the
+    /// circuit.
     pub(crate) fn end(&mut self, name: &CircuitName) {
         self.circuits.remove(name);
         self.ending.remove(name);
@@ -167,8 +173,8 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
         && view.classes.values().all(|class| class.hold_after != 1)
 }
 
-/// Removes a burst from the picks of a client with a calm view. Clients with a coarse clock find
-/// one even if `burst_ms` is 0.
+/// Removes a burst from the picks of a client with the view of a calm circuit. Clients with a
+/// coarse clock find a burst even if `burst_ms` is 0.
 pub(crate) fn unpick_burst(item: &mut ReportItem) {
     let details = item.details.as_mut().filter(|_| item.permit.is_none());
     let picked = details.and_then(|details| details.consecutive.as_mut());
@@ -177,8 +183,8 @@ pub(crate) fn unpick_burst(item: &mut ReportItem) {
     }
 }
 
-/// Turns the view of a circuit with picks into that of a calm one. Its share is not 0, which a
-/// client could take for no share: all its failures would then count.
+/// Turns the view of a circuit with picks into the view of a calm circuit. The share is not 0,
+/// which a client could take for no share: all its failures would then count.
 pub(crate) fn stop_picking(report: &mut v1::Reporting) {
     (report.share, report.failure_factor, report.burst_ms) = (Some(MIN_SHARE), 1.0, 0);
     report.failures = true;

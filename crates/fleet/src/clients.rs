@@ -12,9 +12,10 @@ use brama_core::types::text::cut;
 
 use crate::feeds::StreamId;
 
-/// With more clients, the pace is at its slowest anyway.
+/// The most clients without a stream that a node counts. With more clients, the pace is at its
+/// slowest anyway.
 const MAX_SYNCING: usize = 8192;
-/// A report concerns at most this number of streams of its client. Each has 1,000 circuits.
+/// The most streams of one client that a report concerns. Each stream has up to 1,000 circuits.
 const MAX_STREAMS_OF_CLIENT: usize = 32;
 
 /// The hash of an `instance`.
@@ -27,7 +28,8 @@ impl ClientId {
         Self::of_instance(instance).unwrap_or_else(|| Self(rand::random()))
     }
 
-    /// Without an `instance`, the session stands for the client. `None`: it has neither.
+    /// The client that sent a report. Without an `instance`, the session stands for the client.
+    /// `None`: the report has neither.
     pub(crate) fn of_report(instance: &str, batch: &ReportBatch) -> Option<Self> {
         let of_session = || Some(Self(xxh3_64(&batch.session?.id.to_be_bytes())));
         Self::of_instance(instance).or_else(of_session)
@@ -38,24 +40,24 @@ impl ClientId {
     }
 }
 
-/// The numbers from which the pace follows.
+/// The numbers of streams and clients from which the pace follows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Crowd {
-    /// Also those without circuits.
+    /// The number of streams, including streams without circuits.
     pub(crate) streams: usize,
-    /// The circuits of all streams together.
+    /// The number of circuits of all streams together.
     pub(crate) watched: usize,
-    /// Clients that watch a circuit.
+    /// The number of clients that watch a circuit.
     pub(crate) watching: usize,
-    /// Other clients that report regularly.
+    /// The number of clients that report regularly, and watch no circuit.
     pub(crate) syncing: usize,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
-    /// The streams with circuits, the newest at the end.
+    /// Each client's streams that have circuits, the newest at the end.
     watching: HashMap<ClientId, Vec<StreamId>>,
-    /// The other clients, with the time of their last report.
+    /// The clients that watch no circuit, with the time of their last report.
     syncing: HashMap<ClientId, Instant>,
 }
 

@@ -14,24 +14,27 @@ use crate::feeds::StreamId;
 use crate::view::View;
 use crate::watcher::{Deliver, Watcher};
 
-/// More streams are a large fleet, whoever has opened them.
+/// The most streams of a circuit with a small fleet. More streams are a large fleet, whoever has
+/// opened them.
 const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
 
 #[derive(Debug, Default)]
 pub(crate) struct Feed {
-    /// With the index of the circuit in each stream.
+    /// The streams that watch the circuit, with the index of the circuit in each stream.
     pub(crate) streams: HashMap<StreamId, usize>,
-    /// Whether so many clients use the circuit that only some of their calls are picked.
+    /// Whether the circuit has a large fleet, so that only some of its calls are picked.
     pub(crate) is_large: bool,
     /// The revision of the last change.
     pub(crate) changed_at: u64,
     /// The last `reporter_suspect` event below feature level 8.
     pub(crate) suspicion: Option<Arc<Event>>,
-    /// The last view, until it may have changed.
+    /// The last view of the circuit, which streams share. `None` once the view may have changed.
     pub(crate) view: Option<Arc<View>>,
-    /// Of the last view.
+    /// Whether the circuit has rates in a window of calls, as of the last view.
     pub(crate) has_call_window: bool,
+    /// Whether the circuit is adaptive, as of the last view.
     pub(crate) is_adaptive: bool,
+    /// Whether the policy and the fleet let the circuit be calm, as of the last view.
     pub(crate) can_be_calm: bool,
     /// The circuit is not [calm](crate::calm) before this time.
     pub(crate) picks_until: Option<Instant>,
@@ -92,8 +95,9 @@ impl Feed {
         }
     }
 
-    /// Marks the streams of suspended clients, and those that can belong to one. In a large fleet,
-    /// the latter can be thousands, and a suspended client has its view from its report.
+    /// Marks the streams of suspended clients, and the streams whose client has no known session.
+    /// In a large fleet, the latter can be thousands, so they wait for their heartbeat. A suspended
+    /// client gets its view in the response to its report.
     pub(crate) fn mark_suspended(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,
@@ -135,7 +139,8 @@ impl Feed {
         }
     }
 
-    /// `has_fleet_rules`: whether the replicated state has the suspended clients.
+    /// Adds to `news` what an event means for the streams of the circuit. `has_fleet_rules`:
+    /// whether the replicated state has the suspended clients.
     pub(crate) fn on_event(&mut self, event: &Event, epoch: u32, has_fleet_rules: bool, news: &mut News) {
         let had_run = self.without_run != Some(epoch);
         self.without_run = (event.failure_count == 0).then_some(epoch);
@@ -164,7 +169,8 @@ impl Feed {
     }
 }
 
-/// Whether these are more clients than a small fleet. A client can occur several times.
+/// Whether `clients` has more distinct clients than a small fleet. A client can occur several
+/// times.
 pub(crate) fn are_many(mut clients: impl Iterator<Item = ClientId>) -> bool {
     let mut distinct = Vec::new();
     clients.any(|client| {

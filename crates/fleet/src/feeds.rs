@@ -28,23 +28,26 @@ use crate::view::{self, Context, Known, View, Wanted};
 use crate::watcher::{Deliver, Marks, Watched, Watcher};
 use crate::{LocalState, call_window, sampling};
 
-/// Events that are read at once. The state is locked while they are read.
+/// The most events that are read at once. The state is locked while they are read.
 const EVENT_PAGE: usize = 256;
-/// Circuits that are examined for one message.
+/// The most circuits that are examined for one message.
 const VIEW_PAGE: usize = 16;
-/// A message gets no further view when it has this size. A stream keeps the buffers of its largest.
+/// The size in bytes from which a message gets no further view. A stream keeps the buffers of its
+/// largest message.
 const VIEW_PAGE_BYTES: usize = 3 * 1024;
-/// Streams share a view for this long. Its countdowns are off by as much.
+/// How long streams share a view. The countdowns in a shared view are off by up to this time.
 const VIEW_LIFETIME: Duration = Duration::from_millis(10);
-/// The views that are kept for sharing in one tick.
+/// The most views that are kept for sharing in one tick.
 const MAX_SHARED_VIEWS: usize = 1024;
-/// After a change of all policies, the streams of so many circuits are woken at a time.
+/// After a change of all policies, streams are woken in steps. One step wakes streams with about
+/// `REFRESH_PAGE` circuits together.
 const REFRESH_PAGE: usize = 2000;
 /// The shortest time for which a window of calls counts as strained.
 const STRAIN_TIME: Duration = Duration::from_secs(2);
-/// The memory of a circuit of a stream: its entries in the stream, in its feed and in the monitor.
+/// The memory of one circuit of a stream, in bytes: its entries in the stream, in its feed and in
+/// the monitor.
 const WATCHED_BYTES: usize = 100;
-/// The memory of a feed, without the text of its name.
+/// The memory of a feed without the text of its name, in bytes.
 const FEED_BYTES: usize = 400;
 
 pub(crate) type StreamId = u64;
@@ -55,12 +58,12 @@ pub(crate) type FeedMap = HashMap<Arc<CircuitName>, Feed>;
 pub(crate) struct Feeds {
     circuits: FeedMap,
     streams: HashMap<StreamId, Watcher>,
-    /// The circuits of all `streams` together.
+    /// The number of circuits of all `streams` together.
     watched: usize,
     clients: Clients,
     shares: Shares,
     calm: Calm,
-    /// For `circuits`, and for the circuits of `streams`.
+    /// The memory that is reserved for `circuits`, and for the circuits of `streams`.
     memory: Reservation,
     /// The circuits of large fleets that wait for a picked success before they open, and whether
     /// their shares are raised for that.
@@ -69,13 +72,16 @@ pub(crate) struct Feeds {
     strained: HashMap<CircuitName, Instant>,
     /// The circuits that shed calls, with what their streams were told.
     shedding: HashMap<CircuitName, Admitted>,
-    /// When the views of those get their next lease. See [`SHEDDING_LEASE_MS`].
+    /// When the views of the circuits that shed calls get their next lease. See
+    /// [`SHEDDING_LEASE_MS`].
     renews_at: Instant,
-    /// The streams and indexes whose views have a suspension. It ends without an event.
+    /// The streams and circuit indexes whose views have a suspension. A suspension ends without an
+    /// event.
     suspended: HashSet<(StreamId, usize)>,
     /// The circuits whose feeds have got a view since the last tick.
     with_view: HashSet<Arc<CircuitName>>,
-    /// Counts the changes of all circuits. A stream marks its own circuits when it sees another.
+    /// Counts the changes that concern all circuits. A stream whose own epoch differs marks all its
+    /// circuits.
     epoch: u32,
     /// The streams that are not woken for the last epoch yet.
     unrefreshed: Vec<StreamId>,
@@ -216,7 +222,7 @@ impl Feeds {
         self.clients.crowd(self.streams.len(), self.watched)
     }
 
-    /// The limit for all shares during a flood of picks.
+    /// The limit for all sampling rates during a flood of picks.
     pub(crate) fn flood_share(&self) -> f64 {
         self.shares.flood_share
     }
@@ -322,8 +328,8 @@ impl Feeds {
             && watched.all(|watched| watched.known.only_picks)
     }
 
-    /// Wakes streams that have not seen the last epoch, until they have so many circuits together.
-    /// If all were woken at once, reports would wait behind them.
+    /// Wakes streams that have not seen the last epoch, until the woken streams have `circuits`
+    /// circuits together. If all streams were woken at once, reports would wait behind them.
     fn refresh(&mut self, mut circuits: usize) {
         while circuits > 0
             && let Some(id) = self.unrefreshed.pop()
@@ -360,7 +366,8 @@ impl Feeds {
     }
 
     /// Raises the shares of the circuits that have waited for a picked success for too long, and
-    /// lowers them afterwards. Wakes the next streams after a change of all policies, or a calm.
+    /// lowers them afterwards. Wakes the next streams after a change of all policies, or after the
+    /// end of a calm.
     pub(crate) fn fast_tick(&mut self, replica: &impl LocalState) {
         self.refresh(REFRESH_PAGE);
         self.calm.fast_tick(&mut self.circuits, &mut self.streams);
@@ -376,7 +383,7 @@ impl Feeds {
         });
     }
 
-    /// Tells all streams of a change at once.
+    /// Sets whether this node has a quorum, and tells all streams of a change at once.
     pub(crate) fn set_quorum(&mut self, has_quorum: bool) {
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum {
             self.streams
@@ -385,7 +392,7 @@ impl Feeds {
         }
     }
 
-    /// Takes the next marks of a stream. Without a quorum they stay.
+    /// Takes the next marks of a stream, and returns their views. Without a quorum, the marks stay.
     pub(crate) fn take_changes(
         &mut self,
         id: StreamId,
@@ -456,7 +463,8 @@ impl Feeds {
     }
 
     /// Adds a report to the rates, counts its client, and sets `calls_per_pick` for adaptive
-    /// circuits, unless the client has stated it. `max_share`: that of the response.
+    /// circuits, unless the client has stated that value. `max_share`: the limit for all shares
+    /// that the response to the report has.
     pub(crate) fn count_calls(
         &mut self,
         replica: &impl LocalState,
@@ -474,7 +482,8 @@ impl Feeds {
         for item in &mut batch.items {
             let name = &item.name;
             let mut feed = self.circuits.get_mut(name);
-            // Before the commit: in an outage, each millisecond costs calls.
+            // A failure ends the calm before the commit: in an outage, each millisecond costs
+            // calls.
             if let Some(feed) = feed.as_mut().filter(|_| item.summary.failures > 0) {
                 self.calm.on_trouble(name, feed, &mut self.streams, now);
             }
@@ -511,7 +520,8 @@ impl Feeds {
                     _ if is_calm || admitted.is_some_and(|admitted| admitted < 1.0) => {
                         self.shares.wanted_calls(item, now)
                     }
-                    // Its failure brings the calls of a long time.
+                    // The client had the view of a calm circuit, so its failure brings the calls of
+                    // a long time.
                     _ if was_told_calm => 0.0,
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
@@ -605,7 +615,8 @@ impl Feeds {
         }
     }
 
-    /// A client without a stream always picks: nobody can ask it for its next success.
+    /// The context of a view for a client without a stream. Such a client always picks: nobody can
+    /// ask it for its next success.
     pub(crate) fn context_without_stream(&self, replica: &impl LocalState, name: &CircuitName) -> Context {
         let sampling = self.shares.sampling(name);
         Context {
@@ -620,12 +631,12 @@ impl Feeds {
     }
 }
 
-/// Whether a view that was built for another stream is good for this one.
+/// Whether a view that was built for another stream is good for the stream that has `known`.
 fn can_share(view: &View, known: &Known, now: Instant) -> bool {
     (known.has(view) && !view.has_suspended_clients) || now < view.built_at + VIEW_LIFETIME
 }
 
-/// Notes that a feed keeps its view. False: too many do.
+/// Notes that a feed keeps its view for sharing. Returns false if too many other feeds keep theirs.
 fn keep_view(with_view: &mut HashSet<Arc<CircuitName>>, name: &Arc<CircuitName>) -> bool {
     if with_view.len() >= MAX_SHARED_VIEWS {
         return with_view.contains(name);
@@ -634,7 +645,7 @@ fn keep_view(with_view: &mut HashSet<Arc<CircuitName>>, name: &Arc<CircuitName>)
     true
 }
 
-/// The share or the clients without a stream of a watched circuit have changed.
+/// Updates a feed after a change of its circuit's share, or of its clients without a stream.
 fn on_new_load(
     feed: &mut Feed,
     name: &CircuitName,

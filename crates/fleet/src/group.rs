@@ -3,7 +3,7 @@
 //! A report that cannot wait takes the delayed ones along, and follows them. If picked failures
 //! overtook picked successes, they would look consecutive.
 //!
-//! Successes change a decision only next to a failure. So *quiet* reports, those of a healthy
+//! Successes change a decision only next to a failure. So *quiet* reports, the reports of a healthy
 //! fleet, stay for as long as further ones keep coming: their senders would bring a failure just as
 //! soon. When any node has counted a failure, [`Group::hurry`] ends that extra time.
 
@@ -16,11 +16,12 @@ use brama_core::command::{ReportBatch, ReportItem};
 
 use crate::pace::MAX_DELAY;
 
-/// Delayed reports of this size are proposed.
+/// The size of a group, in bytes, from which its reports are proposed at once.
 const MAX_GROUP_BYTES: usize = 128 * 1024;
 /// The longest delay of a quiet report. Its client sends nothing else meanwhile.
 pub(crate) const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
-/// So many reports get no extra time. In an outage, their answers would delay the opening.
+/// The number of reports from which a group gets no extra time. In an outage, the answers to its
+/// reports would delay the opening.
 const MAX_QUIET_REPORTS: usize = 20;
 
 /// What a request says about its batch.
@@ -38,11 +39,11 @@ pub struct BatchOptions {
 /// What a report can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// Totals and rates. An overloaded node refuses it first.
+    /// The report changes totals and rates. An overloaded node refuses such reports first.
     Regular,
-    /// It can end a run of failures.
+    /// The report has picked successes, which can end a run of failures.
     Picked,
-    /// It can cause a transition, or a caller waits.
+    /// The report can cause a transition, or a caller waits for it.
     Urgent,
 }
 
@@ -64,15 +65,15 @@ impl Priority {
 
 /// A batch that the node has counted.
 pub struct Report {
-    /// As it goes into the log.
+    /// The batch, as it goes into the log.
     pub batch: ReportBatch,
-    /// What its request says.
+    /// What the request says about the batch.
     pub options: BatchOptions,
-    /// What it can change.
+    /// What the report can change.
     pub priority: Priority,
-    /// How long it waits for others, unless it is urgent.
+    /// How long the report waits for others, unless it is urgent.
     pub delay: Duration,
-    /// Whether it can wait for longer: it is the report of a healthy fleet.
+    /// Whether the report comes from a healthy fleet, and so can wait for longer than `delay`.
     pub is_quiet: bool,
 }
 
@@ -82,7 +83,7 @@ pub struct Queued<C> {
     pub report: Report,
     /// Who gets the answer.
     pub caller: C,
-    /// When it arrived, plus the time for which it was delayed on purpose.
+    /// When the report arrived, plus the time for which it was delayed on purpose.
     pub due_at: Instant,
 }
 
@@ -92,14 +93,15 @@ pub struct Group<C> {
     bytes: usize,
     /// When the group is proposed, unless its reports are quiet.
     due_at: Instant,
-    /// The latest time for that. It is `due_at` or earlier once the group has to hurry.
+    /// The latest time at which the group is proposed. Once the group has to hurry, this is
+    /// `due_at` or earlier.
     latest_at: Instant,
-    /// When it is proposed if nothing else happens.
+    /// When the group is proposed if nothing else happens.
     pub proposes_at: Instant,
 }
 
 impl<C> Group<C> {
-    /// `delay`: that of its first report.
+    /// An empty group. `delay`: the delay of its first report.
     pub fn new(delay: Duration, now: Instant) -> Self {
         Self {
             reports: Vec::new(),
@@ -134,7 +136,8 @@ impl<C> Group<C> {
         }
     }
 
-    /// A node that is too busy to propose in time does not delay reports on purpose.
+    /// Returns the reports, with the delay that each got on purpose added to its `due_at`. The time
+    /// after `proposes_at` does not count: the node was then too busy to propose.
     pub fn into_reports(mut self, now: Instant) -> Vec<Queued<C>> {
         let held_until = self.proposes_at.min(now);
         for queued in &mut self.reports {

@@ -29,7 +29,7 @@ pub trait LocalState {
 /// The pace, the shares and the views of the deciding clients of one node.
 pub struct FleetLogic<S> {
     pub(crate) replica: S,
-    /// Locked before `pace` and the state machine.
+    /// The watched circuits and their streams. Locked before `pace` and the state machine.
     pub(crate) feeds: Mutex<Feeds>,
     pub(crate) pace: Mutex<Pace>,
     pub(crate) memory: MemoryLimit,
@@ -65,7 +65,7 @@ impl<S: LocalState> FleetLogic<S> {
         feeds.set_quorum(true);
     }
 
-    /// Adapts the shares. It is due after each [`TICK`](crate::TICK).
+    /// Adapts the shares. Call this method after each [`TICK`](crate::TICK).
     pub fn tick(&self, has_quorum: bool, now: Instant) {
         let (keep, is_slow) = {
             let pace = self.pace.lock();
@@ -79,7 +79,8 @@ impl<S: LocalState> FleetLogic<S> {
         self.feeds.lock().needs_fast_tick()
     }
 
-    /// The work that cannot wait for a tick. It is due after each [`FAST_TICK`](crate::FAST_TICK).
+    /// Does the work that cannot wait for a tick. Call this method after each
+    /// [`FAST_TICK`](crate::FAST_TICK).
     pub fn fast_tick(&self) {
         self.feeds.lock().fast_tick(&self.replica);
     }
@@ -134,13 +135,14 @@ impl<S: LocalState> FleetLogic<S> {
         }
     }
 
-    /// A report has its answer. `took`: its time without the delay that it got on purpose.
+    /// Counts the latency of an answered report. `took`: the time of the report, without the delay
+    /// that it got on purpose.
     pub fn on_answer(&self, took: Duration) {
         self.pace.lock().count_latency(took);
     }
 
-    /// The view of a circuit for a client without a stream. `None`: the client has it.
-    /// `sessions`: those of the client, as far as this node knows them.
+    /// The view of a circuit for a client without a stream. `None`: the client has the view
+    /// already. `sessions`: the sessions of the client, as far as this node knows them.
     pub fn view(
         &self,
         wanted: &mut Wanted,
@@ -163,8 +165,9 @@ impl<S: LocalState> FleetLogic<S> {
         self.pace.lock().message(now)
     }
 
-    /// Refuses a permit by the local state, and returns its revision too. A large fleet waits for
-    /// one probe, and a sick client for its turn: neither needs the leader or the log.
+    /// Refuses a permit by the local state, and also returns the revision of that state. A large
+    /// fleet waits for one probe, and a sick client for its turn: neither needs the leader or the
+    /// log.
     pub fn refusal(
         &self,
         name: &CircuitName,

@@ -1,7 +1,7 @@
 //! Limits the memory of all streams of views together: `limits.max_watch_bytes`.
 //!
-//! It counts what grows with the request of a stream, or with its views. What each stream needs
-//! anyway is limited by the number of subscribers.
+//! The limit counts the memory that grows with the request of a stream, or with its views. The
+//! memory that each stream needs anyway is limited by the number of subscribers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,18 +13,18 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
      (limits.max_watch_bytes): try another node, or watch fewer circuits"
 )]
 pub struct MemoryFull {
-    /// In bytes.
+    /// The value of `limits.max_watch_bytes`, in bytes.
     pub limit: u64,
 }
 
-/// The bytes that streams may use, and those that they use. Cheap to clone.
+/// The bytes that streams may use, and the bytes that they use. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct MemoryLimit {
     limit: u64,
     used: Arc<AtomicU64>,
 }
 
-/// Bytes that count as used until this is dropped.
+/// Bytes that count as used until the reservation is dropped.
 #[derive(Debug)]
 pub struct Reservation {
     memory: MemoryLimit,
@@ -59,7 +59,7 @@ impl MemoryLimit {
 }
 
 impl Reservation {
-    /// Adds bytes. After an error it has as many as before.
+    /// Adds `bytes` to the reservation. An error leaves the reservation unchanged.
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), MemoryFull> {
         let MemoryLimit { limit, used } = &self.memory;
         let add = |used: u64| used.checked_add(bytes as u64).filter(|sum| sum <= limit);
@@ -69,7 +69,7 @@ impl Reservation {
         Ok(())
     }
 
-    /// Adds bytes until it has at least these.
+    /// Grows the reservation to at least `bytes`.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), MemoryFull> {
         match bytes.saturating_sub(self.bytes) {
             0 => Ok(()),

@@ -12,61 +12,73 @@ use crate::clients::Crowd;
 use crate::group::MAX_QUIET_DELAY;
 use crate::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
 
-/// What a node wants to handle in a second, and the longest interval that it asks for to stay
-/// within that. With more clients, the cost grows in proportion to them.
+/// A limit for one kind of load, which a node keeps by asking its clients for longer intervals.
 struct Budget {
+    /// The messages or circuits a second that a node wants to handle.
     per_second: usize,
+    /// The longest interval that a node asks for, in milliseconds. Once the interval is that long,
+    /// the load grows in proportion to the clients.
     max_ms: usize,
 }
 
+/// The budget for regular reports.
 const REGULAR_REPORTS: Budget = Budget {
     per_second: 25,
     max_ms: 20_000,
 };
-/// Of clients with a stream, while the node has calm circuits. A failure then waits for no report.
+/// The budget for the regular reports of clients with a stream, while the node has calm circuits. A
+/// failure then waits for no report.
 const CALM_REPORTS: Budget = Budget {
     per_second: 12,
     ..REGULAR_REPORTS
 };
+/// The budget for the heartbeats of streams.
 const HEARTBEATS: Budget = Budget {
     per_second: 100,
     max_ms: 5000,
 };
+/// The budget for reconnections of streams.
 const RECONNECTS: Budget = Budget {
     per_second: 1000,
     max_ms: 1600,
 };
+/// The budget for requests for permits.
 const PERMIT_REQUESTS: Budget = Budget {
     per_second: 200,
     max_ms: 5000,
 };
-/// A client adds circuits by replacing its stream, and names all of them again. This budget counts
-/// those circuits. With its longest time, a client still obeys an opening within 5 s.
+/// The budget for the circuits of replaced streams. A client adds circuits by replacing its stream,
+/// and names all its circuits again. With the longest interval, a client still obeys an opening
+/// within 5 s.
 const REPLACED_CIRCUITS: Budget = Budget {
     per_second: 2000,
     max_ms: 3500,
 };
-/// Streams with up to this many circuits on average are cheap to replace.
+/// The most circuits that streams have on average while they are cheap to replace.
 const FEW_CIRCUITS: usize = 16;
+/// The shortest pause of a client that got no permit, in milliseconds.
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
-/// So many clients learn at once that their node has no quorum.
+/// The most clients of a node that learn at once that the node has no quorum.
 const CLIENTS_WITHOUT_GRACE: usize = 100;
-/// Each further client delays that by this time, up to a time that is longer than an election.
+/// How much each client beyond `CLIENTS_WITHOUT_GRACE` delays the news of a lost quorum.
 const GRACE_PER_CLIENT: Duration = Duration::from_millis(10);
+/// The longest delay of the news of a lost quorum. The delay is longer than an election.
 const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
-/// For heartbeats and reconnections, so many streams count as at least one client.
+/// The number of streams that count as at least one client, for heartbeats and reconnections.
 const STREAMS_OF_CLIENT: usize = 8;
-/// A client without a stream counts for this long after its next regular report was due.
+/// How long a client without a stream still counts after its next regular report was due.
 const SYNCING_TIME: Duration = Duration::from_secs(5);
-/// With fewer reports a second, each is proposed at once.
+/// The reports a second from which a node delays reports, so that they share a log entry.
 const MIN_DELAYED_RATE: f64 = 40.0;
-/// A report is delayed this long for each client and each report a second, up to [`MAX_DELAY`].
+/// The delay of a report for each client and for each report a second, up to [`MAX_DELAY`].
 const DELAY_STEP: Duration = Duration::from_micros(200);
+/// The longest delay of a report that is not quiet.
 pub(crate) const MAX_DELAY: Duration = Duration::from_millis(100);
-/// If reports take longer, the interval of regular ones grows in proportion.
+/// The latency of reports above which the interval of regular reports grows in proportion.
 const SLOW_REPORT: Duration = Duration::from_millis(200);
+/// The largest factor by which slow reports lengthen the interval of regular reports.
 const MAX_SLOWDOWN: f64 = 4.0;
-/// After a flood of picks, `max_share` applies for this long.
+/// How long `max_share` applies after a flood of picks.
 const FLOOD_TIME: Duration = Duration::from_secs(4);
 
 /// The clients and the load of this node.
@@ -77,11 +89,12 @@ pub(crate) struct Pace {
     pub(crate) flood_share: f64,
     /// Whether any circuit is [calm](crate::calm).
     pub(crate) has_calm: bool,
-    /// The reports that can wait, and those of them with picked calls.
+    /// The moving average of the reports a second that can wait.
     reports: Rate,
+    /// The moving average of the reports a second that can wait and have picked calls.
     picks: Rate,
     flood_until: Instant,
-    /// A moving average of the time that reports take.
+    /// An exponential moving average of the time that reports take.
     latency: Duration,
 }
 
@@ -99,7 +112,8 @@ impl Pace {
         }
     }
 
-    /// Counts a report that can wait, and returns for how long. `is_quiet`: nothing waits for it.
+    /// Counts a report that can wait, and returns its delay. `is_quiet`: nothing waits for the
+    /// report.
     pub(crate) fn count_report(&mut self, batch: &ReportBatch, is_quiet: bool, now: Instant) -> Duration {
         self.reports.add(1.0, now);
         if batch.items.iter().any(sampling::has_picks) {
@@ -108,9 +122,12 @@ impl Pace {
                 self.flood_until = now + FLOOD_TIME;
             }
         } else if is_quiet && self.has_calm {
-            // Without picks, these are too few for a delay below, and each would need a log entry.
+            // Without picks, reports are too few for the delay below, and each would need a log
+            // entry.
             return MAX_QUIET_DELAY;
         }
+        // `delay = min(DELAY_STEP * (reports a second + clients), MAX_DELAY)`: the busier the node
+        // is, the more reports share a log entry.
         match self.reports.at(now) {
             rate if rate < MIN_DELAYED_RATE => Duration::ZERO,
             rate => DELAY_STEP.mul_f64(rate + self.reporters() as f64).min(MAX_DELAY),
@@ -118,15 +135,17 @@ impl Pace {
     }
 
     pub(crate) fn count_latency(&mut self, took: Duration) {
+        // `latency += (took - latency) / 64`, so that one slow report changes little.
         self.latency = (self.latency * 63 + took) / 64;
     }
 
-    /// Whether reports arrive, and take long.
+    /// Whether reports arrive, and their latency is above `MAX_SLOWDOWN * SLOW_REPORT`.
     pub(crate) fn is_slow(&self, now: Instant) -> bool {
         self.latency > SLOW_REPORT.mul_f64(MAX_SLOWDOWN) && self.reports.at(now) >= 1.0
     }
 
-    /// The pace of a stream. `heartbeat_ms`: what its client wants.
+    /// The pace of a stream. `heartbeat_ms`: the shortest interval of heartbeats that its client
+    /// wants.
     pub(crate) fn of_stream(&self, heartbeat_ms: u32, now: Instant) -> v1::Pace {
         let mut pace = self.message(now);
         pace.heartbeat_ms = pace.heartbeat_ms.max(heartbeat_ms);
@@ -174,6 +193,8 @@ impl Pace {
     }
 
     fn report_ms(&self, budget: &Budget) -> u32 {
+        // `interval = max(interval, 1 s) * min(latency / SLOW_REPORT, MAX_SLOWDOWN)` while reports
+        // are slow, so that an overloaded node gets fewer. A small fleet is not slowed down.
         let slowdown = self.latency.div_duration_f64(SLOW_REPORT).min(MAX_SLOWDOWN);
         match budget.interval_ms(self.reporters()) {
             ms if slowdown > 1.0 && ms > 0 => (f64::from(ms.max(1000)) * slowdown) as u32,
@@ -193,11 +214,12 @@ impl Pace {
 }
 
 impl Budget {
-    /// 0 for a small fleet.
+    /// The interval that keeps `clients` within the budget, in milliseconds. 0 for a small fleet.
     fn interval_ms(&self, clients: usize) -> u32 {
         if clients <= SMALL_FLEET {
             return 0;
         }
+        // `interval = clients / per_second` seconds, because each client counts once an interval.
         (clients * 1000 / self.per_second).min(self.max_ms) as u32
     }
 }

@@ -1,4 +1,5 @@
-//! The shares of the circuits whose calls are picked, and the rates from which they follow.
+//! The shares (sampling rates) of the circuits whose calls are picked, and the rates of calls from
+//! which the shares follow.
 //!
 //! Calls are picked in large fleets, for adaptive circuits, and by all clients without a stream.
 //! Each circuit has a share of its own. Quiet and busy circuits have separate budgets, so a busy
@@ -17,13 +18,14 @@ use crate::clients::ClientId;
 use crate::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
 use crate::{SMALL_FLEET, TICK};
 
-/// The time constant of the rate of calls.
+/// The time constant of the moving average of a circuit's calls a second.
 const MEMORY: Duration = Duration::from_millis(1500);
-/// A circuit with fewer calls a second is forgotten.
+/// The calls a second below which a circuit is forgotten, unless it has clients without a stream.
 const MIN_RATE: f64 = 0.01;
-/// With fewer calls a second, the picks of a circuit cost next to nothing.
+/// The calls a second below which the picks of a circuit cost next to nothing.
 const IN_USE_RATE: f64 = 1.0;
-/// After so many reports with picks in one tick, the share falls without waiting for the tick.
+/// The number of a circuit's reports with picks in one tick from which its share can fall without
+/// waiting for the tick.
 const FLOOD_REPORTS: u32 = 32;
 
 /// All circuits with recent picks. They are registered, which limits their number.
@@ -32,7 +34,8 @@ pub(crate) struct Shares {
     circuits: HashMap<CircuitName, Load>,
     /// The most picks a second of a busy circuit.
     busy_limit: f64,
-    /// The limit for all shares during a flood of picks. Below 1 only with very many circuits.
+    /// The limit for all sampling rates during a flood of picks. Below 1 only with very many
+    /// circuits.
     pub(crate) flood_share: f64,
 }
 
@@ -42,9 +45,10 @@ struct Load {
     calls: Rate,
     since: Instant,
     sampling: Sampling,
-    /// The streams that watched the circuit at its last report.
+    /// The number of streams that watched the circuit at its last report.
     streams: usize,
-    /// Clients without a stream, with their last reports. At most enough for a large fleet.
+    /// Clients without a stream, with the time of their last report. The list has at most
+    /// `SMALL_FLEET + 1` clients, which is enough to recognize a large fleet.
     syncing: Vec<(ClientId, Instant)>,
     calls_in_tick: f64,
     picks_in_tick: u32,
@@ -52,23 +56,25 @@ struct Load {
 
 /// One item of a report.
 pub(crate) struct Reported {
-    /// The calls that it stands for.
+    /// The number of calls that the item stands for.
     pub(crate) calls: f64,
     pub(crate) has_picks: bool,
-    /// The streams that watch its circuit.
+    /// The number of streams that watch the item's circuit.
     pub(crate) streams: usize,
-    /// Its client, if that reports regularly and does not watch the circuit.
+    /// The client of the report, if it reports regularly and does not watch the circuit.
     pub(crate) syncing: Option<ClientId>,
 }
 
 impl Load {
-    /// `syncing`: the clients without a stream on this node.
+    /// The picks a second that the circuit wants. `syncing`: the number of clients without a stream
+    /// on this node.
     fn wanted_picks(&self, syncing: usize) -> f64 {
         let known = self.syncing.len();
         wanted_picks(self.streams + if known > SMALL_FLEET { syncing } else { known })
     }
 
-    /// Returns whether the client is new.
+    /// Notes the report of a client without a stream. Returns whether the list of clients has
+    /// grown.
     fn on_client(&mut self, client: ClientId, now: Instant) -> bool {
         if let Some((_, at)) = self.syncing.iter_mut().find(|(known, _)| *known == client) {
             *at = now;
@@ -108,14 +114,14 @@ impl Shares {
         used.map(|(name, _)| name)
     }
 
-    /// The calls that the client of an item wanted to make. They count while a circuit is calm or
-    /// sheds calls, so that its share of picks is right afterwards. An item with the calls of a
-    /// long time does little.
+    /// The calls that the client of an item wanted to make, including rejected ones. These calls
+    /// count while a circuit is calm or sheds calls, so that its sampling rate is right afterwards.
     pub(crate) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
         let rate = self
             .circuits
             .get(&item.name)
             .map_or(0.0, |load| load.calls.at(now));
+        // `calls <= 2 * rate + 100`, so that an item with the calls of a long time does little.
         (item.summary.calls().saturating_add(item.summary.rejected) as f64).min(2.0 * rate + 100.0)
     }
 
@@ -155,7 +161,8 @@ impl Shares {
     }
 
     /// Adapts the shares to the rates of calls. Returns the circuits whose shares or clients have
-    /// changed. `syncing`: the clients without a stream, each of which counts for `keep`.
+    /// changed. `syncing`: the number of clients without a stream. `keep`: how long such a client
+    /// counts after a report.
     ///
     /// `is_stalled`: clients wait for answers, and report fewer calls than they make. Higher shares
     /// would flood this node when it recovers.

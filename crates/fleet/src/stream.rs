@@ -30,9 +30,11 @@ pub struct Stream {
     id: StreamId,
     options: StreamOptions,
     heartbeat_at: Instant,
-    /// What the last message said.
+    /// Whether the last message said that the node has a quorum.
     has_quorum: bool,
+    /// Whether the last message said that more views follow.
     more: bool,
+    /// The revision that all views of the client include.
     revision: u64,
 }
 
@@ -73,7 +75,7 @@ impl<S: LocalState> FleetLogic<S> {
     /// The next message of a stream, without a header.
     ///
     /// # Errors
-    /// It has none. Ask again at this time, or when the stream is woken.
+    /// The stream has no message yet. Ask again at the returned time, or when the stream is woken.
     pub fn next_message(
         &self,
         stream: &mut Stream,
@@ -108,9 +110,11 @@ impl<S: LocalState> FleetLogic<S> {
         })
     }
 
-    /// A time after 80 to 100 % of the interval. It has jitter, because a transition makes all
-    /// streams send at once. Streams share their times, so that the node wakes less often.
+    /// The time of the next heartbeat, after 80 to 100 % of `interval`. The time has jitter,
+    /// because a transition makes all streams send at once.
     fn next_heartbeat(&self, interval: Duration, random: &mut impl Rng, now: Instant) -> Instant {
+        // `time = now + interval * random(0.9..1.0)`, rounded down to a multiple of `step` since
+        // the start. So streams share their times, and the node wakes less often.
         let latest = now + interval.mul_f64(random.random_range(0.9..1.0));
         let step = (interval / 10).min(TICK).as_nanos().max(1);
         latest - Duration::from_nanos(((latest - self.started_at).as_nanos() % step) as u64)

@@ -24,7 +24,7 @@ pub(crate) struct Context {
     pub(crate) is_calm: bool,
     /// Whether the circuit needs more picks for a moment.
     pub(crate) is_share_raised: bool,
-    /// Whether its window of calls was strained a moment ago. See [`call_window`].
+    /// Whether the circuit's window of calls was strained a moment ago. See [`call_window`].
     pub(crate) is_strained: bool,
     /// The last `reporter_suspect` event below feature level 8. From then on, the replicated state
     /// has the suspended clients.
@@ -45,12 +45,14 @@ pub(crate) struct View {
     pub(crate) has_suspended_clients: bool,
     /// The sessions of the clients that are exempt from the share of a stop.
     exempt: Vec<u128>,
-    /// Whether it has rates in a window of calls, and whether that is strained.
+    /// Whether the circuit has rates in a window of calls.
     pub(crate) has_call_window: bool,
+    /// Whether the circuit's window of calls is strained.
     pub(crate) is_strained: bool,
     pub(crate) is_adaptive: bool,
-    /// Whether its policy and its fleet let it be calm, and whether it is.
+    /// Whether the policy and the fleet let the circuit be calm.
     pub(crate) can_be_calm: bool,
+    /// Whether the circuit is calm.
     is_calm: bool,
     /// See [`Known::only_picks`].
     only_picks: bool,
@@ -69,18 +71,19 @@ pub struct Wanted {
 /// What a client has of a circuit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Known {
-    /// `None`: it has no view, or none of a node.
+    /// The tag of the client's view. `None`: the client has no view, or none from a node.
     tag: Option<NonZeroU64>,
-    /// `u64::MAX`: it never had the circuit.
+    /// The last revision at which the client is known to have had the circuit. `u64::MAX`: the
+    /// client never had the circuit.
     seen: u64,
     /// The `share` and the `failure_factor` of the client.
     picks: Option<(f32, f32)>,
-    /// Whether its view has a suspension from the replicated state.
+    /// Whether the client's view has a suspension from the replicated state.
     pub(crate) has_suspension: bool,
-    /// Whether its view admits all calls or none, and asks for early reports only of picked calls,
-    /// or of the failure that ends the calm.
+    /// Whether the client's view admits all calls or none, and asks for early reports only of
+    /// picked calls, or of the failure that ends the calm.
     pub(crate) only_picks: bool,
-    /// Whether its view is that of a calm circuit.
+    /// Whether the client has the view of a calm circuit.
     pub(crate) is_calm: bool,
 }
 
@@ -90,7 +93,7 @@ fn parse_tag(tag: &str) -> Option<NonZeroU64> {
 }
 
 impl Wanted {
-    /// `tag` and `seen`: those of the request.
+    /// A circuit that a request names, with the `tag` and `seen` that the request has for it.
     pub fn new(name: CircuitName, tag: &str, seen: u64) -> Self {
         Self {
             name,
@@ -106,14 +109,15 @@ impl Wanted {
         }
     }
 
-    /// Whether the client had the circuit before somebody unregistered it at this revision.
+    /// Whether the client had the circuit before somebody unregistered it at the revision `at`.
     pub fn was_unregistered(&self, at: Option<u64>) -> bool {
         self.known.was_unregistered(at)
     }
 }
 
 impl Known {
-    /// For a stream that begins at this revision: its client learns of later unregistrations.
+    /// Sets `seen` for a stream that begins at `revision`, if its client never had the circuit. The
+    /// client then learns of later unregistrations.
     pub(crate) fn or_seen_at(self, revision: u64) -> Self {
         let seen = if self.seen == u64::MAX {
             revision
@@ -140,8 +144,8 @@ impl Known {
         self.tag.is_some() && self.tag == parse_tag(tag)
     }
 
-    /// The message for the client, unless it has the view. `sessions`: those of the client, as far
-    /// as this node knows them.
+    /// The message for the client, unless the client has the view already. `sessions`: the sessions
+    /// of the client, as far as this node knows them.
     pub(crate) fn take(
         &mut self,
         name: &CircuitName,

@@ -15,27 +15,27 @@ pub(crate) enum Deliver {
     WithHeartbeat,
 }
 
-/// A circuit of a stream. A node has millions of them, so it is small.
+/// A circuit of a stream. A node has millions of them, so the type is small.
 #[derive(Debug)]
 pub(crate) struct Watched {
-    /// Shared by all streams.
+    /// The name of the circuit, which all streams share.
     pub(crate) name: Arc<CircuitName>,
     pub(crate) known: Known,
 }
 
 #[derive(Debug)]
 pub(crate) struct Watcher {
-    /// A client has two streams while it replaces one.
+    /// The client of the stream. A client has two streams while it replaces one.
     pub(crate) client: ClientId,
     /// The last sessions of the client, as far as this node knows them. The newest is at the end.
     pub(crate) sessions: Vec<u128>,
     pub(crate) circuits: Box<[Watched]>,
     /// The circuits whose views may have changed.
     pub(crate) marks: Marks,
-    /// The changes of all circuits that the marks include.
+    /// The last epoch that the marks include. An epoch is a change that concerns all circuits.
     pub(crate) epoch: u32,
     pub(crate) has_defaults: bool,
-    /// What the client was told last.
+    /// The limit for all shares that the client was told last.
     pub(crate) max_share: f64,
     pub(crate) wake: Waker,
 }
@@ -62,7 +62,7 @@ impl Watcher {
 pub(crate) struct Marks(Box<[u64]>);
 
 impl Marks {
-    /// All indexes below `count`. No other can be inserted.
+    /// The set of all indexes below `count`. No other index can be inserted.
     pub(crate) fn all(count: usize) -> Self {
         let word = |first: usize| u64::MAX >> (64 - (count - first).min(64));
         Self((0..count).step_by(64).map(word).collect())

@@ -135,7 +135,7 @@ fn a_stream_is_told_of_another_limit_although_that_has_no_event() {
     }
 }
 
-/// Its stream can be on a node that has another share.
+/// The stream of a client can be on a node that has another share.
 #[test]
 fn a_pick_stands_for_the_share_that_its_client_states() {
     let (mut node, mut feeds) = (Node::with_adaptive_circuit(), feeds());

@@ -58,8 +58,8 @@ impl Wake for Signal {
 }
 
 impl Fleet {
-    /// Also returns the task that the fleet needs. It runs until `stop` is cancelled.
-    /// `max_watch_bytes`: the memory of all streams together.
+    /// Returns the fleet, and the task that the fleet needs. The task runs until `stop` is
+    /// cancelled. `max_watch_bytes`: the memory of all streams together.
     pub(crate) fn new(
         replica: Replica,
         control: Control,

@@ -15,29 +15,30 @@ use brama_raft::{Applied, ProposeError, Replica};
 use super::Signal;
 use brama_fleet::{Group, Priority, Queued, Report};
 
-/// Unanswered reports. A large one counts once more for each [`UNIT_BYTES`].
+/// The room for unanswered reports, in units. A report takes `1 + bytes / UNIT_BYTES` units.
 const CAPACITY: usize = 16 * 1024;
+/// The bytes of a report that take one further unit of `CAPACITY`.
 const UNIT_BYTES: usize = 4096;
-/// The part of the capacity that regular reports cannot use.
+/// The units of `CAPACITY` that regular reports cannot use.
 const RESERVED: usize = CAPACITY * 3 / 4;
-/// A report with less time is proposed alone, after the delayed ones: a group has its earliest
-/// deadline.
+/// The least time until its deadline that a report needs to join a group. A report with less time
+/// is proposed alone, after the delayed ones: a group has the earliest deadline of its reports.
 const MIN_TIME: Duration = Duration::from_secs(1);
 
 pub(crate) type Answer = Result<(Reply, Applied), ProposeError>;
 
-/// Gets the answer with `due_at`, and holds the room of its report.
+/// The channel for a report's answer and `due_at`, and the report's room in the queue.
 type Caller = (oneshot::Sender<(Answer, Instant)>, OwnedSemaphorePermit);
 
 pub(super) struct ReportQueue {
     sender: mpsc::Sender<Queued<Caller>>,
     room: Arc<Semaphore>,
-    /// Delays the quiet reports that are waiting no longer than others.
+    /// The signal to delay the waiting quiet reports no longer than others.
     pub(super) hurry: Arc<Signal>,
 }
 
 impl ReportQueue {
-    /// Also returns the task that proposes the reports.
+    /// Returns the queue, and the task that proposes its reports.
     pub(super) fn new(replica: Replica) -> (Self, impl Future<Output = ()>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
         let hurry = Arc::new(Signal::default());
@@ -51,8 +52,8 @@ impl ReportQueue {
         )
     }
 
-    /// Waits until the report is applied, at most until its deadline. Also returns how long that
-    /// took without its delay.
+    /// Waits until the report is applied, at most until its deadline. Also returns how long the
+    /// report took, without the delay that it got on purpose.
     pub(super) async fn propose(&self, report: Report) -> (Answer, Duration) {
         let answer = match self.enqueue(report) {
             Ok(answer) => answer.await.map_err(|_| ProposeError::Unknown {
@@ -112,7 +113,7 @@ async fn run<F: Future<Output = ()>>(
                 }
                 delayed.get_or_insert_with(|| Group::new(report.delay, now)).add(queued, now);
             }
-            // After the queue, so that it also concerns the reports in there.
+            // This branch follows the queue's, so that it also concerns the queued reports.
             () = hurry.notified() => delayed.iter_mut().for_each(Group::hurry),
         }
         let now = Instant::now();
@@ -125,7 +126,8 @@ async fn run<F: Future<Output = ()>>(
     }
 }
 
-/// The leader checks the token of each report.
+/// Proposes a group of reports, and answers their callers. The leader checks the token of each
+/// report.
 async fn propose(replica: &Replica, group: Vec<Queued<Caller>>) {
     let Some(deadline) = group.iter().map(|queued| queued.report.options.deadline).min() else {
         return;

@@ -11,22 +11,23 @@ use brama_proto::v1;
 use super::{Fleet, Signal};
 use brama_fleet::{MemoryFull, Reservation, Stream, StreamOptions, Wanted};
 
-/// After so many bytes, a stream lets its connection take them. tonic would collect 32 KiB, and
-/// keep a buffer of twice that size.
+/// The bytes after which a stream yields, so that its connection takes them. tonic would collect 32
+/// KiB, and keep a buffer of twice that size.
 const FLUSH_BYTES: usize = 1024;
-/// A message up to this size fits into the buffers that each stream has.
+/// The size in bytes up to which a message fits into the buffers that each stream has.
 const ORDINARY_MESSAGE_BYTES: usize = 6 * 1024;
-/// The buffers for a larger one have about this many times its size, most of it for JSON.
+/// The approximate ratio of the buffers for a large message to the size of the message. Most of
+/// that memory is for JSON.
 const BUFFER_FACTOR: usize = 8;
 
-/// The client is forgotten when this is dropped.
+/// The stream of views of one client. The node forgets the stream when it is dropped.
 pub(crate) struct ViewStream {
     fleet: Arc<Fleet>,
     stream: Stream,
     wake: Arc<Signal>,
     /// The bytes since the last flush.
     unflushed: usize,
-    /// For the refused views, and for the buffers of large messages.
+    /// The memory that is reserved for the refused views, and for the buffers of large messages.
     memory: Reservation,
 }
 
