@@ -33,7 +33,7 @@ type findings struct {
 	text, typeName string
 	// It takes the place of text.
 	frozen *frozenError
-	// Those of a Failure.
+	// The class and the retry time of a Failure.
 	class      string
 	retryAfter time.Duration
 	// status is that of a method, and is a class. response can also be that of a field.

@@ -20,7 +20,8 @@ type gate struct {
 	name   name
 	// Set while calls need neither a decision nor timing. Then admission takes no lock.
 	fast atomic.Pointer[grant]
-	// The same while the cluster rejects all calls, and those calls, which are in no item yet.
+	// fastRejection is set while the cluster rejects all calls. Then a rejection takes no lock.
+	// rejections counts the calls that were rejected this way, and are in no item yet.
 	fastRejection atomic.Pointer[RejectedError]
 	rejections    atomic.Uint64
 	// From this instant on, a rejection takes the lock, because it counts for own.
@@ -36,7 +37,7 @@ type gate struct {
 	current *grant
 	// Set to current while calls need no decision, and successes only need counting.
 	quiet *grant
-	// Those successes, which are in no item yet, and the time of the first.
+	// The successes of the quiet grant that are in no item yet, and the time of the first.
 	successes      uint64
 	successesSince instant
 	// How many of them can wait, and the probability that one is picked.
@@ -80,7 +81,7 @@ type gate struct {
 	askAt     instant
 	// When this circuit alone goes offline, because those requests get no answer. Otherwise never.
 	unansweredAt instant
-	// Those with a permit of the current generation.
+	// The probes with a permit of the current generation.
 	probes *ownProbes
 
 	registration   registration

@@ -179,7 +179,7 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 	}
 	r.mu.Unlock()
 
-	// Those that were due go first, since calls can be waiting for them.
+	// The gates that were due go first, since calls can be waiting for them.
 	gates := make([]*gate, 0, len(due))
 	for g := range due {
 		gates = append(gates, g)

@@ -15,7 +15,7 @@ const (
 // ownProbes are the probes of this process in one half-open period: "Probes" in
 // docs/internals/protocol.md. Its methods need the gate's lock.
 type ownProbes struct {
-	// Those that run, or whose report has no answer yet.
+	// The probes that run, or whose report has no answer yet.
 	pending []ownProbe
 	// A probe was cancelled after the rejection of a sibling, and so would be the next one.
 	siblingsWait bool

@@ -1,5 +1,5 @@
 # Measures the processor time of guarded calls: `mix run bench/calls.exs`.
-# The same file runs in a project with Brama 1.1.0 from Hex.
+# This file also runs in a project with Brama 1.1.0 from Hex.
 defmodule Bench do
   use Brama.Decorator
 

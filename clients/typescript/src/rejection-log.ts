@@ -7,7 +7,7 @@ import { cancel, later, now as clock, soon } from "./time.js";
 const PERIOD = 10_000;
 const MAX_LINES = 20;
 
-/** Those of one circuit. */
+/** The rejections of one circuit. */
 export class Rejections {
   /** The cause and the explanation of the first one. Undefined while all calls are admitted. */
   why: string | undefined;
@@ -24,7 +24,7 @@ export class RejectionLog {
   /** The changes of this period that had no room for a line. */
   private begun = 0;
   private ended = 0;
-  /** Those of which the log is out of date. */
+  /** The rejections of the circuits for which the log is out of date. */
   private readonly waiting = new Set<Rejections>();
   private timer: NodeJS.Timeout | undefined;
 

@@ -21,7 +21,7 @@ const EXIT_TIMEOUT = 1000;
 /** More clients than this are probably made for single requests. */
 const MANY_CLIENTS = 50;
 
-/** Those that report their last outcomes when the process runs out of work. */
+/** The runtimes that report their last outcomes when the process runs out of work. */
 const running = new Set<Runtime>();
 
 export class Runtime {

@@ -22,7 +22,8 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// A node that has no majority after this time reports that it has started. Otherwise the boot of
 /// its machine would wait for other machines, or for an operator.
 const WAIT_FOR_MAJORITY: Duration = Duration::from_secs(10);
-/// The same for a node that has a majority, and is still catching up.
+/// A node that has a majority, and is still catching up after this time, reports that it has
+/// started.
 const WAIT_FOR_STATE: Duration = Duration::from_secs(300);
 /// A service manager that reads no messages delays the stop of a node by at most this time.
 const STOPPING_TIMEOUT: Duration = Duration::from_millis(100);

@@ -150,7 +150,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         client.flush().await?;
     }
 
-    // The same in separate steps.
+    // A guarded call in separate steps: get a permit, call, and report the outcome.
     match payments.try_acquire().await {
         Ok(permit) => match charge(30).await {
             Ok(_) => permit.success(),

@@ -103,8 +103,8 @@ pub(crate) enum OpenedBy {
     RetryAfter,
     /// A manual command.
     Operator,
-    /// The same, and a service has registered a shorter expiry since. The period follows the policy
-    /// again when an operator changes the expiry of the circuit.
+    /// A manual command, after which a service has registered a shorter expiry. The period follows
+    /// the policy again when an operator changes the expiry of the circuit.
     OperatorBeforeUpdate,
 }
 
@@ -162,7 +162,7 @@ pub(crate) struct Circuit {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules<'a> {
     pub(crate) policy: &'a EffectivePolicy,
-    /// Those of the policy.
+    /// The rules of the policy.
     pub(crate) rule_set: RuleSet,
     /// Whether no layer sets `expiry`, `initial_expiry` or the strategy. The controller can then
     /// choose the open periods.

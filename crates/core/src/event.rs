@@ -124,9 +124,9 @@ named_enum! {
         /// [`EventDetails::shadow`]. Clients do not obey it. Kind: `Configured`, like the following
         /// ones.
         ShadowOpened = "shadow_opened",
-        /// The same for half-open.
+        /// The circuit has a mode, and the state underneath changed to half-open.
         ShadowHalfOpened = "shadow_half_opened",
-        /// The same for closed.
+        /// The circuit has a mode, and the state underneath changed to closed.
         ShadowClosed = "shadow_closed",
         /// The circuit has a mode, and was reset underneath.
         ShadowReset = "shadow_reset",

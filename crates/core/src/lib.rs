@@ -42,7 +42,7 @@ mod validation;
 // The whole state.
 mod tables;
 
-// Its encodings.
+// The encodings of the state.
 pub mod format;
 
 // Applies commands to the state.

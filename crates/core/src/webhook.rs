@@ -37,7 +37,8 @@ pub const MAX_MESSAGE_CHANGES: usize = 1000;
 pub const MAX_ROUTING_KEY_BYTES: usize = 255;
 /// The longest minimum duration, and the longest `resolve_after`: a day.
 pub const MAX_MIN_DURATION_MS: u64 = 24 * 3_600_000;
-/// How long a circuit must be calm before a pager gets the end of its outage.
+/// How long a circuit must be without an incident before a pager gets the end of its outage, in
+/// milliseconds.
 pub const DEFAULT_RESOLVE_AFTER_MS: u64 = 30_000;
 
 /// Where messages go, and their keys. `Debug` shows none of these.
@@ -142,8 +143,8 @@ pub enum Step {
         /// Why, if it has accepted nothing after them.
         problem: Option<Arc<str>>,
     },
-    /// Adds the incidents that have reached the minimum duration, and the ends of calm outages. See
-    /// [`Webhook::release_at`].
+    /// Adds the incidents that have reached the minimum duration, and the ends of the outages of
+    /// recovered circuits. See [`Webhook::release_at`].
     Release,
     /// See [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
     Swept {
@@ -230,8 +231,8 @@ impl Webhooks {
 }
 
 impl Settings {
-    /// How long a circuit must be calm to end its outage, in milliseconds. `None`: the receiver
-    /// gets each incident.
+    /// How long a circuit must be without an incident to end its outage, in milliseconds. `None`:
+    /// the receiver gets each incident.
     pub fn resolves_after_ms(&self, level: FeatureLevel) -> Option<u64> {
         let is_pager = self.format == Format::PagerDuty || self.min_duration_ms > 0;
         let wanted = self

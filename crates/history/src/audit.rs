@@ -20,13 +20,13 @@ const MAX_PAGE_BYTES: usize = 2 * 1024 * 1024;
 pub struct AuditQuery {
     /// The start of the period.
     pub from: ClusterTime,
-    /// Its end.
+    /// The end of the period.
     pub to: ClusterTime,
     /// Only events with a lower revision.
     pub before_revision: u64,
     /// The number of events in the page, at least 1.
     pub max_events: usize,
-    /// Those of the reader.
+    /// The rights of the reader.
     pub rights: Rights,
     /// Only events without a circuit.
     pub cluster_only: bool,

@@ -21,7 +21,7 @@ use crate::time::minute_of;
 const MAX_OUTCOMES: usize = 24;
 /// Events of one circuit and minute that are stored, for each [`Source`].
 const MAX_EVENTS: [u16; 4] = [60, 60, 1000, 600];
-/// The same for events of the whole cluster.
+/// Events of the whole cluster that are stored for one minute, for each [`Source`].
 const MAX_CLUSTER_EVENTS: u16 = 10_000;
 /// A larger event is stored without its metadata.
 const MAX_EVENT_BYTES: usize = 4 * 1024;

@@ -64,7 +64,7 @@ pub struct Trial<'a> {
     pub policy: &'a Policy,
     /// The start of the period.
     pub from: ClusterTime,
-    /// Its end.
+    /// The end of the period.
     pub to: ClusterTime,
     /// When the trial stops, and cuts its answer.
     pub deadline: Instant,

@@ -414,7 +414,7 @@ impl Node {
         self.client_address
     }
 
-    /// Its consensus and state.
+    /// The node's consensus and state.
     pub fn replica(&self) -> &Replica {
         &self.replica
     }

@@ -19,7 +19,8 @@ pub(crate) fn advice<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) 
     }
 }
 
-/// The same for `maxAttempts`, `max-attempts` and `MAX_ATTEMPTS`.
+/// The letters and digits of a name. They are equal for `maxAttempts`, `max-attempts` and
+/// `MAX_ATTEMPTS`.
 fn letters(name: &str) -> String {
     let letters = name.chars().filter(|c| c.is_alphanumeric());
     letters.flat_map(char::to_lowercase).take(MAX_LETTERS).collect()

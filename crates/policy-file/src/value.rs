@@ -59,9 +59,9 @@ impl Written {
 
 /// A duration that only the whole cluster has.
 pub struct GlobalOption {
-    /// Its key.
+    /// The key of the option.
     pub name: &'static str,
-    /// Its value in milliseconds.
+    /// The value of the option, in milliseconds.
     pub field: fn(&mut GlobalOptions) -> &mut Option<u64>,
 }
 

@@ -19,8 +19,8 @@ const MIN_PERCENT: f64 = 1e-6;
 
 /// The file for all pages of an export. It has no time in it, so equal policies give equal files.
 ///
-/// Its owner is that of the request, or else the one that all entries have, or else the scope of
-/// the request, or else `default`. Entries of others name their owner.
+/// The file's owner is that of the request, or else the one that all entries have, or else the
+/// scope of the request, or else `default`. Entries of others name their owner.
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`] if a value is of a newer version.

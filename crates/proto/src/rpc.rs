@@ -52,7 +52,8 @@ pub trait Rpc: Clone {
     /// Makes one attempt.
     ///
     /// # Errors
-    /// That of the node or the connection, or the response is larger than `max_response_bytes`.
+    /// The node or the connection returns an error, or the response is larger than
+    /// `max_response_bytes`.
     fn send(
         channel: Channel,
         request: Request<Self>,

@@ -38,7 +38,8 @@ pub struct Options {
     pub timing: Timing,
     /// The clocks of this machine.
     pub time: Arc<dyn TimeSource>,
-    /// Its threads and its network. [`System`](crate::environment::System) on a real machine.
+    /// The threads and the network of this machine. [`System`](crate::environment::System) on a
+    /// real machine.
     pub environment: Arc<dyn Environment>,
     /// Number of log entries after which a snapshot is taken.
     pub snapshot_every: u64,

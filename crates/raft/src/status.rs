@@ -8,7 +8,7 @@ use brama_core::ClusterTime;
 /// The newest entry in the local state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// Its log index.
+    /// The log index of the entry.
     pub index: u64,
     /// The newest revision after it.
     pub revision: u64,

@@ -143,7 +143,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// Those of the first certificate in a text in PEM format. `None`: there are none.
+    /// The names of the first certificate in a text in PEM format. `None`: there are none.
     pub fn of(text: &str) -> Option<Self> {
         let (_, all) = parse(text)
             .first()?

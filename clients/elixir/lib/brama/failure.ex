@@ -125,7 +125,7 @@ defmodule Brama.Failure do
 
   defp http_status({{_version, status, _phrase}, _, _body}) when status in 100..599, do: status
   defp http_status({:http_error, status, _response}) when status in 100..599, do: status
-  # That of hackney, and those that programs make of a response.
+  # The response tuple of hackney, and the tuples that programs make of a response.
   defp http_status({tag, status, _headers, body}), do: http_status({tag, status, body})
   defp http_status({tag, status, body}) when is_atom(tag), do: http_status({status, body})
 

@@ -69,7 +69,7 @@ _R = TypeVar("_R", bound=Rejected)
 
 
 def convert_rejection(rejected: Rejected, kind: type[_R]) -> _R:
-    """The same rejection as the exception of an adapter."""
+    """Converts a rejection to the exception type of an adapter."""
     converted = kind(*rejected.args)
     converted._cause, converted._shedding = rejected._cause, rejected._shedding
     return converted

@@ -65,7 +65,7 @@ class _Traits(NamedTuple):
 
     # This keeps the id of the type in use.
     kind: type
-    # Those of the type and its bases.
+    # The names of the type and its bases.
     names: frozenset[str]
     is_timeout: bool
     # The class of an exception that wraps no other. Empty if the type leaves that open.

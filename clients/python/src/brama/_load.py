@@ -14,7 +14,7 @@ _LARGEST = 2**32 - 1
 # An entry for each running call that began in one turn. Calls that never end are forgotten with it.
 # Unlike a number, it changes safely without a lock.
 Cohort = deque[None]
-# That of a call inside another one. It stays empty: such a call is timed, but does not count.
+# The cohort of a call inside another one. It stays empty: such a call is timed, but does not count.
 SHARED_PLACE = Cohort()
 
 

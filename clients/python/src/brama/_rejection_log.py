@@ -16,7 +16,7 @@ _CHECK_GAP = 1
 
 @dataclass(eq=False, slots=True)
 class Rejections:
-    """Those of one circuit."""
+    """The rejections of one circuit."""
 
     circuit: str
     # The cause of the last one and its explanation. None while the circuit admits all calls.

@@ -40,11 +40,11 @@ class Standing:
         self.report = Reporting({})
         # Whether `report` comes from a stream.
         self.streamed = False
-        # That of the ordinary calls of the current generation.
+        # The ticket of the ordinary calls of the current generation.
         self.ticket = Ticket(None, "")
         self.half_open = HalfOpen()
         self.offline_at = -inf if shared.alone else inf
-        # The same for this circuit alone, while its requests for permits get no answer.
+        # When this circuit alone goes offline, because its requests for permits get no answer.
         self.unanswered_at = inf
         self.breaker: Breaker | None = None
         self.own = OwnBreaker()

@@ -56,7 +56,7 @@ class Running:
     counted: Kind | None = None
     # Set if it counts as running, or shares the place of an outer call.
     cohort: Cohort | None = None
-    # Its event loop, and the id of its task.
+    # The event loop of the call, and the id of its task.
     loop: Ticks | None = None
     task = 0
 

@@ -29,7 +29,7 @@ interface Caller {
   readonly isInner: boolean;
   /** It waits for a probe of which it is a sibling until this time at most. */
   patientUntil: number;
-  /** Its other waits are parts of `deadline`, and begin at `since`. */
+  /** When the call's waits begin, except that for a probe. They are parts of `deadline`. */
   since: number;
   deadline: number;
 }

@@ -15,7 +15,7 @@ interface Ticket {
 
 interface Probe {
   hasRejectedSibling: boolean;
-  /** Its outcome is in the batch in flight. */
+  /** Whether the probe's outcome is in the batch in flight. */
   sent: boolean;
 }
 
@@ -24,7 +24,7 @@ export class Probes {
   hidesInnerCalls = false;
   /** A probe was cancelled after the rejection of a sibling, and so would be the next one. */
   private siblingsWait = false;
-  /** Those that run, or whose report has no answer yet. */
+  /** The probes that run, or whose report has no answer yet. */
   private readonly pending = new Map<Ticket, Probe>();
 
   begin(ticket: Ticket): void {

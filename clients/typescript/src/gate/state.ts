@@ -36,7 +36,7 @@ export class CircuitState {
   readonly own = new OwnBreaker();
   /** When this circuit alone goes offline, because its requests for permits get no answer. */
   unansweredAt = Infinity;
-  /** Those with a permit of the view's generation. */
+  /** The probes with a permit of the view's generation. */
   probes = new Probes();
   readonly runs = new Map<string, Run>();
   /** Set while calls wait for the report of a run that can open the circuit. */

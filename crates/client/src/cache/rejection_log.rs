@@ -48,7 +48,7 @@ enum Line {
 /// The rejections of one circuit, and what the log says about them.
 #[derive(Debug, Default)]
 pub(super) struct Rejections {
-    /// That of the last rejection, with the reason of a shedding. `None`: all calls pass.
+    /// The cause of the last rejection, with the reason of a shedding. `None`: all calls pass.
     cause: Option<(RejectionCause, Option<Arc<str>>)>,
     /// Whether the log says that calls are rejected, and whether it names the circuit for that.
     is_logged: bool,

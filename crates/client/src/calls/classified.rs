@@ -20,7 +20,7 @@ pub struct HttpStatusAndHeaders<S, H> {
 }
 
 impl HttpStatus {
-    /// The same classifier for another type of response, also with its header `Retry-After`. For
+    /// Classifies any type of response by its HTTP status and its header `Retry-After`. For
     /// [`Circuit::call_classified`] and for services:
     ///
     /// ```

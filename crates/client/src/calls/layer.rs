@@ -111,8 +111,8 @@ impl<R, E: Display, F: Fn(&R) -> http::StatusCode> Classify<R, E> for HttpStatus
 }
 
 impl HttpStatus {
-    /// The same classifier for a service with another type of response. `status` returns the status
-    /// of a response:
+    /// Classifies by HTTP status, for a service with any type of response. `status` returns the
+    /// status of a response:
     ///
     /// ```
     /// # fn example(circuit: brama_client::Circuit) {
@@ -126,7 +126,8 @@ impl HttpStatus {
         HttpStatusBy(status)
     }
 
-    /// The same for [`Circuit::call_with`]. The reason of a failure also has the error's causes.
+    /// Classifies a result by the HTTP status of its response, for [`Circuit::call_with`]. The
+    /// reason of a failure also has the error's causes.
     ///
     /// ```
     /// # async fn example(circuit: brama_client::Circuit, web: reqwest::Client)

@@ -102,7 +102,7 @@ impl<'a> Permit<'a> {
         self.cached.generation_of(self.key)
     }
 
-    /// The same permit without a lifetime.
+    /// Converts this permit into one without a lifetime.
     pub fn into_owned(self) -> OwnedPermit {
         let this = ManuallyDrop::new(self);
         OwnedPermit {

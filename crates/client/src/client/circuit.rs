@@ -79,8 +79,8 @@ impl Circuit {
         }
     }
 
-    /// The same circuit, with a policy that follows the deployment: [`Circuit::register`] sets it
-    /// also if the circuit exists, and removes the options that the code no longer sets.
+    /// Returns this circuit with a policy that follows the deployment: [`Circuit::register`] sets
+    /// it also if the circuit exists, and removes the options that the code no longer sets.
     ///
     /// The newest process of the [service](crate::ClientBuilder::actor) wins, and only its first
     /// registration counts. State and metadata stay, and so do the values of files and operators.

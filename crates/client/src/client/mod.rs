@@ -116,8 +116,8 @@ impl Client {
         })
     }
 
-    /// The same client with another timeout: the longest time of a request over all attempts, at
-    /// most 60 s.
+    /// Returns this client with another timeout: the longest time of a request over all attempts,
+    /// at most 60 s.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {

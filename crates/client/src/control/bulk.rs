@@ -61,10 +61,10 @@ impl Bulk {
 pub struct BulkResult {
     /// The circuits that the selector matched.
     pub matched: u64,
-    /// Those of them that changed. The others were already as requested.
+    /// The matched circuits that changed. The others were already as requested.
     pub changed: u64,
-    /// Those of them that the action skipped: the new options do not fit the others of the circuit,
-    /// or [`BulkAction::Unregister`] needs `force`.
+    /// The matched circuits that the action skipped: the new options do not fit the others of the
+    /// circuit, or [`BulkAction::Unregister`] needs `force`.
     pub refused: u64,
 }
 
@@ -77,7 +77,7 @@ pub struct Preview {
     /// The circuits that the selector matches, from those of the previous page up to those of this
     /// one.
     pub matched: u64,
-    /// Those of them that the action would skip: see [`BulkResult::refused`].
+    /// The matched circuits that the action would skip: see [`BulkResult::refused`].
     pub refused: u64,
     /// For the next call of [`Client::preview`]. `None`: this is the last page.
     pub next: Option<String>,

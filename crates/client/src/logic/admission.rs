@@ -121,7 +121,7 @@ impl Wait {
         }
     }
 
-    /// The same for a call that has begun inside another one.
+    /// Returns this wait for a call that has begun inside another one.
     #[must_use]
     pub fn inside(self, inside: Inside) -> Self {
         Self { inside, ..self }

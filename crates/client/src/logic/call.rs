@@ -33,7 +33,7 @@ pub struct Call {
     admitted_at: Option<Instant>,
     /// For the client, before the admission.
     waited: Duration,
-    /// Its number among the [`WatchedCalls`].
+    /// The call's number among the [`WatchedCalls`].
     number: Option<u64>,
     /// Set if it is measured for the [load](super::load).
     place: Option<Place>,

@@ -118,7 +118,7 @@ pub struct CircuitLogic {
     pub(super) effects: Effects,
 
     pub(super) phase: Phase,
-    /// That of new calls. 0: the cluster has not sent one yet.
+    /// The generation of new calls. 0: the cluster has not sent one yet.
     pub(super) generation: u64,
     pub(super) view: CachedView,
     /// Whether a stream of `brama.v1.Fleet` has sent a view of the circuit.

@@ -265,7 +265,7 @@ fn only_failures_and_the_success_after_one_are_reported_at_once() {
     circuit.call(Outcome::Success);
     assert!(!circuit.take_urgent());
     assert_eq!(circuit.take_items()[0].summary.successes, 2);
-    // The same applies after a failure of another client.
+    // A success is also urgent after a failure of another client.
     circuit.on_event(&event(EventKind::Failure, StateName::Closed, 1, 2, 1));
     circuit.call(Outcome::Success);
     assert!(circuit.take_urgent());

@@ -30,7 +30,8 @@ const SILENCE_GRACE: Duration = Duration::from_millis(100);
 const RETURN_WITHIN: Duration = Duration::from_secs(30);
 /// Streams last for this long for each of their circuits, before new circuits replace them.
 const LIFETIME_PER_CIRCUIT: Duration = Duration::from_millis(2);
-/// That of 1,000 circuits. Only the `keep_ms` of a crowded node can be longer.
+/// The longest time that a stream lasts before new circuits replace it, reached with 1,000
+/// circuits. Only the `keep_ms` of a crowded node can be longer.
 const MAX_LIFETIME: Duration = Duration::from_secs(2);
 /// Calls wait for a first view. If `Sync` takes longer than this, new streams bring it.
 const MAX_FETCH_TIME: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! The same behaviour with views, and with the adapter for older nodes.
+//! Clients behave alike with views, and with the adapter for older nodes.
 
 use brama_core::policy::Policy;
 

@@ -44,8 +44,8 @@ pub(super) async fn resolve(uri: &Uri, rotation: usize) -> io::Result<Vec<Socket
     Ok(ordered(found.collect(), rotation))
 }
 
-/// The same addresses always get the same order, although DNS servers change it. Those of the IP
-/// version that the system prefers come first, rotated so that clients spread over them.
+/// Gives equal sets of addresses an equal order, although DNS servers change it. Addresses of the
+/// IP version that the system prefers come first, rotated so that clients spread over them.
 fn ordered(mut addresses: Vec<SocketAddr>, rotation: usize) -> Vec<SocketAddr> {
     let prefers_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     addresses.sort_by_key(|address| (address.is_ipv6() != prefers_ipv6, *address));

@@ -193,7 +193,7 @@ impl<E> From<Rejection> for CallError<E> {
 }
 
 impl CallError<Infallible> {
-    /// The same error, as the error of a call that can also fail itself.
+    /// Converts this error into the error of a call that can also fail itself.
     pub fn widen<E>(self) -> CallError<E> {
         match self {
             Self::Rejected {

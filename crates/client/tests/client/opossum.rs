@@ -25,7 +25,7 @@ struct Call {
     fails: bool,
 }
 
-/// The same as in `tests/opossum/traces.js`.
+/// The calls that `tests/opossum/traces.js` generates for this seed.
 fn trace(seed: u32) -> impl Iterator<Item = Call> {
     let mut below = random(seed);
     let longest_pause = 1 + below(3);

@@ -308,7 +308,7 @@ async fn a_response_says_how_long_the_circuit_stays_open() {
     test.cluster.advance(lasts).await;
     assert_eq!(test.circuit.known_state(), Some(StateName::HalfOpen));
 
-    // The same for responses of other types.
+    // `Retry-After` also applies to responses of other types.
     struct Response(http::HeaderMap);
     let headers = http::HeaderMap::from_iter([(http::header::RETRY_AFTER, "9".parse().unwrap())]);
     let classifier = HttpStatus::with_headers(

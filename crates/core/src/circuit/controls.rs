@@ -36,7 +36,8 @@ pub(crate) struct Controls {
     /// Set if the registered policy follows a deployment.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) declarer: Option<Arc<Declarer>>,
-    /// They outlast the incident, until the circuit has been calm for a while.
+    /// The outages for webhooks. An outage outlasts its incident, until the circuit has been
+    /// without an incident for a while.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) outages: Vec<Outage>,
 }

@@ -51,7 +51,7 @@ pub(super) enum Run {
 /// Whether the failures of a run come from `min_reporters` reporters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EnoughReporters {
-    /// Those of the current run, with the reporter of the item.
+    /// Whether the reporters of the current run are enough, with the reporter of the item.
     pub(super) in_run: bool,
     /// The reporter of the item alone.
     pub(super) in_item: bool,

@@ -107,7 +107,7 @@ impl<'a> Calls<'a> {
         self.sample.unwrap_or_else(|| self.summary.sample())
     }
 
-    /// The same in consecutive parts, as far as the order is known.
+    /// What the calls add to the rates, in consecutive parts, as far as the order is known.
     pub(super) fn parts(&self) -> impl Iterator<Item = Sample> {
         let runs = self.order.iter().flat_map(|order| order.runs());
         let sample = self.sample.filter(|_| self.order.is_none());
@@ -299,7 +299,7 @@ impl<'a> RuleInput<'a> {
         self.retry_after_ms.filter(|ms| is_honored && *ms > 0)
     }
 
-    /// The same, limited by the policy.
+    /// The open period that a failure asks for, limited by the policy.
     pub(super) fn retry_after(&self, policy: &EffectivePolicy) -> Option<Expiry> {
         let ms = self.retry_after_ms(policy)?;
         Some(Expiry::Ms(ms.min(longest_expiry(policy))))

@@ -63,7 +63,7 @@ pub(crate) struct MetRule {
 /// A rule is met for single clients, and they stop calling.
 #[derive(Debug)]
 pub(crate) struct NewPause {
-    /// Its reporters are these clients.
+    /// The rule that is met. Its reporters are the clients that stop calling.
     pub(crate) met: MetRule,
     /// When they probe. `None`: a manual command ends the pause.
     pub(crate) ends_at: Option<ClusterTime>,

@@ -78,10 +78,10 @@ pub struct BulkStatus {
     pub id: u128,
     /// The circuits that matched so far.
     pub matched: u64,
-    /// Those of them that changed.
+    /// The matched circuits that changed.
     pub changed: u64,
-    /// Those of them that the action skipped: the new options do not fit the others of the circuit,
-    /// or [`BulkAction::Unregister`] needs `force`.
+    /// The matched circuits that the action skipped: the new options do not fit the others of the
+    /// circuit, or [`BulkAction::Unregister`] needs `force`.
     pub refused: u64,
     /// Whether all circuits were examined.
     pub is_done: bool,
@@ -94,7 +94,7 @@ pub struct Preview {
     pub circuits: Vec<CircuitStatus>,
     /// The circuits of this part that match.
     pub matched: u64,
-    /// Those of them that the action would skip: see [`BulkStatus::refused`].
+    /// The matched circuits that the action would skip: see [`BulkStatus::refused`].
     pub refused: u64,
     /// Where the next part starts. `None`: this is the last one.
     pub next: Option<CircuitName>,

@@ -169,7 +169,7 @@ impl EventLog {
         Ok(events)
     }
 
-    /// The same, without the reports that have left the log.
+    /// At most `max` events after revision `after`, without the reports that have left the log.
     pub(crate) fn changes_after(&self, after: u64, max: usize) -> Result<Vec<KeptEvent>, Compacted> {
         if after < self.older.complete_after {
             return Err(Compacted {

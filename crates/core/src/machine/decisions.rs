@@ -19,9 +19,9 @@ use crate::types::time::ClusterTime;
 pub struct ControlledCircuit<'a> {
     /// The state that it has by its policy.
     pub state: StateName,
-    /// Its generation.
+    /// The generation of the circuit.
     pub generation: u64,
-    /// Its policy, without origins.
+    /// The policy of the circuit, without origins.
     pub policy: EffectivePolicy,
     /// Whether no layer of the policy sets the open periods.
     pub has_built_in_expiry: bool,

@@ -36,8 +36,8 @@ impl<'a> CircuitHealth<'a> {
         self.0.mode()
     }
 
-    /// Its condition at `now`. `calls_fail`: whether its recent calls fail or are slow, which only
-    /// a node knows.
+    /// The circuit's condition at `now`. `calls_fail`: whether its recent calls fail or are slow,
+    /// which only a node knows.
     pub fn condition(self, now: ClusterTime, calls_fail: bool) -> Condition {
         let signs = self.0.signs();
         let fleet = self.0.fleet().filter(|fleet| fleet.suspended_count() > 0);
@@ -74,12 +74,12 @@ impl<'a> CircuitHealth<'a> {
             .flat_map(|order| order.delays_ms.keys().copied())
     }
 
-    /// Its generation, which rises with each transition and each stop.
+    /// The circuit's generation, which rises with each transition and each stop.
     pub fn generation(self) -> u64 {
         self.0.generation
     }
 
-    /// Its consecutive failures.
+    /// The circuit's consecutive failures.
     pub fn failure_count(self) -> u32 {
         self.0.longest_run()
     }

@@ -79,8 +79,8 @@ impl Machine {
 
     /// Sets or ends the mode of a circuit, and records the event.
     ///
-    /// Its kind says what a client must do that does not know modes: such a client obeys the event
-    /// like that of a transition.
+    /// The kind of the event says what a client must do that does not know modes: such a client
+    /// obeys the event like that of a transition.
     pub(super) fn change_mode(
         &mut self,
         id: CircuitId,

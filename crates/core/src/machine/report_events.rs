@@ -237,7 +237,7 @@ fn report_details(
     }
     let mut report = item.details.clone();
     if let Some(report) = &mut report {
-        // The same without a sample.
+        // A sample that equals the summary's adds nothing, so the event omits it.
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
         (report.order, report.calls_per_pick, report.load) = (Order::default(), 0, None);
         report.consecutive.take_if(|_| !level.has_fleet_protocol());

@@ -19,7 +19,7 @@ const MAX_NAMED_SESSIONS: usize = 64;
 /// A client that rejects its calls of a circuit, because its failures are its own.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SuspendedClient {
-    /// Its session.
+    /// The session of the client.
     pub session: u128,
     /// The rule that its failures have met.
     pub rule: DecidingRule,

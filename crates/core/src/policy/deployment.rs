@@ -81,11 +81,11 @@ pub struct Process {
 /// A circuit with several releases.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rollout {
-    /// Its id.
+    /// The id of the circuit.
     pub circuit: CircuitId,
-    /// Its generation.
+    /// The generation of the circuit.
     pub generation: u64,
-    /// Its name.
+    /// The name of the circuit.
     pub name: CircuitName,
     /// The process that has declared the policy.
     pub newest: Process,
@@ -142,8 +142,8 @@ impl Declarer {
         }
     }
 
-    /// Its releases. One that was stored below level 9 has the `registered` policy, and any
-    /// processes.
+    /// The releases of the declarer. A declarer that was stored below level 9 has one release, with
+    /// the `registered` policy and any processes.
     pub(crate) fn releases_or(&self, registered: &Policy) -> Vec<Release> {
         if !self.releases.is_empty() {
             return self.releases.clone();

@@ -71,7 +71,7 @@ pub struct EntryChange {
     pub target: Target,
     /// What happens to it.
     pub action: Action,
-    /// Its owner afterwards, or its last one.
+    /// The owner of the entry afterwards, or its last owner.
     pub owner: Name,
     /// Set if it passes from another owner.
     pub previous_owner: Option<Name>,

@@ -52,7 +52,7 @@ impl Shedding {
         self.cause == SheddingCause::Outage && self.rejects_calls()
     }
 
-    /// The same shedding with all calls admitted.
+    /// Returns this shedding with all calls admitted.
     pub(crate) fn lifted(self) -> Self {
         Self {
             share_ppm: ALL_CALLS,

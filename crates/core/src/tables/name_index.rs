@@ -61,7 +61,7 @@ impl NameIndex {
     }
 }
 
-/// The same in every process: the hasher has no random keys.
+/// The hash of a name. It is equal in every process: the hasher has no random keys.
 pub(crate) fn hash(name: &CircuitName) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(name)
 }

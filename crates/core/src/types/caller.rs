@@ -28,8 +28,8 @@ impl Caller {
 /// Who a deciding client says it is. Each text has at most 255 bytes, and can be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientName {
-    /// Its program.
+    /// The program of the client.
     pub service: Box<str>,
-    /// Its host, or else the address from which it connects.
+    /// The host of the client, or else the address from which it connects.
     pub host: Box<str>,
 }

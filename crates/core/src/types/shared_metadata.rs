@@ -62,7 +62,7 @@ impl fmt::Debug for SharedMetadata {
     }
 }
 
-/// The same encoding as that of [`Metadata`].
+/// Shared metadata is encoded like [`Metadata`].
 impl Serialize for SharedMetadata {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         (**self).serialize(serializer)

@@ -24,7 +24,7 @@ pub(crate) struct Outage {
     pub(crate) began_at: ClusterTime,
     /// Whether the start has gone into the backlog.
     pub(crate) is_sent: bool,
-    /// Set while the circuit is calm: what the receiver gets if that lasts.
+    /// Set while the circuit is without an incident: what the receiver gets if that lasts.
     pub(crate) end: Option<Arc<Change>>,
 }
 

@@ -279,7 +279,7 @@ fn action() -> impl Strategy<Value = BulkAction> {
     ]
 }
 
-/// The same for one circuit.
+/// The command that does a bulk action for one circuit.
 fn one(action: &BulkAction, circuit: &CircuitStatus) -> Command {
     let (name, reason, caller) = (circuit.name.clone(), None, Default::default());
     match action.clone() {

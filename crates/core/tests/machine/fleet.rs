@@ -96,7 +96,7 @@ fn one_failing_client_of_100_never_opens_the_circuit_for_all() {
             let mut fleet = Fleet::new(window_ms, 0.5, first);
             let opened = fleet.run(3 * window_ms, |client| if client == 0 { 100 } else { 0 });
             assert_eq!(opened, None, "client {first} reports first");
-            // The same after a time without calls.
+            // The circuit also stays closed after a time without calls.
             let pause = 2 * window_ms;
             fleet.driver.advance(pause);
             fleet.next_report.iter_mut().for_each(|at| *at += pause);

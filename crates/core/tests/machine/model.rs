@@ -205,7 +205,7 @@ const FLEET_RULES: [&str; 34] = [
     "unpicked failures count in a long run",
 ];
 
-/// The same from level 9 on.
+/// What the model says when it applies a rule for fleets from level 9 on.
 const CONTROLLED_RULES: [&str; 21] = [
     "a decision opens a waiting circuit",
     "a returned permit is not granted",

@@ -119,7 +119,8 @@ proptest! {
         prop_assert_eq!(transitions(&at_once), transitions(&one_by_one));
     }
 
-    /// The same for a class that has a `max_attempts` of its own, and with `min_reporters`.
+    /// Compares a single summary with a command for each outcome, for a class that has a
+    /// `max_attempts` of its own, and with `min_reporters`.
     #[test]
     fn a_class_counts_a_summary_like_its_outcomes_one_by_one(
         max_attempts in 1_u32..5,

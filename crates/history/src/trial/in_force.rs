@@ -48,7 +48,7 @@ impl CurrentCircuit {
         })
     }
 
-    /// The same for `slow_call_duration`.
+    /// Since when the circuit certainly has its `slow_call_duration`, in milliseconds.
     pub(super) fn slow_limit_since(&self, timeline: &Timeline) -> u64 {
         self.since(timeline, |event| match event.r#type() {
             Type::Configured => event.policy_change.as_ref().is_none_or(|change| {

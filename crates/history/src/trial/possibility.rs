@@ -10,7 +10,7 @@ pub(super) struct Possibility {
     pub(super) openings: Bounds,
     /// The failures in a row that a manual close keeps.
     pub(super) failure_count: Bounds,
-    /// Its last opening, unless the answer has that already.
+    /// The circuit's last opening, unless the answer has that already.
     pub(super) opened_at: Option<Bounds>,
 }
 

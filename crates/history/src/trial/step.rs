@@ -35,7 +35,7 @@ pub(super) struct Step<'a> {
     pub(super) follows_close: bool,
     /// Further calls that a closed circuit may get, anywhere between the others.
     pub(super) extra: Sample,
-    /// The same for a half-open circuit.
+    /// Further calls that a half-open circuit may get, anywhere between the others.
     pub(super) extra_probes: Sample,
     pub(super) is_split: bool,
     /// With the tried limit, calls that were not slow may be.

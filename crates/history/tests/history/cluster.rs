@@ -156,7 +156,8 @@ impl Cluster {
         )
     }
 
-    /// The same without files. The event log must have all events.
+    /// Everything about a circuit since the start, without files. The event log must have all
+    /// events.
     pub(crate) fn timeline_in_memory(&self, circuit: &str) -> Timeline {
         let name = name(circuit);
         let mut recorder = Recorder::after(0);

@@ -29,7 +29,7 @@ use crate::security::token;
 
 /// How long an unknown caller waits until this node has caught up with the leader.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
-/// The same on a node that has no contact with a majority.
+/// How long an unknown caller waits for a node that has no contact with a majority to catch up.
 const CATCH_UP_TIME_WITHOUT_QUORUM: Duration = Duration::from_millis(300);
 /// Unknown callers that may wait. They share their requests to the leader.
 const MAX_WAITING: usize = 1024;

@@ -127,7 +127,7 @@ impl Unprotected {
         }
     }
 
-    /// Those who are connected or have called recently, sorted by address.
+    /// The unprotected callers that are connected or have called recently, sorted by address.
     pub(crate) fn callers(&self, now: Instant) -> Vec<v1::UnprotectedCaller> {
         let seen = self.seen.lock();
         let callers = seen.callers.iter().filter_map(|(usage, activity)| {

@@ -47,7 +47,7 @@ pub struct Origin {
     pub cluster_name: String,
     /// The node.
     pub node_id: u64,
-    /// Its version of Brama.
+    /// The node's version of Brama.
     pub version: String,
     /// Up to when the state is complete: cluster time, in microseconds since 1970. Brama 0.7 wrote
     /// the time of the request instead, so use [`Backup::time`].
@@ -226,7 +226,7 @@ impl Backup {
 pub enum Verified {
     /// This version has read all of it.
     Known(Box<Backup>),
-    /// Its state is from a newer version, so only that version can restore it.
+    /// The backup's state is from a newer version, so only that version can restore it.
     Newer {
         /// Where and when it was made.
         origin: Origin,

@@ -23,7 +23,7 @@ const OLD_HISTORY: &str = "history.old";
 /// A cluster that begins when its nodes start.
 #[derive(Debug)]
 pub struct NewCluster {
-    /// Its id.
+    /// The id of the new cluster.
     pub id: ClusterId,
     /// The number of minutes in its history.
     pub history_minutes: u64,

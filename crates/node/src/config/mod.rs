@@ -115,9 +115,9 @@ pub enum OriginConfig {
 /// A member in `cluster.members`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberConfig {
-    /// Its `node.id`.
+    /// The member's `node.id`.
     pub id: u64,
-    /// Its `node.peer_address`.
+    /// The member's `node.peer_address`.
     pub peer: String,
 }
 

@@ -33,7 +33,7 @@ const MAX_REASON_BYTES: usize = 200;
 const MAX_UNNAMED_ITEMS: usize = 64;
 /// A client without a stream counts as connected for this long after a request.
 pub(super) const CONNECTED_MS: u64 = 60_000;
-/// And as a running process for this long.
+/// How long a client without a stream counts as a running process after a request, in milliseconds.
 const RUNNING_MS: u64 = 30_000;
 /// How long clients and their circuits are remembered, unless the memory is almost full.
 const KEEP_MS: u64 = 15 * 60_000;
@@ -66,8 +66,9 @@ struct Client {
     streams: Vec<WatchedNames>,
     /// When it last reported more circuits than one client may have.
     full_at: Option<ClusterTime>,
-    /// Its first and its last request.
+    /// The time of the client's first request.
     first_contact_at: ClusterTime,
+    /// The time of the client's last request.
     contact_at: ClusterTime,
     dropped_outcomes: u64,
     /// With the last batch of each. The newest is last.
@@ -119,7 +120,8 @@ pub(crate) struct WatchGuard {
     names: WatchedNames,
 }
 
-/// The same on all nodes. It includes the token, so nobody changes the entry of another's client.
+/// The id of a client, which is equal on all nodes. It includes the token, so nobody changes the
+/// entry of another's client.
 fn id_of(origin: &Origin, info: Option<&v1::ClientInfo>, session: Option<SessionStamp>) -> u64 {
     let seed = xxh3_64_with_seed(origin.token().as_bytes(), 0);
     let instance = info

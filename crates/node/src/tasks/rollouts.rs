@@ -36,7 +36,7 @@ const MAX_DECISIONS: usize = 100;
 #[derive(Default)]
 struct Running {
     all: HashSet<u64>,
-    /// Those that have settled. Empty below level 10.
+    /// The instances that have settled. Empty below level 10.
     settled: HashSet<u64>,
     by_circuit: HashMap<CircuitName, Vec<u64>>,
 }

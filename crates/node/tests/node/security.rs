@@ -127,7 +127,7 @@ impl SecureCluster {
         (status.unwrap_or_else(|| panic!("{path}: {answer:?}")), answer)
     }
 
-    /// The same with a token.
+    /// Sends an HTTPS request with a token, and returns the status and the answer.
     async fn https_as(&self, token: &str, method: &str, path: &str) -> (u16, String) {
         self.https(method, path, &format!("Authorization: Bearer {token}\r\n"))
             .await

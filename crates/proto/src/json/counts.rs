@@ -27,7 +27,7 @@ const MAX_ENTRIES: usize = MAX_LISTED_OUTCOMES;
 const MAX_FIELDS: usize = 100 * MAX_REPORT_ITEMS;
 /// Objects and lists in JSON. A report item has about a dozen at most.
 const MAX_CONTAINERS: usize = 15 * MAX_REPORT_ITEMS;
-/// The same for policy files. An entry with all classes has 23.
+/// Objects and lists in the JSON of policy files. An entry with all classes has 23.
 const MAX_ENTRY_CONTAINERS: usize = 30 * MAX_APPLIED;
 /// Entries of all lists in JSON. No more outcomes fit in a request.
 const MAX_LISTED_VALUES: usize = 150_000;

@@ -92,7 +92,8 @@ impl Introductions {
     }
 }
 
-/// That of a restored node, which is the decision that the others wait for. Else the first one.
+/// The objection of a restored node, which is the decision that the others wait for. Else the first
+/// objection.
 pub(crate) fn strongest(objections: impl Iterator<Item = pb::Objection>) -> Option<pb::Objection> {
     objections.min_by_key(|objection| !objection.is_restoring)
 }

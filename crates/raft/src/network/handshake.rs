@@ -38,7 +38,7 @@ pub(crate) struct PeerInfo {
     pub(crate) known_addresses: Vec<String>,
     /// Why no empty cluster may be created.
     pub(crate) objection: Option<pb::Objection>,
-    /// Its wall clock.
+    /// The wall clock of the node.
     pub(crate) wall_time: Option<ClusterTime>,
 }
 

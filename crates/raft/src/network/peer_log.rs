@@ -23,7 +23,7 @@ pub(crate) enum Subject {
     OtherCluster,
     /// It has the data of a cluster that a restore has replaced.
     OldData,
-    /// Its certificate belongs to somebody else.
+    /// The peer's certificate belongs to somebody else.
     OtherCertificate,
     /// It lost log entries that it had acknowledged.
     LostEntries,

@@ -45,7 +45,7 @@ type ChannelKey = (String, ChannelKind, Option<u64>);
 /// A client of one node on one channel. It identifies this node with each request.
 pub(crate) type Client = PeerClient<InterceptedService<Channel, PeerCredentials>>;
 
-/// The same for history.
+/// A client for the history of one node. It identifies this node with each request.
 pub(crate) type PeerHistoryClient = HistoryClient<InterceptedService<Channel, PeerCredentials>>;
 
 /// Open connections, by address and kind. Cheap to clone.

@@ -313,7 +313,7 @@ fn a_flapping_circuit_pages_once_also_with_a_new_leader() {
     let leader = run(&nodes[..1], &["cluster", "status", "--json"]).json()["leader_id"].as_u64();
     cluster.kill_node(leader.unwrap() as usize - 1);
     flap(&nodes);
-    // A removal needs no calm time.
+    // A removal ends the outage without a wait.
     eventually(|| (try_run(&nodes, &["unregister", "db"]).code == 0).then_some(()));
     eventually(|| (open_alerts(&pager).is_empty() && open_incidents(&patient).is_empty()).then_some(()));
     // A leader that an election replaces can repeat its last request.

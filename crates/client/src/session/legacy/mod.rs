@@ -47,7 +47,7 @@ struct SyncLoop<'a> {
     position: Position,
     /// The cursor before there were new circuits. `None`: the watch has all circuits.
     cursor_before_new: Option<String>,
-    /// Those of the registry when the newest watch was requested.
+    /// How many circuits were ever added to the registry when the newest watch was requested.
     additions: u64,
     /// The scopes that the log already names.
     denied: DeniedScopes,

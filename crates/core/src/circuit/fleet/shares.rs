@@ -22,7 +22,7 @@ pub(crate) struct Shares(Vec<Share>);
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Share {
     reporter: u128,
-    /// Its calls with their bucket, oldest first.
+    /// The reporter's calls with their bucket, oldest first.
     parts: Vec<(u64, Sample)>,
 }
 

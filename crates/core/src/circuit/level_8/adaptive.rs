@@ -58,14 +58,15 @@ const FUTILE_MS: u64 = 30_000;
 pub(crate) struct Adaptive {
     /// All reported calls, also rejected ones.
     demand: Rate<4>,
-    /// The same by the picks, while all calls pass. A large fleet takes seconds to report all
-    /// calls, and a queue hides some for as long as it grows.
+    /// The rate of calls as the picks estimate it, while all calls pass. A large fleet takes
+    /// seconds to report all calls, and a queue hides some for as long as it grows.
     picked_demand: Rate<12>,
     answers: Answers,
     /// Without the failures that no success of the same client has followed. So sick clients do
     /// not raise it.
     usual_failures: Fraction<512>,
-    /// The same of fewer calls, so that a dead shard shows at once.
+    /// The fraction of failures like `usual_failures`, but of fewer calls, so that a dead shard
+    /// shows at once.
     recent_failures: Fraction<64>,
     /// The picked failures that a picked success has followed.
     picked_failures: Fraction<64>,

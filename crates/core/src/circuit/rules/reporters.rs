@@ -53,7 +53,7 @@ impl WindowReporters {
         }
     }
 
-    /// Those with a report in one of these buckets.
+    /// The reporters with a report in a bucket for which `contains` is true.
     pub(crate) fn within(&self, contains: impl Fn(u64) -> bool) -> impl Iterator<Item = u128> {
         let inside = self.0.iter().filter(move |(_, bucket)| contains(*bucket));
         inside.map(|(reporter, _)| *reporter)
@@ -70,7 +70,7 @@ pub(crate) struct Reporters {
     pub(crate) failed: WindowReporters,
     /// Of slow calls in the window.
     pub(crate) slow: WindowReporters,
-    /// Those that the last `reporter_suspect` event named, until the suspicion ends.
+    /// The reporters that the last `reporter_suspect` event named, until the suspicion ends.
     pub(crate) suspects: Vec<u128>,
     /// Until when they stop calling. `None`: until a manual command.
     pub(crate) suspected_until: OptionalTime,

@@ -23,7 +23,7 @@ pub(crate) struct RuleState {
     pub(crate) classes: Option<Box<ClassCounts>>,
     /// Slow calls since the circuit was registered.
     pub(crate) slow_calls: u64,
-    /// Those of them that have failed.
+    /// Slow calls that have failed, since the circuit was registered.
     #[serde(with = "crate::feature_level::since_7")]
     pub(crate) slow_failures: u64,
     /// The window of the [results](crate::report::CallResults), for the failure rules. `None`: it
@@ -192,7 +192,7 @@ impl RuleState {
         })
     }
 
-    /// The same, if the calls were counted with the options of this policy.
+    /// The calls in the window at `now`, if they were counted with the options of `policy`.
     pub(crate) fn figures_of(&self, policy: &EffectivePolicy, now: ClusterTime) -> Option<WindowFigures> {
         self.window_of(policy)?;
         self.figures_at(now)

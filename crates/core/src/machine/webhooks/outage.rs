@@ -1,9 +1,9 @@
 //! Joins the incidents of a flapping circuit into one outage, so that a pager rings once.
 //!
-//! An outage begins with an incident, and ends when the circuit has been calm for the webhook's
-//! `resolve_after`. The receiver gets it as one incident, with the id and the start of the first.
-//! It gets the start when the circuit is impaired and the outage has the minimum duration. So the
-//! calm time at the end never makes an outage long enough.
+//! An outage begins with an incident, and ends when the circuit has been without an incident for
+//! the webhook's `resolve_after`. The receiver gets it as one incident, with the id and the start
+//! of the first. It gets the start when the circuit is impaired and the outage has the minimum
+//! duration. So the time without an incident at the end never makes an outage long enough.
 //!
 //! Circuits store their outages, so that the size of a webhook does not grow with the circuits.
 
@@ -45,12 +45,12 @@ impl Change {
 }
 
 impl Outage {
-    /// Its start, with the current counts.
+    /// The start of the outage, with the current counts.
     pub(crate) fn start(&self, circuit: &Circuit) -> Change {
         Change::start(circuit, circuit.counted(&self.first))
     }
 
-    /// Its end, if the circuit has become calm with this event.
+    /// The end of the outage, if the circuit has recovered with this event.
     fn end(&self, circuit: &Circuit, event: &Event) -> Change {
         Change {
             revision: event.revision,

@@ -33,7 +33,7 @@ pub(crate) struct Operations {
     metrics: Arc<Metrics>,
     /// Allows one scrape at a time, so that scrapes use at most one thread.
     scraping: Arc<Semaphore>,
-    /// The same for the metrics of circuits, which can take longer.
+    /// Allows one scrape of the metrics of circuits at a time. Such a scrape can take longer.
     scraping_circuits: Arc<Semaphore>,
 }
 

@@ -22,11 +22,13 @@ use super::{CHECK_INTERVAL, Sender, TIMEOUT, next_change, payload};
 /// A message is sealed when no change has come for `LINGER`, at the latest after `MAX_LINGERS`.
 const LINGER: Duration = Duration::from_millis(100);
 const MAX_LINGERS: u32 = 5;
-/// The pause after a failed attempt doubles between these.
+/// The first pause after a failed attempt. The pause then doubles.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// The longest pause after a failed attempt.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// The same after the status 429, which limits by the minute at most services.
+/// The shortest pause after the status 429.
 const MIN_THROTTLED_PAUSE: Duration = Duration::from_secs(1);
+/// The longest pause after the status 429, which limits by the minute at most services.
 const MAX_THROTTLED_PAUSE: Duration = Duration::from_secs(60);
 /// A wrong `Retry-After` silences a webhook no longer than this.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);

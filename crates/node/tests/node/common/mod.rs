@@ -66,7 +66,7 @@ impl TestCluster {
         Self::start_with(&[]).await
     }
 
-    /// The same with these settings.
+    /// Starts one node with these settings, and waits until it is ready.
     pub async fn start_with(settings: &[(&str, &str)]) -> Self {
         Self::new(Options::default().with(settings)).await
     }

@@ -29,9 +29,9 @@ const BUFFER_BYTES: usize = 1024 * 1024;
 /// A member of the cluster that a restored state is from. Backups store it as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldMember {
-    /// Its node id.
+    /// The member's node id.
     pub id: u64,
-    /// Its address for other nodes, `host:port`.
+    /// The member's address for other nodes, `host:port`.
     pub peer_address: String,
     /// False for a learner.
     pub is_voter: bool,

@@ -22,7 +22,7 @@ use crate::storage::state_store::AppliedState;
 /// What a node has stored. The node cannot start until this is dropped.
 #[derive(Debug)]
 pub struct StoppedNode {
-    /// Its id.
+    /// The id of the node.
     pub node_id: u64,
     /// The name of its cluster.
     pub cluster_name: String,

@@ -37,7 +37,7 @@ pub(super) enum WriteRequest {
         begin: u64,
         epoch: u64,
         done: IOFlushed<TypeConfig>,
-        /// Its share of the bytes that may wait.
+        /// This write's share of the bytes that may wait.
         permit: OwnedSemaphorePermit,
     },
     Vote {

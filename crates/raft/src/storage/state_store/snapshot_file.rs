@@ -71,7 +71,7 @@ pub enum SnapshotFileError {
     OtherVersion {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The error that names the snapshot's version.
         source: SnapshotError,
     },
 }

@@ -22,11 +22,12 @@ use crate::types::time::ClusterTime;
 
 /// The calls that pass while the fleet is stopped. A third of a second finds the first success.
 const TRICKLE: u64 = 3 * CALL;
-/// The same if one client has most of the calls. It may be sick.
+/// The rate of calls that pass while the fleet is stopped, if one client has most of the calls.
+/// That client may be sick.
 const UNEVEN_TRICKLE: u64 = 8 * CALL;
-/// The same at first, so that a short disturbance costs little.
+/// The rate of calls that pass at the start of a stop, so that a short disturbance costs little.
 const FIRST_TRICKLE: u64 = 20 * CALL;
-/// For how long that is, in milliseconds.
+/// How long `FIRST_TRICKLE` applies, in milliseconds.
 const FIRST_TRICKLE_MS: u64 = 500;
 /// With timeouts of up to two seconds, a queue drains within this time, in milliseconds. A longer
 /// stop has another cause than load, unless a queue has certainly grown.
@@ -47,7 +48,8 @@ const GROWTH_PERCENT: u64 = 18;
 const MIN_TRIAL_MS: u64 = 2000;
 /// For so long all calls must pass until an episode ends, in milliseconds.
 const CALM_MS: u64 = 5000;
-/// The same after an overload. A small one takes that long to fill a queue again.
+/// How long all calls must pass until an episode of overload ends, in milliseconds. A small
+/// overload takes that long to fill a queue again.
 const CALM_AFTER_OVERLOAD_MS: u64 = 15_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -52,7 +52,7 @@ pub(super) fn session(
     Ok(json!({ "id": hex::encode(id.to_be_bytes()), "sequence": 1 }))
 }
 
-/// The same on every node, also on those with another version.
+/// The hash of a request with its key. It is equal on every node, also on one with another version.
 fn hash(key: &[u8], uri: &Uri, body: &[u8]) -> u128 {
     let mut hash = Xxh3::new();
     for part in [

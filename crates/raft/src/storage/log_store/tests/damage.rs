@@ -55,7 +55,7 @@ async fn sample() -> (TestLog, Vec<Entry>) {
     (log, expected)
 }
 
-/// The same log, still open.
+/// The log of `sample` while it is still open, and its entries.
 async fn filled() -> (TestLog, Vec<Entry>) {
     let mut log = TestLog::new(SMALL);
     log.append(entries(1, 0..60, 300)).await;

@@ -43,7 +43,7 @@ final class Decider {
 
     boolean waitsForProbe;
 
-    // Those of its rejection.
+    // The cause and the explanation of the call's rejection.
     private RejectionCause cause = RejectionCause.OPEN;
     private String explanation = "";
 

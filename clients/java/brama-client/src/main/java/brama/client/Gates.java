@@ -21,7 +21,10 @@ final class Gates {
   /** So many newer names make the client forget one. */
   private static final int KEPT = 1000;
 
-  /** The same for a circuit that fails, is not closed, or has outcomes to report. */
+  /**
+   * The number of newer names that make the client forget a circuit that fails, is not closed, or
+   * has outcomes to report.
+   */
   private static final int KEPT_IN_TROUBLE = 5000;
 
   /** The program reaches this through each handle and call of the gate. */

@@ -33,7 +33,7 @@ final class Lane {
 
   volatile @Nullable Open open;
 
-  /** That of the last open lane. */
+  /** The origin of the last open lane. */
   Origin origin = Origin.NO_VIEW;
 
   private final LongAdder successes = new LongAdder();

@@ -29,7 +29,7 @@ final class Load {
     }
   }
 
-  /** That of a call inside another one. It is timed, but does not count as running. */
+  /** The cohort of a call inside another one. Such a call is timed, but not counted as running. */
   private static final Cohort SHARED_PLACE = new Cohort(Clock.NEVER);
 
   private volatile Cohort young = new Cohort(-Clock.NEVER);

@@ -36,7 +36,7 @@ final class Probes {
 
   private final Gate gate;
 
-  /** Those of the current period that run, or whose report has no answer yet. */
+  /** The probes of the current period that run, or whose report has no answer yet. */
   private final List<Probe> current = new ArrayList<>();
 
   private long rejectedAt = -NEVER;

@@ -32,7 +32,7 @@ final class Ticket implements Call {
   volatile boolean sawRejection;
   boolean cancelled;
 
-  /** Its place among the {@link RunningCalls}. */
+  /** The call's place among the {@link RunningCalls}. */
   int slot = RunningCalls.NONE;
 
   private final Judge judge;
