@@ -8,7 +8,7 @@ use std::hint::black_box;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{Decision, Policy};
-use brama_core::command::{Batch, Bootstrap, IfExists, Register, ReportBatch, ReportItem, SessionStamp};
+use brama_core::command::{Batch, Bootstrap, Register, ReportBatch, ReportItem, SessionStamp};
 use brama_core::format::codec;
 use brama_core::report::{Outcome, Summary};
 use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Machine};
@@ -89,13 +89,11 @@ fn reports(names: &[CircuitName], sequence: u64) -> Vec<Command> {
                 sequence,
             }),
             items: vec![ReportItem {
-                name: name.clone(),
-                generation: None,
-                permit: None,
-                summary: Summary::of(if fails { Outcome::Failure } else { Outcome::Success }),
                 reason: fails.then(|| "connection reset".into()),
-                metadata: Default::default(),
-                details: None,
+                ..ReportItem::new(
+                    name.clone(),
+                    Summary::of(if fails { Outcome::Failure } else { Outcome::Success }),
+                )
             }],
             is_deciding,
             client: None,
@@ -111,17 +109,7 @@ fn an_entry_of_64_reports_needs_no_more_instructions() {
         let names: Vec<_> = (0..64)
             .map(|n| CircuitName::new(None, &format!("circuit-{n}")).unwrap())
             .collect();
-        let register = |name: &CircuitName| {
-            Command::Register(Box::new(Register {
-                name: name.clone(),
-                policy: Policy::default(),
-                metadata: Default::default(),
-                if_exists: IfExists::Refuse,
-                knows_added_options: true,
-                caller: Default::default(),
-                is_restricted: false,
-            }))
-        };
+        let register = |name: &CircuitName| Command::Register(Box::new(Register::new(name.clone())));
         let bootstrap = Bootstrap {
             feature_level: FeatureLevel::NEWEST,
             ..Bootstrap::default()

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::Context;
-use brama_core::command::{IfExists, Register, ReportBatch, ReportItem, SessionStamp};
+use brama_core::command::{Register, ReportBatch, ReportItem, SessionStamp};
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
@@ -65,13 +65,9 @@ pub(crate) fn processor_time<T>(work: impl FnOnce() -> T) -> (Duration, T) {
 
 pub(crate) fn register(name: &CircuitName, policy: Policy, metadata: Metadata) -> Command {
     Command::Register(Box::new(Register {
-        name: name.clone(),
         policy,
         metadata,
-        if_exists: IfExists::Refuse,
-        knows_added_options: true,
-        caller: Default::default(),
-        is_restricted: false,
+        ..Register::new(name.clone())
     }))
 }
 
@@ -91,8 +87,7 @@ pub(crate) fn report(session: Option<SessionStamp>, items: Vec<ReportItem>) -> C
     Command::Report(ReportBatch {
         session,
         items,
-        is_deciding: false,
-        client: None,
+        ..ReportBatch::default()
     })
 }
 

@@ -5,7 +5,7 @@
 //! frozen state exists.
 
 use anyhow::{Context, ensure};
-use brama_core::command::{Batch, IfExists, Register, ReportBatch, ReportItem};
+use brama_core::command::{Batch, Register, ReportBatch, ReportItem};
 use brama_core::format::snapshot::Frozen;
 use brama_core::policy::Policy;
 use brama_core::report::{Outcome, Summary};
@@ -92,16 +92,12 @@ impl Churn {
         }
         while self.next < self.oldest + CIRCUITS {
             commands.push(Command::Register(Box::new(Register {
-                name: name(self.next)?,
                 policy: Policy {
                     max_attempts: Some(3),
                     ..Policy::default()
                 },
                 metadata: convert::metadata(test_cluster::registration(self.next).metadata)?,
-                if_exists: IfExists::Refuse,
-                knows_added_options: true,
-                caller: Default::default(),
-                is_restricted: false,
+                ..Register::new(name(self.next)?)
             })));
             self.next += 1;
         }
@@ -112,18 +108,14 @@ impl Churn {
                 Outcome::Success
             };
             commands.push(Command::Report(ReportBatch {
-                session: None,
                 items: vec![ReportItem {
-                    name: name(self.oldest + (step * 10 + n) * 7919 % CIRCUITS)?,
-                    generation: None,
-                    permit: None,
-                    summary: Summary::of(outcome),
                     reason: Some("connect: connection refused".into()),
-                    metadata: Default::default(),
-                    details: None,
+                    ..ReportItem::new(
+                        name(self.oldest + (step * 10 + n) * 7919 % CIRCUITS)?,
+                        Summary::of(outcome),
+                    )
                 }],
-                is_deciding: false,
-                client: None,
+                ..ReportBatch::default()
             }));
         }
         let time = ClusterTime::from_micros(1_000_000_000 + step * 5000);

@@ -340,6 +340,21 @@ pub enum IfExists {
     Update,
 }
 
+impl Register {
+    /// Registers a circuit without options, and is rejected if the circuit exists.
+    pub fn new(name: CircuitName) -> Self {
+        Self {
+            name,
+            policy: Policy::default(),
+            metadata: Metadata::default(),
+            if_exists: IfExists::Refuse,
+            knows_added_options: true,
+            caller: Caller::default(),
+            is_restricted: false,
+        }
+    }
+}
+
 /// See [`Command::Configure`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Configure {
@@ -452,7 +467,7 @@ pub struct SetLimits {
 }
 
 /// See [`Command::Report`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ReportBatch {
     /// Makes retries safe. `None`: a retry counts the outcomes again.
     pub session: Option<SessionStamp>,
@@ -498,6 +513,19 @@ pub struct ReportItem {
 }
 
 impl ReportItem {
+    /// Outcomes of the current generation, without a permit, a reason or details.
+    pub fn new(name: CircuitName, summary: Summary) -> Self {
+        Self {
+            name,
+            generation: None,
+            permit: None,
+            summary,
+            reason: None,
+            metadata: Metadata::default(),
+            details: None,
+        }
+    }
+
     /// Whether it has a failed or a slow call.
     pub fn has_failures(&self) -> bool {
         let results = self.details.as_ref().and_then(|details| details.results.as_ref());

@@ -135,25 +135,16 @@ impl Nodes {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
-    use brama_core::command::{IfExists, Register};
+    use brama_core::command::Register;
     use brama_core::format::codec;
-    use brama_core::policy::Policy;
-    use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Metadata};
+    use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel};
 
     use super::*;
 
     fn machine(names: &[&str]) -> Machine {
         let mut machine = Machine::new();
         for name in names {
-            let register = Register {
-                name: CircuitName::new(None, name).unwrap(),
-                policy: Policy::default(),
-                metadata: Metadata::new(),
-                if_exists: IfExists::Refuse,
-                knows_added_options: true,
-                caller: Default::default(),
-                is_restricted: false,
-            };
+            let register = Register::new(CircuitName::new(None, name).unwrap());
             let level = FeatureLevel::NEWEST;
             let mut batch = codec::BatchBuilder::new(level);
             let command = codec::encode_command(level, &Command::Register(Box::new(register)));

@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use brama_control::{Controller, Explained};
 use brama_core::command::reply::Reply;
-use brama_core::command::{Bootstrap, Caller, IfExists, Register};
+use brama_core::command::{Bootstrap, Register};
 use brama_core::controller::decision::Decision;
 use brama_core::limits::MAX_FIRE;
-use brama_core::{Batch, ClusterTime, Command, Machine, Metadata};
+use brama_core::{Batch, ClusterTime, Command, Machine};
 use brama_fleet::LocalState;
 use rand::Rng;
 
@@ -84,13 +84,8 @@ impl Log {
             ..Bootstrap::default()
         };
         let register = Register {
-            name: CIRCUIT.clone(),
             policy: setup.policy.clone(),
-            metadata: Metadata::new(),
-            if_exists: IfExists::Refuse,
-            knows_added_options: true,
-            caller: Caller::default(),
-            is_restricted: false,
+            ..Register::new(CIRCUIT.clone())
         };
         let commands = vec![
             Command::Bootstrap(bootstrap.into()),

@@ -8,7 +8,7 @@ use brama_control::{Controller, Reason};
 use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::Reply;
-use brama_core::command::{IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp};
+use brama_core::command::{PermitId, Register, ReportBatch, ReportItem, SessionStamp};
 use brama_core::controller::decision::Action;
 use brama_core::event::EventKind;
 use brama_core::limits::MAX_FIRE;
@@ -68,13 +68,8 @@ impl Fleet {
     pub(crate) fn register(&mut self, circuit: &str, policy: Policy) {
         self.name = CircuitName::new(None, circuit).unwrap();
         self.apply(Command::Register(Box::new(Register {
-            name: self.name.clone(),
             policy,
-            metadata: Default::default(),
-            if_exists: IfExists::Refuse,
-            knows_added_options: true,
-            caller: Default::default(),
-            is_restricted: false,
+            ..Register::new(self.name.clone())
         })));
     }
 
@@ -247,13 +242,10 @@ impl Fleet {
     ) {
         let sequence = *self.sequences.entry(id).and_modify(|n| *n += 1).or_insert(1);
         let item = ReportItem {
-            name: self.name.clone(),
-            generation: None,
             permit,
-            summary,
             reason: self.reason.clone().filter(|_| summary.failures > 0),
-            metadata: Default::default(),
             details,
+            ..ReportItem::new(self.name.clone(), summary)
         };
         self.apply(Command::Report(ReportBatch {
             session: Some(SessionStamp { id, sequence }),

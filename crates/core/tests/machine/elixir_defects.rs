@@ -8,11 +8,11 @@ use crate::support::{
 };
 use brama_core::circuit::StateName;
 use brama_core::command::reply::{ItemReply, Refusal};
-use brama_core::command::{IfExists, Register, ReportItem};
+use brama_core::command::{Register, ReportItem};
 use brama_core::event::event_log::KeptEvent;
 use brama_core::event::{EventKind, EventName};
 use brama_core::policy::{Expiry, ExpiryStrategy, GlobalOptions, Policy};
-use brama_core::{CircuitName, ClusterTime, Command, Metadata, Summary};
+use brama_core::{CircuitName, ClusterTime, Command, Summary};
 
 fn attempts(max_attempts: u32) -> Policy {
     Policy {
@@ -277,13 +277,8 @@ fn defect_14_a_name_is_a_pair_not_a_joined_string() {
     let names = pairs.map(|(scope, identifier)| CircuitName::new(scope, identifier).unwrap());
     for name in &names {
         driver.ok(Command::Register(Box::new(Register {
-            name: name.clone(),
             policy: attempts(1),
-            metadata: Metadata::new(),
-            if_exists: IfExists::Refuse,
-            knows_added_options: true,
-            caller: Default::default(),
-            is_restricted: false,
+            ..Register::new(name.clone())
         })));
     }
     driver.report(ReportItem {

@@ -179,13 +179,10 @@ fn apply(driver: &mut Driver, model: &mut Model, operation: &Operation) -> Resul
         }
         Operation::Register(circuit, max_attempts, team) => {
             driver.ok(Command::Register(Box::new(Register {
-                name: name(circuit),
                 policy: with_attempts(*max_attempts),
                 metadata: Metadata::from([("team", team)]),
                 if_exists: IfExists::Update,
-                knows_added_options: true,
-                caller: Default::default(),
-                is_restricted: false,
+                ..Register::new(name(circuit))
             })));
             model.circuits.insert(circuit, (*max_attempts, team));
         }

@@ -1,11 +1,11 @@
 //! What the streams of adaptive and of calm circuits are told, and what reports stand for.
 
-use brama_core::command::{Caller, IfExists, Register, SessionStamp};
+use brama_core::command::{Register, SessionStamp};
 use brama_core::controller::decision::{Action, Decision, Shed};
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
-use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
+use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Summary};
 use brama_proto::convert;
 use brama_proto::view::MIN_SHARE;
 
@@ -35,13 +35,8 @@ impl Node {
         let mut node = Self(Machine::new());
         node.apply(Command::RaiseFeatureLevel { level });
         node.apply(Command::Register(Box::new(Register {
-            name: name(),
             policy,
-            metadata: Metadata::new(),
-            if_exists: IfExists::Refuse,
-            knows_added_options: true,
-            caller: Caller::default(),
-            is_restricted: false,
+            ..Register::new(name())
         })));
         node.apply(Command::Report(success(1, None)));
         node

@@ -3,14 +3,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use brama_core::command::{
-    Bootstrap, Caller, ClusterId, IfExists, PermitId, Register, ReportBatch, ReportItem,
-};
+use brama_core::command::{Bootstrap, ClusterId, IfExists, PermitId, Register, ReportBatch, ReportItem};
 use brama_core::limits::Limits;
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 use brama_core::status::state::StateName;
-use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
+use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Summary};
 use brama_history::trial::{Answer, CurrentCircuit, Trial};
 use brama_history::{CircuitRecords, History, Recorder, StoredHistory, Timeline, minute_of};
 
@@ -68,13 +66,9 @@ impl Cluster {
 
     pub(crate) fn register(&mut self, circuit: &str, policy: &Policy) {
         self.apply(Command::Register(Box::new(Register {
-            name: name(circuit),
             policy: policy.clone(),
-            metadata: Metadata::new(),
             if_exists: IfExists::Keep,
-            knows_added_options: true,
-            caller: Caller::default(),
-            is_restricted: false,
+            ..Register::new(name(circuit))
         })));
     }
 
@@ -116,18 +110,12 @@ impl Cluster {
             return;
         }
         self.apply(Command::Report(ReportBatch {
-            session: None,
             items: vec![ReportItem {
-                name,
                 generation: Some(status.generation),
                 permit,
-                summary: Summary::of_all(outcomes.iter().copied()),
-                reason: None,
-                metadata: Metadata::new(),
-                details: None,
+                ..ReportItem::new(name, Summary::of_all(outcomes.iter().copied()))
             }],
-            is_deciding: false,
-            client: None,
+            ..ReportBatch::default()
         }));
     }
 

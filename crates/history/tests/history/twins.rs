@@ -258,10 +258,8 @@ fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], has_picks: bool, ra
                     items.push(sample);
                 }
                 cluster.apply(Command::Report(ReportBatch {
-                    session: None,
                     items,
-                    is_deciding: false,
-                    client: None,
+                    ..ReportBatch::default()
                 }));
             }
         }

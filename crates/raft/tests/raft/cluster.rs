@@ -18,17 +18,11 @@ fn failure(identifier: &str, session: u128, sequence: u64) -> Command {
             id: session,
             sequence,
         }),
-        items: vec![ReportItem {
-            name: name(identifier),
-            generation: None,
-            permit: None,
-            summary: Summary::of(brama_core::report::Outcome::Failure),
-            reason: None,
-            metadata: Default::default(),
-            details: None,
-        }],
-        is_deciding: false,
-        client: None,
+        items: vec![ReportItem::new(
+            name(identifier),
+            Summary::of(brama_core::report::Outcome::Failure),
+        )],
+        ..ReportBatch::default()
     })
 }
 
@@ -496,20 +490,13 @@ async fn a_leader_without_responses_steps_down() {
 async fn a_large_log_triggers_a_snapshot_even_with_few_entries() {
     let members = size(1, 3);
     let cluster = Cluster::start_with(members, 1_000_000, 10).await;
-    let item = ReportItem {
-        name: name(&"x".repeat(255)),
-        generation: None,
-        permit: None,
-        summary: Summary::of(brama_core::report::Outcome::Failure),
-        reason: None,
-        metadata: Default::default(),
-        details: None,
-    };
+    let item = ReportItem::new(
+        name(&"x".repeat(255)),
+        Summary::of(brama_core::report::Outcome::Failure),
+    );
     let large = Command::Report(ReportBatch {
-        session: None,
         items: vec![item; 1000],
-        is_deciding: false,
-        client: None,
+        ..ReportBatch::default()
     });
     // 16 MiB are about 60 of these entries.
     for _ in 0..70 {

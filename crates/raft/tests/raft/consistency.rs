@@ -26,18 +26,8 @@ const AS_IT_IS: &str = "circuit-as-it-is!";
 
 fn failure(identifier: &str) -> Command {
     Command::Report(ReportBatch {
-        session: None,
-        items: vec![ReportItem {
-            name: name(identifier),
-            generation: None,
-            permit: None,
-            summary: Summary::of(Outcome::Failure),
-            reason: None,
-            metadata: Default::default(),
-            details: None,
-        }],
-        is_deciding: false,
-        client: None,
+        items: vec![ReportItem::new(name(identifier), Summary::of(Outcome::Failure))],
+        ..ReportBatch::default()
     })
 }
 

@@ -292,13 +292,9 @@ impl Scenario {
                 sequence: self.sequences[usize::from(client)],
             }),
             items: vec![ReportItem {
-                name: name(),
-                generation: None,
                 permit,
-                summary,
-                reason: None,
-                metadata: Metadata::new(),
                 details: details.boxed(),
+                ..ReportItem::new(name(), summary)
             }],
             is_deciding: true,
             client: None,

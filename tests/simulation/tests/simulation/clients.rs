@@ -345,13 +345,9 @@ impl Clients {
         }
         policy.adaptive = (circuit == ADAPTIVE_CIRCUIT).then_some(true);
         Command::Register(Box::new(Register {
-            name: name(circuit),
             policy,
-            metadata: Metadata::new(),
             if_exists: IfExists::Keep,
-            knows_added_options: true,
-            caller: Default::default(),
-            is_restricted: false,
+            ..Register::new(name(circuit))
         }))
     }
 

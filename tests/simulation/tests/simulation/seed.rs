@@ -21,7 +21,7 @@ use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::report::Outcome;
 use brama_core::status::mode::Mode;
-use brama_core::{Command, FeatureLevel, Metadata, Summary};
+use brama_core::{Command, FeatureLevel, Summary};
 use brama_raft::{Options, Origin, Replica, Timing};
 use brama_simulation::{Broken, Manual, Ms, Settings, judge};
 use tokio::runtime::Runtime;
@@ -653,18 +653,8 @@ const OWN_CIRCUIT: &str = "pulse";
 
 fn own_report() -> Command {
     Command::Report(ReportBatch {
-        session: None,
-        items: vec![ReportItem {
-            name: name(OWN_CIRCUIT),
-            generation: None,
-            permit: None,
-            summary: Summary::of(Outcome::Success),
-            reason: None,
-            metadata: Metadata::new(),
-            details: None,
-        }],
-        is_deciding: false,
-        client: None,
+        items: vec![ReportItem::new(name(OWN_CIRCUIT), Summary::of(Outcome::Success))],
+        ..ReportBatch::default()
     })
 }
 

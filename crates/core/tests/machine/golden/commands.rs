@@ -8,7 +8,7 @@ use brama_core::command::{
 use brama_core::event::EventSelector;
 use brama_core::limits::Limits;
 use brama_core::report::Outcome;
-use brama_core::{CircuitName, Command, Metadata, Summary};
+use brama_core::{CircuitName, Command, Summary};
 
 use crate::golden::arguments::{Arguments, Result, duration, state};
 use crate::golden::run::Script;
@@ -104,15 +104,10 @@ fn due(what: &str, arguments: &mut Arguments<'_>) -> Result<Due> {
 fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
     let n: u32 = arguments.required("how many")?.parse()?;
     for i in 0..n {
-        script.apply(Command::Register(Box::new(Register {
-            name: CircuitName::new(None, &format!("c-{i}"))?,
-            policy: Default::default(),
-            metadata: Metadata::new(),
-            if_exists: IfExists::Refuse,
-            knows_added_options: true,
-            caller: Default::default(),
-            is_restricted: false,
-        })))?;
+        script.apply(Command::Register(Box::new(Register::new(CircuitName::new(
+            None,
+            &format!("c-{i}"),
+        )?))))?;
     }
     Ok(format!("{n} registered"))
 }
@@ -357,8 +352,7 @@ fn report(command: &str, arguments: &mut Arguments<'_>) -> Result<ReportBatch> {
     Ok(ReportBatch {
         session: session(arguments)?,
         items: vec![item],
-        is_deciding: false,
-        client: None,
+        ..ReportBatch::default()
     })
 }
 
@@ -367,21 +361,12 @@ fn batch(arguments: &mut Arguments<'_>) -> Result<Command> {
     let session = session(arguments)?;
     let mut items = Vec::new();
     while let Some((circuit, text)) = arguments.0.next_key() {
-        items.push(ReportItem {
-            name: name(circuit),
-            generation: None,
-            permit: None,
-            summary: Summary::of_all(outcomes(text)),
-            reason: None,
-            metadata: Metadata::new(),
-            details: None,
-        });
+        items.push(ReportItem::new(name(circuit), Summary::of_all(outcomes(text))));
     }
     Ok(Command::Report(ReportBatch {
         session,
         items,
-        is_deciding: false,
-        client: None,
+        ..ReportBatch::default()
     }))
 }
 

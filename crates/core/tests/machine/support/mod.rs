@@ -3,9 +3,7 @@
 
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::{Admission, Answer, BatchReply, ItemReply, Reply};
-use brama_core::command::{
-    Configure, Due, IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp,
-};
+use brama_core::command::{Configure, Due, PermitId, Register, ReportBatch, ReportItem, SessionStamp};
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::{GlobalOptions, Policy};
@@ -102,10 +100,8 @@ impl Driver {
 
     pub(crate) fn report(&mut self, item: ReportItem) -> ItemReply {
         match self.ok(Command::Report(ReportBatch {
-            session: None,
             items: vec![item],
-            is_deciding: false,
-            client: None,
+            ..ReportBatch::default()
         })) {
             Reply::Reported(BatchReply { items, .. }) => items[0],
             other => panic!("a report was answered with {other:?}"),
@@ -161,13 +157,8 @@ pub(crate) fn item(circuit: &str, text: &str) -> ReportItem {
 
 pub(crate) fn register(circuit: &str, policy: Policy) -> Command {
     Command::Register(Box::new(Register {
-        name: name(circuit),
         policy,
-        metadata: Metadata::new(),
-        if_exists: IfExists::Refuse,
-        knows_added_options: true,
-        caller: Default::default(),
-        is_restricted: false,
+        ..Register::new(name(circuit))
     }))
 }
 
@@ -175,29 +166,14 @@ pub(crate) fn configure(circuit: Option<&str>, set: Policy) -> Command {
     Command::Configure(Box::new(Configure {
         name: circuit.map(name),
         set,
-        clear: Vec::new(),
-        global: GlobalOptions::default(),
-        clear_added: Vec::new(),
-        caller: Default::default(),
-        if_revision: None,
-        clear_configured_inactive_threshold: false,
-        release: false,
-        manual_only: false,
+        ..Configure::default()
     }))
 }
 
 pub(crate) fn configure_global(global: GlobalOptions) -> Command {
     Command::Configure(Box::new(Configure {
-        name: None,
-        set: Policy::default(),
-        clear: Vec::new(),
         global,
-        clear_added: Vec::new(),
-        caller: Default::default(),
-        if_revision: None,
-        clear_configured_inactive_threshold: false,
-        release: false,
-        manual_only: false,
+        ..Configure::default()
     }))
 }
 
@@ -246,8 +222,7 @@ pub(crate) fn session_report(id: u128, sequence: u64, items: Vec<ReportItem>) ->
     Command::Report(ReportBatch {
         session: Some(SessionStamp { id, sequence }),
         items,
-        is_deciding: false,
-        client: None,
+        ..ReportBatch::default()
     })
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use brama_core::command::{IfExists, Register};
 use brama_core::policy::Policy;
-use brama_core::{CircuitName, Command, FeatureLevel, Metadata};
+use brama_core::{CircuitName, Command, FeatureLevel};
 use brama_raft::environment::System;
 use brama_raft::{AdminError, Options, Origin, ProposeError, Replica, StartError, TimeSource, Timing};
 use tempfile::TempDir;
@@ -397,12 +397,8 @@ pub fn name(identifier: &str) -> CircuitName {
 
 pub fn register(identifier: &str, policy: Policy) -> Command {
     Command::Register(Box::new(Register {
-        name: name(identifier),
         policy,
-        metadata: Metadata::new(),
         if_exists: IfExists::Keep,
-        knows_added_options: true,
-        caller: Default::default(),
-        is_restricted: false,
+        ..Register::new(name(identifier))
     }))
 }

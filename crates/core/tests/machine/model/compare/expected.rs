@@ -108,13 +108,11 @@ impl Pair {
         } = registration;
         let (name, metadata) = (name(circuit), metadata_of(*metadata));
         let command = Command::Register(Box::new(Register {
-            name: name.clone(),
             policy: policy.clone(),
             metadata: metadata.clone(),
             if_exists: *if_exists,
             knows_added_options: *knows_added_options,
-            caller: Default::default(),
-            is_restricted: false,
+            ..Register::new(name.clone())
         }));
         let badly_set =
             matches!((policy.initial_expiry_ms, policy.max_expiry_ms), (Some(i), Some(m)) if i > m);
@@ -194,11 +192,8 @@ impl Pair {
             clear: clear.clone(),
             global,
             clear_added: clear_added.clone(),
-            caller: Default::default(),
             if_revision,
-            clear_configured_inactive_threshold: false,
-            release: false,
-            manual_only: false,
+            ..Configure::default()
         }));
         let badly_set = matches!((set.initial_expiry_ms, set.max_expiry_ms), (Some(i), Some(m)) if i > m);
         let expected = if badly_set {
