@@ -1,8 +1,9 @@
 //! The controller makes the judgements about a fleet: who is sick, whether to open, who probes.
 //!
 //! It is a pure function of applied reports, the replicated state and the time. Every node feeds
-//! one, and the leader proposes the [decisions](brama_core::controller::decision) of its own. Its memory is not
-//! replicated and can be lost, so any release can change these rules and their [numbers](Tuning).
+//! one, and the leader proposes the [decisions](brama_core::controller::decision) of its own. Its
+//! memory is not replicated and can be lost, so any release can change these rules and their
+//! [numbers](Tuning).
 //!
 //! Each decision names its [`Rule`] and the figures behind it, for the log of the leader.
 //!

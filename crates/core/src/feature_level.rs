@@ -16,8 +16,8 @@
 //!    change without a level.
 //!
 //! So the same types read and write every level, and the encodings of earlier levels never change
-//! (`src/format/pinned.rs` checks them). A build rejects data of a level that it does not support, instead
-//! of ignoring fields that it does not know.
+//! (`src/format/pinned.rs` checks them). A build rejects data of a level that it does not support,
+//! instead of ignoring fields that it does not know.
 
 use std::cell::Cell;
 use std::fmt;
@@ -90,8 +90,9 @@ impl FeatureLevel {
     /// - Webhooks have a minimum duration and the format of PagerDuty, and send the end of each
     ///   start.
     /// - A bulk command can unregister circuits.
-    /// - Policies have [layers](crate::policy::layers), follow [deployments](crate::policy::deployment), and can be
-    ///   kept in [files](crate::policy::entries).
+    /// - Policies have [layers](crate::policy::layers), follow
+    ///   [deployments](crate::policy::deployment), and can be kept in
+    ///   [files](crate::policy::entries).
     pub const EIGHTH: Self = Self(8);
     /// Differences to the eighth level:
     ///
@@ -107,8 +108,8 @@ impl FeatureLevel {
     /// Differences to the ninth level:
     ///
     /// - One log entry examines the outages of a limited number of circuits.
-    /// - A [release that has lost](crate::policy::deployment::Release::has_lost) waits before it applies
-    ///   again.
+    /// - A [release that has lost](crate::policy::deployment::Release::has_lost) waits before it
+    ///   applies again.
     /// - The classes `4xx` and `5xx` are [ranges of statuses](crate::policy::class_entry).
     /// - The incident of an adaptive circuit's outage outlasts silence, and ends with a success.
     /// - Single clients can be exempt from the share of a stop.

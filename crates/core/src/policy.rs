@@ -1,8 +1,8 @@
 //! Policies of circuits, and how they are inherited.
 //!
-//! An option that is not set on the circuit is inherited: from its [profile](crate::policy::profile), then
-//! from the runtime global policy, then from the bootstrap defaults, then from the
-//! [built-in](built_in) values.
+//! An option that is not set on the circuit is inherited: from its
+//! [profile](crate::policy::profile), then from the runtime global policy, then from the bootstrap
+//! defaults, then from the [built-in](built_in) values.
 
 use std::collections::BTreeMap;
 
@@ -167,8 +167,8 @@ pub struct Policy {
     /// `max_expiry_ms`.
     #[serde(with = "crate::feature_level::since_3")]
     pub honor_retry_after: Option<bool>,
-    /// Whether the closed circuit [sheds](crate::status::shedding) calls by the results of the whole fleet,
-    /// instead of opening at `max_attempts`.
+    /// Whether the closed circuit [sheds](crate::status::shedding) calls by the results of the
+    /// whole fleet, instead of opening at `max_attempts`.
     #[serde(with = "crate::feature_level::since_8")]
     pub adaptive: Option<bool>,
     /// Whether `minimum_calls` and a window of calls are meant for one client. Rates then need that

@@ -24,7 +24,8 @@ use crate::simulation::Clock;
 
 /// About the size of a request with one item.
 const REPORT_BYTES: usize = 200;
-/// As in `brama_node::tasks::controller`: the leader may never make the decision that a follower expects.
+/// As in `brama_node::tasks::controller`: the leader may never make the decision that a follower
+/// expects.
 const MAX_ANSWER_DELAY: Duration = Duration::from_millis(200);
 
 /// What the logic can wake.

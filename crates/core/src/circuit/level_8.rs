@@ -1,7 +1,8 @@
 //! The rules for fleets, and the adaptive policy, of feature level 8. **This module is frozen.**
 //!
 //! Old logs and clusters at that level must get the same results for ever, so change no rule and no
-//! number here. From level 9 on, the controller makes these judgements: see [`crate::controller::decision`].
+//! number here. From level 9 on, the controller makes these judgements: see
+//! [`crate::controller::decision`].
 //!
 //! The code keeps the terms of its release. A *stop* is a suspension.
 

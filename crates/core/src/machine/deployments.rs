@@ -137,7 +137,8 @@ impl Machine {
     }
 
     /// Whether a process declares the policy of a [release that has
-    /// lost](crate::policy::deployment::Release::has_lost), and is too young to replace the registered one.
+    /// lost](crate::policy::deployment::Release::has_lost), and is too young to replace the
+    /// registered one.
     pub fn must_settle(&self, name: &CircuitName, policy: &Policy, process: &Process) -> bool {
         let declarer = self.declarer(name);
         declarer.is_some_and(|declarer| declarer.must_settle(process, policy, self.state.time))

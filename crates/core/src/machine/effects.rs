@@ -1,5 +1,5 @@
-//! Finds the [effects](crate::policy::effects) of planned entries: resolves the policy of each circuit as
-//! it is and as it would be. This module changes nothing.
+//! Finds the [effects](crate::policy::effects) of planned entries: resolves the policy of each
+//! circuit as it is and as it would be. This module changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

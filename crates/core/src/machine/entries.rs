@@ -1,4 +1,5 @@
-//! Stores the [entries](crate::policy::entries) of files. [`super::entry_plan`] has checked them before.
+//! Stores the [entries](crate::policy::entries) of files. [`super::entry_plan`] has checked them
+//! before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

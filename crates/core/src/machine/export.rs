@@ -1,5 +1,5 @@
-//! Exports the options that are set as the [entries](crate::policy::entries) of a policy file. Applying the
-//! result to the same state changes nothing.
+//! Exports the options that are set as the [entries](crate::policy::entries) of a policy file.
+//! Applying the result to the same state changes nothing.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -6,7 +6,8 @@
 //!
 //! The newest process can be an old job or an aborted canary. So from level 9 on, a circuit also
 //! remembers each declared policy with its processes, as a [`Release`]. The leader knows which
-//! processes run, and [decides](crate::controller::decision::Action::FollowRelease) when another one returns.
+//! processes run, and [decides](crate::controller::decision::Action::FollowRelease) when another
+//! one returns.
 //!
 //! A frequent job would take the policy back with each start. So from level 10 on, a release that
 //! has lost waits until one of its processes has *settled*: it has lived for [`SETTLED_MS`].

@@ -1,7 +1,7 @@
 //! Entries: what files set for circuits, profiles and the cluster.
 //!
-//! An entry is the [layer](crate::policy::layers) of the file for one [`Target`]. It has an owner. That of
-//! a circuit does not depend on whether the circuit is registered.
+//! An entry is the [layer](crate::policy::layers) of the file for one [`Target`]. It has an owner.
+//! That of a circuit does not depend on whether the circuit is registered.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! Lets the policy of the code follow the processes that run, while this node is the leader.
 //!
-//! A circuit lists the [releases](brama_core::policy::deployment::Release) of its service. The leader asks
-//! all nodes which processes are connected, and chooses the newest release that has one.
+//! A circuit lists the [releases](brama_core::policy::deployment::Release) of its service. The
+//! leader asks all nodes which processes are connected, and chooses the newest release that has
+//! one.
 //!
 //! A job that starts again and again always seems to have a process, but none that has
 //! [settled](SETTLED_MS). So from level 10 on, a release with a settled process comes first.

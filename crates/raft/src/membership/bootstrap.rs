@@ -14,8 +14,8 @@
 //!   its data. The node fails then, because under its old id it could vote twice. While that member
 //!   knows only the id of its cluster, the node waits: it can be a first member of a restored one.
 //! - No empty cluster is created while one of the nodes has found backups or has a restored state:
-//!   see [`crate::context::introductions`]. A restored node can be in no list, so the creator first gives
-//!   it time to introduce itself.
+//!   see [`crate::context::introductions`]. A restored node can be in no list, so the creator first
+//!   gives it time to introduce itself.
 //!
 //! **Restoring a cluster.** A node with a restored state creates the cluster, whatever its id. It
 //! begins with a snapshot instead of a log, and sends that to the others: see [`restore`].

@@ -1,4 +1,5 @@
-//! The leader's side of [`forwarder`](crate::consensus::forwarder): executes the requests of followers.
+//! The leader's side of [`forwarder`](crate::consensus::forwarder): executes the requests of
+//! followers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -120,7 +120,8 @@ impl Circuit {
                 .is_some_and(|at| rules.now < at.plus_ms(QUOTA_MS))
     }
 
-    /// Applies [`Action::Shed`](crate::controller::decision::Action::Shed). Most changes have no event.
+    /// Applies [`Action::Shed`](crate::controller::decision::Action::Shed). Most changes have no
+    /// event.
     pub(in crate::circuit) fn set_shed(
         &mut self,
         shed: Shed,
