@@ -67,8 +67,10 @@ pub struct Selector {
     pub identifier: ::core::option::Option<::prost::alloc::string::String>,
     /// Patterns for the values of metadata, by key. At most 8.
     #[prost(btree_map = "string, string", tag = "3")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// The state that clients obey is one of these. Empty: any.
     #[prost(enumeration = "State", repeated, tag = "4")]
     pub states: ::prost::alloc::vec::Vec<i32>,
@@ -137,7 +139,10 @@ pub struct ClassRules {
     /// By the name of the class, e.g. "timeout" or "503". At most 16 names of 1 to 64 bytes without
     /// control characters.
     #[prost(btree_map = "string, message", tag = "1")]
-    pub rules: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ClassRule>,
+    pub rules: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ClassRule,
+    >,
 }
 /// The options that are set on a circuit or for the cluster. Absent options are inherited: first
 /// from the runtime global policy (Configure without a name), then from the bootstrap defaults, then
@@ -317,7 +322,10 @@ pub struct EffectivePolicy {
     #[prost(uint32, tag = "23")]
     pub min_reporters: u32,
     #[prost(btree_map = "string, message", tag = "24")]
-    pub classes: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ClassRule>,
+    pub classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ClassRule,
+    >,
     #[prost(uint32, tag = "25")]
     pub half_open_failures: u32,
     #[prost(uint64, tag = "26")]
@@ -529,8 +537,10 @@ pub struct Circuit {
     #[prost(message, optional, tag = "14")]
     pub changed_at: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(btree_map = "string, string", tag = "15")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// The revision of the circuit's last event.
     #[prost(uint64, tag = "16")]
     pub revision: u64,
@@ -560,7 +570,10 @@ pub struct Circuit {
     pub reporters: u32,
     /// The failures of the last report that had classes, by class.
     #[prost(btree_map = "string, uint64", tag = "24")]
-    pub last_classes: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub last_classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     /// The number of slow calls since the circuit was registered.
     #[prost(uint64, tag = "25")]
     pub slow_calls: u64,
@@ -977,8 +990,10 @@ pub struct RegisterRequest {
     pub policy: ::core::option::Option<Policy>,
     /// At most 32 entries, with keys of 1 to 64 bytes and values of at most 1 KiB.
     #[prost(btree_map = "string, string", tag = "3")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(enumeration = "IfExists", tag = "4")]
     pub if_exists: i32,
     /// What the client knows, as in SubscribeRequest. Below 3, IF_EXISTS_UPDATE leaves the options of
@@ -1332,8 +1347,10 @@ pub struct ReportItem {
     /// Added to the circuit's metadata in the events of this item. Values are cut to 1 KiB. Entries
     /// with an empty key or one of more than 64 bytes are left out, and so are entries after the 32nd.
     #[prost(btree_map = "string, string", tag = "7")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// The failures of the item by class, e.g. "timeout" or "503". The others have none. Names are cut
     /// to 64 bytes, without control characters. Classes after the 16th are left out.
     ///
@@ -1341,7 +1358,10 @@ pub struct ReportItem {
     /// item for each run of failures with the same rule. Otherwise the failures of the item are judged
     /// as if they had no class.
     #[prost(btree_map = "string, uint64", tag = "8")]
-    pub classes: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     /// The time after which the dependency asked to try again. See honor_retry_after in Policy.
     #[prost(uint64, optional, tag = "9")]
     pub retry_after_ms: ::core::option::Option<u64>,
@@ -1400,7 +1420,10 @@ pub struct CallResults {
     pub summary: ::core::option::Option<Summary>,
     /// See ReportItem.
     #[prost(btree_map = "string, uint64", tag = "2")]
-    pub classes: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(message, optional, tag = "3")]
     pub sample: ::core::option::Option<Sample>,
     #[prost(uint32, repeated, tag = "4")]
@@ -1496,8 +1519,10 @@ pub struct SuccessRequest {
     #[prost(bytes = "vec", tag = "3")]
     pub permit_id: ::prost::alloc::vec::Vec<u8>,
     #[prost(btree_map = "string, string", tag = "4")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(message, optional, tag = "5")]
     pub session: ::core::option::Option<Session>,
     /// The call took longer than slow_call_duration_ms. The totals have it as a slow call.
@@ -1517,8 +1542,10 @@ pub struct FailureRequest {
     #[prost(string, optional, tag = "4")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(btree_map = "string, string", tag = "5")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(message, optional, tag = "6")]
     pub session: ::core::option::Option<Session>,
     /// The class of the failure, e.g. "timeout" or "503". Cut to 64 bytes.
@@ -1710,10 +1737,10 @@ pub mod circuits_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct CircuitsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1744,18 +1771,22 @@ pub mod circuits_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> CircuitsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CircuitsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CircuitsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1794,13 +1825,22 @@ pub mod circuits_client {
         pub async fn register(
             &mut self,
             request: impl tonic::IntoRequest<super::RegisterRequest>,
-        ) -> std::result::Result<tonic::Response<super::RegisterResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::RegisterResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Register");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/Register",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "Register"));
@@ -1810,13 +1850,22 @@ pub mod circuits_client {
         pub async fn unregister(
             &mut self,
             request: impl tonic::IntoRequest<super::UnregisterRequest>,
-        ) -> std::result::Result<tonic::Response<super::UnregisterResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::UnregisterResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Unregister");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/Unregister",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "Unregister"));
@@ -1827,13 +1876,22 @@ pub mod circuits_client {
         pub async fn configure(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfigureRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConfigureResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Configure");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/Configure",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "Configure"));
@@ -1843,13 +1901,22 @@ pub mod circuits_client {
         pub async fn get_config(
             &mut self,
             request: impl tonic::IntoRequest<super::GetConfigRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetConfigResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::GetConfigResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/GetConfig");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/GetConfig",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "GetConfig"));
@@ -1863,12 +1930,15 @@ pub mod circuits_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Status");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Circuits", "Status"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Circuits", "Status"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns a page of circuits.
@@ -1879,25 +1949,37 @@ pub mod circuits_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/List");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Circuits", "List"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Circuits", "List"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns whether a call would be allowed now. Ignores the ramp, and has no side effects.
         pub async fn available(
             &mut self,
             request: impl tonic::IntoRequest<super::AvailableRequest>,
-        ) -> std::result::Result<tonic::Response<super::AvailableResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::AvailableResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Available");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/Available",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "Available"));
@@ -1908,16 +1990,24 @@ pub mod circuits_client {
         pub async fn acquire(
             &mut self,
             request: impl tonic::IntoRequest<super::AcquireRequest>,
-        ) -> std::result::Result<tonic::Response<super::AcquireResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::AcquireResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Acquire");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/Acquire",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Circuits", "Acquire"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Circuits", "Acquire"));
             self.inner.unary(req, path, codec).await
         }
         /// Reports the outcomes of many calls through many circuits. With a session, retries are safe: the
@@ -1929,12 +2019,15 @@ pub mod circuits_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Report");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Circuits", "Report"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Circuits", "Report"));
             self.inner.unary(req, path, codec).await
         }
         /// Like Report, as a stream. Every batch gets one response, in order. An error of a batch does not
@@ -1950,9 +2043,15 @@ pub mod circuits_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/ReportStream");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/ReportStream",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "ReportStream"));
@@ -1962,32 +2061,48 @@ pub mod circuits_client {
         pub async fn success(
             &mut self,
             request: impl tonic::IntoRequest<super::SuccessRequest>,
-        ) -> std::result::Result<tonic::Response<super::OutcomeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::OutcomeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Success");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/Success",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Circuits", "Success"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Circuits", "Success"));
             self.inner.unary(req, path, codec).await
         }
         /// Reports a failed call. A retry can count it again: Report with a session prevents that.
         pub async fn failure(
             &mut self,
             request: impl tonic::IntoRequest<super::FailureRequest>,
-        ) -> std::result::Result<tonic::Response<super::OutcomeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::OutcomeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/Failure");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/Failure",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Circuits", "Failure"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Circuits", "Failure"));
             self.inner.unary(req, path, codec).await
         }
         /// Opens the circuit.
@@ -1998,9 +2113,15 @@ pub mod circuits_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/OpenCircuit");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/OpenCircuit",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "OpenCircuit"));
@@ -2014,9 +2135,15 @@ pub mod circuits_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/CloseCircuit");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/CloseCircuit",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "CloseCircuit"));
@@ -2030,9 +2157,15 @@ pub mod circuits_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Circuits/ResetCircuit");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Circuits/ResetCircuit",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Circuits", "ResetCircuit"));
@@ -2048,7 +2181,7 @@ pub mod circuits_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CircuitsServer.
@@ -2058,23 +2191,35 @@ pub mod circuits_server {
         async fn register(
             &self,
             request: tonic::Request<super::RegisterRequest>,
-        ) -> std::result::Result<tonic::Response<super::RegisterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RegisterResponse>,
+            tonic::Status,
+        >;
         /// Removes a circuit. Succeeds also if the circuit does not exist.
         async fn unregister(
             &self,
             request: tonic::Request<super::UnregisterRequest>,
-        ) -> std::result::Result<tonic::Response<super::UnregisterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::UnregisterResponse>,
+            tonic::Status,
+        >;
         /// Sets options of a circuit. Without a name, sets the runtime global policy and options. Options
         /// that the request does not contain keep their values.
         async fn configure(
             &self,
             request: tonic::Request<super::ConfigureRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConfigureResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureResponse>,
+            tonic::Status,
+        >;
         /// Returns the policy of a circuit. Without a name, returns the runtime global policy and options.
         async fn get_config(
             &self,
             request: tonic::Request<super::GetConfigRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetConfigResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetConfigResponse>,
+            tonic::Status,
+        >;
         /// Returns the state, the counters and the policy of a circuit.
         async fn status(
             &self,
@@ -2089,7 +2234,10 @@ pub mod circuits_server {
         async fn available(
             &self,
             request: tonic::Request<super::AvailableRequest>,
-        ) -> std::result::Result<tonic::Response<super::AvailableResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AvailableResponse>,
+            tonic::Status,
+        >;
         /// Asks whether a call is allowed. If the circuit is half-open, the call gets a permit. During the
         /// ramp after a circuit closed, a share of the calls is allowed: see ramp_duration_ms in Policy.
         async fn acquire(
@@ -2105,7 +2253,8 @@ pub mod circuits_server {
         /// Server streaming response type for the ReportStream method.
         type ReportStreamStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ReportStreamResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Like Report, as a stream. Every batch gets one response, in order. An error of a batch does not
         /// end the stream. Batches are applied in the order in which they were sent, except for unanswered
@@ -2113,7 +2262,10 @@ pub mod circuits_server {
         async fn report_stream(
             &self,
             request: tonic::Request<tonic::Streaming<super::ReportRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ReportStreamStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::ReportStreamStream>,
+            tonic::Status,
+        >;
         /// Reports a successful call. A retry can count it again: Report with a session prevents that.
         async fn success(
             &self,
@@ -2161,7 +2313,10 @@ pub mod circuits_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2205,7 +2360,10 @@ pub mod circuits_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -2213,12 +2371,21 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Register" => {
                     #[allow(non_camel_case_types)]
                     struct RegisterSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::RegisterRequest> for RegisterSvc<T> {
+                    impl<T: Circuits> tonic::server::UnaryService<super::RegisterRequest>
+                    for RegisterSvc<T> {
                         type Response = super::RegisterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RegisterRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RegisterRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::register(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::register(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2247,15 +2414,23 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Unregister" => {
                     #[allow(non_camel_case_types)]
                     struct UnregisterSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::UnregisterRequest> for UnregisterSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::UnaryService<super::UnregisterRequest>
+                    for UnregisterSvc<T> {
                         type Response = super::UnregisterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UnregisterRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::unregister(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::unregister(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2284,12 +2459,23 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Configure" => {
                     #[allow(non_camel_case_types)]
                     struct ConfigureSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::ConfigureRequest> for ConfigureSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::UnaryService<super::ConfigureRequest>
+                    for ConfigureSvc<T> {
                         type Response = super::ConfigureResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ConfigureRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigureRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::configure(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::configure(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2318,12 +2504,23 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/GetConfig" => {
                     #[allow(non_camel_case_types)]
                     struct GetConfigSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::GetConfigRequest> for GetConfigSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::UnaryService<super::GetConfigRequest>
+                    for GetConfigSvc<T> {
                         type Response = super::GetConfigResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::GetConfigRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetConfigRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::get_config(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::get_config(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2352,12 +2549,21 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::StatusRequest> for StatusSvc<T> {
+                    impl<T: Circuits> tonic::server::UnaryService<super::StatusRequest>
+                    for StatusSvc<T> {
                         type Response = super::StatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::StatusRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StatusRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2386,12 +2592,21 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::ListRequest> for ListSvc<T> {
+                    impl<T: Circuits> tonic::server::UnaryService<super::ListRequest>
+                    for ListSvc<T> {
                         type Response = super::ListResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ListRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2420,12 +2635,23 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Available" => {
                     #[allow(non_camel_case_types)]
                     struct AvailableSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::AvailableRequest> for AvailableSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::UnaryService<super::AvailableRequest>
+                    for AvailableSvc<T> {
                         type Response = super::AvailableResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::AvailableRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AvailableRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::available(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::available(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2454,12 +2680,21 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Acquire" => {
                     #[allow(non_camel_case_types)]
                     struct AcquireSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::AcquireRequest> for AcquireSvc<T> {
+                    impl<T: Circuits> tonic::server::UnaryService<super::AcquireRequest>
+                    for AcquireSvc<T> {
                         type Response = super::AcquireResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::AcquireRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcquireRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::acquire(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::acquire(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2488,12 +2723,21 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Report" => {
                     #[allow(non_camel_case_types)]
                     struct ReportSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::ReportRequest> for ReportSvc<T> {
+                    impl<T: Circuits> tonic::server::UnaryService<super::ReportRequest>
+                    for ReportSvc<T> {
                         type Response = super::ReportResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReportRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::report(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::report(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2522,16 +2766,26 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/ReportStream" => {
                     #[allow(non_camel_case_types)]
                     struct ReportStreamSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::StreamingService<super::ReportRequest> for ReportStreamSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::StreamingService<super::ReportRequest>
+                    for ReportStreamSvc<T> {
                         type Response = super::ReportStreamResponse;
                         type ResponseStream = T::ReportStreamStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ReportRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ReportRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::report_stream(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::report_stream(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2560,12 +2814,21 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Success" => {
                     #[allow(non_camel_case_types)]
                     struct SuccessSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::SuccessRequest> for SuccessSvc<T> {
+                    impl<T: Circuits> tonic::server::UnaryService<super::SuccessRequest>
+                    for SuccessSvc<T> {
                         type Response = super::OutcomeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SuccessRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SuccessRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::success(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::success(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2594,12 +2857,21 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/Failure" => {
                     #[allow(non_camel_case_types)]
                     struct FailureSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::FailureRequest> for FailureSvc<T> {
+                    impl<T: Circuits> tonic::server::UnaryService<super::FailureRequest>
+                    for FailureSvc<T> {
                         type Response = super::OutcomeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::FailureRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FailureRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::failure(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::failure(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2628,15 +2900,23 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/OpenCircuit" => {
                     #[allow(non_camel_case_types)]
                     struct OpenCircuitSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::OpenCircuitRequest> for OpenCircuitSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::UnaryService<super::OpenCircuitRequest>
+                    for OpenCircuitSvc<T> {
                         type Response = super::ManualResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::OpenCircuitRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::open_circuit(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::open_circuit(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2665,15 +2945,23 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/CloseCircuit" => {
                     #[allow(non_camel_case_types)]
                     struct CloseCircuitSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::CloseCircuitRequest> for CloseCircuitSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::UnaryService<super::CloseCircuitRequest>
+                    for CloseCircuitSvc<T> {
                         type Response = super::ManualResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CloseCircuitRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::close_circuit(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::close_circuit(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2702,15 +2990,23 @@ pub mod circuits_server {
                 "/brama.v1.Circuits/ResetCircuit" => {
                     #[allow(non_camel_case_types)]
                     struct ResetCircuitSvc<T: Circuits>(pub Arc<T>);
-                    impl<T: Circuits> tonic::server::UnaryService<super::ResetCircuitRequest> for ResetCircuitSvc<T> {
+                    impl<
+                        T: Circuits,
+                    > tonic::server::UnaryService<super::ResetCircuitRequest>
+                    for ResetCircuitSvc<T> {
                         type Response = super::ManualResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ResetCircuitRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Circuits>::reset_circuit(&inner, request).await };
+                            let fut = async move {
+                                <T as Circuits>::reset_circuit(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2736,16 +3032,25 @@ pub mod circuits_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2830,8 +3135,10 @@ pub struct Event {
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
     /// The metadata of the circuit, with those of the report over them.
     #[prost(btree_map = "string, string", tag = "10")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(uint64, tag = "11")]
     pub generation: u64,
     /// success and failure: the number of outcomes. cluster_upgraded: the new feature level.
@@ -2858,7 +3165,10 @@ pub struct Event {
     pub summary: ::core::option::Option<Summary>,
     /// The failures of the report item by class.
     #[prost(btree_map = "string, uint64", tag = "18")]
-    pub classes: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
     #[prost(uint64, optional, tag = "19")]
     pub retry_after_ms: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "20")]
@@ -3374,10 +3684,10 @@ pub mod events_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct EventsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3408,18 +3718,22 @@ pub mod events_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> EventsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> EventsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             EventsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3471,29 +3785,39 @@ pub mod events_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Events/Subscribe");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Events/Subscribe",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Events", "Subscribe"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Events", "Subscribe"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Sends a consistent snapshot of circuits, then the events after it.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::WatchResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Events/Watch");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Events", "Watch"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Events", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
     }
@@ -3506,7 +3830,7 @@ pub mod events_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with EventsServer.
@@ -3515,7 +3839,8 @@ pub mod events_server {
         /// Server streaming response type for the Subscribe method.
         type SubscribeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::SubscribeResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends all events after a position, in order, without gaps or duplicates, and then new events
         /// when they happen. Errors:
@@ -3531,7 +3856,8 @@ pub mod events_server {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WatchResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends a consistent snapshot of circuits, then the events after it.
         async fn watch(
@@ -3560,7 +3886,10 @@ pub mod events_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3604,7 +3933,10 @@ pub mod events_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -3612,13 +3944,24 @@ pub mod events_server {
                 "/brama.v1.Events/Subscribe" => {
                     #[allow(non_camel_case_types)]
                     struct SubscribeSvc<T: Events>(pub Arc<T>);
-                    impl<T: Events> tonic::server::ServerStreamingService<super::SubscribeRequest> for SubscribeSvc<T> {
+                    impl<
+                        T: Events,
+                    > tonic::server::ServerStreamingService<super::SubscribeRequest>
+                    for SubscribeSvc<T> {
                         type Response = super::SubscribeResponse;
                         type ResponseStream = T::SubscribeStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SubscribeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SubscribeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Events>::subscribe(&inner, request).await };
+                            let fut = async move {
+                                <T as Events>::subscribe(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3647,13 +3990,24 @@ pub mod events_server {
                 "/brama.v1.Events/Watch" => {
                     #[allow(non_camel_case_types)]
                     struct WatchSvc<T: Events>(pub Arc<T>);
-                    impl<T: Events> tonic::server::ServerStreamingService<super::WatchRequest> for WatchSvc<T> {
+                    impl<
+                        T: Events,
+                    > tonic::server::ServerStreamingService<super::WatchRequest>
+                    for WatchSvc<T> {
                         type Response = super::WatchResponse;
                         type ResponseStream = T::WatchStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WatchRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Events>::watch(&inner, request).await };
+                            let fut = async move {
+                                <T as Events>::watch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3679,16 +4033,25 @@ pub mod events_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4034,10 +4397,10 @@ pub mod cluster_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct ClusterClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4068,18 +4431,22 @@ pub mod cluster_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ClusterClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ClusterClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ClusterClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4118,16 +4485,22 @@ pub mod cluster_client {
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::ClusterStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::ClusterStatusResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ClusterStatusResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Cluster/Status");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Cluster", "Status"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Cluster", "Status"));
             self.inner.unary(req, path, codec).await
         }
         /// Adds a node as a learner, which receives the log but does not vote. Waits until the leader has
@@ -4135,13 +4508,22 @@ pub mod cluster_client {
         pub async fn add_learner(
             &mut self,
             request: impl tonic::IntoRequest<super::AddLearnerRequest>,
-        ) -> std::result::Result<tonic::Response<super::MembershipResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::MembershipResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Cluster/AddLearner");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Cluster/AddLearner",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Cluster", "AddLearner"));
@@ -4151,45 +4533,66 @@ pub mod cluster_client {
         pub async fn promote(
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::MembershipResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::MembershipResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Cluster/Promote");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Cluster", "Promote"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Cluster", "Promote"));
             self.inner.unary(req, path, codec).await
         }
         /// Removes a member for good: its id cannot be used again.
         pub async fn remove(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveRequest>,
-        ) -> std::result::Result<tonic::Response<super::MembershipResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::MembershipResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Cluster/Remove");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Cluster", "Remove"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Cluster", "Remove"));
             self.inner.unary(req, path, codec).await
         }
         /// Transfers leadership to a voter, by default to the one with the most recent log.
         pub async fn transfer_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferLeaderRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransferLeaderResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::TransferLeaderResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Cluster/TransferLeader");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Cluster/TransferLeader",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Cluster", "TransferLeader"));
@@ -4201,16 +4604,22 @@ pub mod cluster_client {
         pub async fn upgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::UpgradeRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpgradeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::UpgradeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Cluster/Upgrade");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Cluster", "Upgrade"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Cluster", "Upgrade"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -4223,7 +4632,7 @@ pub mod cluster_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
@@ -4233,28 +4642,43 @@ pub mod cluster_server {
         async fn status(
             &self,
             request: tonic::Request<super::ClusterStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::ClusterStatusResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ClusterStatusResponse>,
+            tonic::Status,
+        >;
         /// Adds a node as a learner, which receives the log but does not vote. Waits until the leader has
         /// reached the node. If the node is a member already, changes its addresses.
         async fn add_learner(
             &self,
             request: tonic::Request<super::AddLearnerRequest>,
-        ) -> std::result::Result<tonic::Response<super::MembershipResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::MembershipResponse>,
+            tonic::Status,
+        >;
         /// Makes a learner a voter. The learner must be up to date.
         async fn promote(
             &self,
             request: tonic::Request<super::PromoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::MembershipResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::MembershipResponse>,
+            tonic::Status,
+        >;
         /// Removes a member for good: its id cannot be used again.
         async fn remove(
             &self,
             request: tonic::Request<super::RemoveRequest>,
-        ) -> std::result::Result<tonic::Response<super::MembershipResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::MembershipResponse>,
+            tonic::Status,
+        >;
         /// Transfers leadership to a voter, by default to the one with the most recent log.
         async fn transfer_leader(
             &self,
             request: tonic::Request<super::TransferLeaderRequest>,
-        ) -> std::result::Result<tonic::Response<super::TransferLeaderResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::TransferLeaderResponse>,
+            tonic::Status,
+        >;
         /// Raises the feature level of the cluster to the newest one that any member supports. Refused
         /// unless all members, including learners, answer and support it. It cannot be undone: nodes with
         /// earlier versions cannot join any more.
@@ -4284,7 +4708,10 @@ pub mod cluster_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -4328,7 +4755,10 @@ pub mod cluster_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -4336,15 +4766,23 @@ pub mod cluster_server {
                 "/brama.v1.Cluster/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ClusterStatusRequest> for StatusSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::ClusterStatusRequest>
+                    for StatusSvc<T> {
                         type Response = super::ClusterStatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ClusterStatusRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4373,15 +4811,23 @@ pub mod cluster_server {
                 "/brama.v1.Cluster/AddLearner" => {
                     #[allow(non_camel_case_types)]
                     struct AddLearnerSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::AddLearnerRequest> for AddLearnerSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::AddLearnerRequest>
+                    for AddLearnerSvc<T> {
                         type Response = super::MembershipResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AddLearnerRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::add_learner(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::add_learner(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4410,12 +4856,21 @@ pub mod cluster_server {
                 "/brama.v1.Cluster/Promote" => {
                     #[allow(non_camel_case_types)]
                     struct PromoteSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::PromoteRequest> for PromoteSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::PromoteRequest>
+                    for PromoteSvc<T> {
                         type Response = super::MembershipResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PromoteRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PromoteRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::promote(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::promote(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4444,12 +4899,21 @@ pub mod cluster_server {
                 "/brama.v1.Cluster/Remove" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::RemoveRequest> for RemoveSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::RemoveRequest>
+                    for RemoveSvc<T> {
                         type Response = super::MembershipResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RemoveRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::remove(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::remove(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4478,15 +4942,23 @@ pub mod cluster_server {
                 "/brama.v1.Cluster/TransferLeader" => {
                     #[allow(non_camel_case_types)]
                     struct TransferLeaderSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::TransferLeaderRequest> for TransferLeaderSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::TransferLeaderRequest>
+                    for TransferLeaderSvc<T> {
                         type Response = super::TransferLeaderResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TransferLeaderRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::transfer_leader(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::transfer_leader(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4515,12 +4987,21 @@ pub mod cluster_server {
                 "/brama.v1.Cluster/Upgrade" => {
                     #[allow(non_camel_case_types)]
                     struct UpgradeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::UpgradeRequest> for UpgradeSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::UpgradeRequest>
+                    for UpgradeSvc<T> {
                         type Response = super::UpgradeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::UpgradeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpgradeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::upgrade(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::upgrade(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4546,16 +5027,25 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4584,10 +5074,10 @@ pub mod nodes_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct NodesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4618,18 +5108,22 @@ pub mod nodes_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> NodesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> NodesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NodesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4668,16 +5162,22 @@ pub mod nodes_client {
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Nodes/List");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Nodes", "List"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Nodes", "List"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -4690,7 +5190,7 @@ pub mod nodes_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NodesServer.
@@ -4700,7 +5200,10 @@ pub mod nodes_server {
         async fn list(
             &self,
             request: tonic::Request<super::ListNodesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListNodesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListNodesResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct NodesServer<T> {
@@ -4723,7 +5226,10 @@ pub mod nodes_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -4767,7 +5273,10 @@ pub mod nodes_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -4775,12 +5284,21 @@ pub mod nodes_server {
                 "/brama.v1.Nodes/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: Nodes>(pub Arc<T>);
-                    impl<T: Nodes> tonic::server::UnaryService<super::ListNodesRequest> for ListSvc<T> {
+                    impl<T: Nodes> tonic::server::UnaryService<super::ListNodesRequest>
+                    for ListSvc<T> {
                         type Response = super::ListNodesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ListNodesRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListNodesRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Nodes>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as Nodes>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4806,16 +5324,25 @@ pub mod nodes_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5128,10 +5655,10 @@ pub mod control_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct ControlClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5162,18 +5689,22 @@ pub mod control_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ControlClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ControlClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ControlClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5213,16 +5744,22 @@ pub mod control_client {
         pub async fn set_mode(
             &mut self,
             request: impl tonic::IntoRequest<super::SetModeRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetModeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::SetModeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Control/SetMode");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Control", "SetMode"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Control", "SetMode"));
             self.inner.unary(req, path, codec).await
         }
         /// Changes all circuits that a selector matches. The cluster changes them in steps, and the
@@ -5235,25 +5772,37 @@ pub mod control_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Control/Bulk");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Control", "Bulk"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Control", "Bulk"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns a page of the circuits that a bulk command would change now. Changes nothing.
         pub async fn preview_bulk(
             &mut self,
             request: impl tonic::IntoRequest<super::PreviewBulkRequest>,
-        ) -> std::result::Result<tonic::Response<super::PreviewBulkResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::PreviewBulkResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Control/PreviewBulk");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Control/PreviewBulk",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Control", "PreviewBulk"));
@@ -5265,13 +5814,22 @@ pub mod control_client {
         pub async fn put_profile(
             &mut self,
             request: impl tonic::IntoRequest<super::PutProfileRequest>,
-        ) -> std::result::Result<tonic::Response<super::PutProfileResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::PutProfileResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Control/PutProfile");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Control/PutProfile",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Control", "PutProfile"));
@@ -5281,13 +5839,22 @@ pub mod control_client {
         pub async fn remove_profile(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveProfileRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveProfileResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveProfileResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Control/RemoveProfile");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Control/RemoveProfile",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Control", "RemoveProfile"));
@@ -5297,13 +5864,22 @@ pub mod control_client {
         pub async fn list_profiles(
             &mut self,
             request: impl tonic::IntoRequest<super::ListProfilesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListProfilesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListProfilesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Control/ListProfiles");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Control/ListProfiles",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Control", "ListProfiles"));
@@ -5313,13 +5889,22 @@ pub mod control_client {
         pub async fn set_limits(
             &mut self,
             request: impl tonic::IntoRequest<super::SetLimitsRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetLimitsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::SetLimitsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Control/SetLimits");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Control/SetLimits",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Control", "SetLimits"));
@@ -5335,7 +5920,7 @@ pub mod control_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
@@ -5358,29 +5943,44 @@ pub mod control_server {
         async fn preview_bulk(
             &self,
             request: tonic::Request<super::PreviewBulkRequest>,
-        ) -> std::result::Result<tonic::Response<super::PreviewBulkResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::PreviewBulkResponse>,
+            tonic::Status,
+        >;
         /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ
         /// from the file's count as set by hand, and the file decides about those that the request leaves
         /// out.
         async fn put_profile(
             &self,
             request: tonic::Request<super::PutProfileRequest>,
-        ) -> std::result::Result<tonic::Response<super::PutProfileResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::PutProfileResponse>,
+            tonic::Status,
+        >;
         /// Removes a profile, and a file's entry for it. Succeeds also if the profile does not exist.
         async fn remove_profile(
             &self,
             request: tonic::Request<super::RemoveProfileRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveProfileResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveProfileResponse>,
+            tonic::Status,
+        >;
         /// Returns all profiles, sorted by name.
         async fn list_profiles(
             &self,
             request: tonic::Request<super::ListProfilesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListProfilesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListProfilesResponse>,
+            tonic::Status,
+        >;
         /// Changes limits of the cluster. Circuits.GetConfig returns them. Needs feature level 8.
         async fn set_limits(
             &self,
             request: tonic::Request<super::SetLimitsRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetLimitsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SetLimitsResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct ControlServer<T> {
@@ -5403,7 +6003,10 @@ pub mod control_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5447,7 +6050,10 @@ pub mod control_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -5455,12 +6061,21 @@ pub mod control_server {
                 "/brama.v1.Control/SetMode" => {
                     #[allow(non_camel_case_types)]
                     struct SetModeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::SetModeRequest> for SetModeSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::SetModeRequest>
+                    for SetModeSvc<T> {
                         type Response = super::SetModeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SetModeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetModeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::set_mode(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::set_mode(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5489,12 +6104,21 @@ pub mod control_server {
                 "/brama.v1.Control/Bulk" => {
                     #[allow(non_camel_case_types)]
                     struct BulkSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::BulkRequest> for BulkSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::BulkRequest>
+                    for BulkSvc<T> {
                         type Response = super::BulkResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::BulkRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BulkRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::bulk(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::bulk(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5523,15 +6147,23 @@ pub mod control_server {
                 "/brama.v1.Control/PreviewBulk" => {
                     #[allow(non_camel_case_types)]
                     struct PreviewBulkSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::PreviewBulkRequest> for PreviewBulkSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::PreviewBulkRequest>
+                    for PreviewBulkSvc<T> {
                         type Response = super::PreviewBulkResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PreviewBulkRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::preview_bulk(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::preview_bulk(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5560,15 +6192,23 @@ pub mod control_server {
                 "/brama.v1.Control/PutProfile" => {
                     #[allow(non_camel_case_types)]
                     struct PutProfileSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::PutProfileRequest> for PutProfileSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::PutProfileRequest>
+                    for PutProfileSvc<T> {
                         type Response = super::PutProfileResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PutProfileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::put_profile(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::put_profile(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5597,15 +6237,23 @@ pub mod control_server {
                 "/brama.v1.Control/RemoveProfile" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveProfileSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RemoveProfileRequest> for RemoveProfileSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RemoveProfileRequest>
+                    for RemoveProfileSvc<T> {
                         type Response = super::RemoveProfileResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveProfileRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::remove_profile(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::remove_profile(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5634,15 +6282,23 @@ pub mod control_server {
                 "/brama.v1.Control/ListProfiles" => {
                     #[allow(non_camel_case_types)]
                     struct ListProfilesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListProfilesRequest> for ListProfilesSvc<T> {
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListProfilesRequest>
+                    for ListProfilesSvc<T> {
                         type Response = super::ListProfilesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListProfilesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::list_profiles(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::list_profiles(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5671,12 +6327,21 @@ pub mod control_server {
                 "/brama.v1.Control/SetLimits" => {
                     #[allow(non_camel_case_types)]
                     struct SetLimitsSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::SetLimitsRequest> for SetLimitsSvc<T> {
+                    impl<T: Control> tonic::server::UnaryService<super::SetLimitsRequest>
+                    for SetLimitsSvc<T> {
                         type Response = super::SetLimitsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SetLimitsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetLimitsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Control>::set_limits(&inner, request).await };
+                            let fut = async move {
+                                <T as Control>::set_limits(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5702,16 +6367,25 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5932,8 +6606,10 @@ pub struct ManualValues {
     pub targets: ::core::option::Option<PolicyTargets>,
     /// By option, as in LayerValue.
     #[prost(btree_map = "string, string", tag = "2")]
-    pub values:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// How to clear them, for people. The text can change.
     #[prost(string, tag = "3")]
     pub advice: ::prost::alloc::string::String,
@@ -6067,10 +6743,10 @@ pub mod policies_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct PoliciesClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6101,18 +6777,22 @@ pub mod policies_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PoliciesClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PoliciesClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PoliciesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6151,32 +6831,44 @@ pub mod policies_client {
         pub async fn export(
             &mut self,
             request: impl tonic::IntoRequest<super::ExportPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExportPoliciesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ExportPoliciesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Policies/Export");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Policies", "Export"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Policies", "Export"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns what Apply would do now, or the error that it would return. Changes nothing.
         pub async fn diff(
             &mut self,
             request: impl tonic::IntoRequest<super::DiffPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApplyPoliciesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Policies/Diff");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Policies", "Diff"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Policies", "Diff"));
             self.inner.unary(req, path, codec).await
         }
         /// Stores entries: all or none, in one entry of the log. Writes nothing if the cluster has them.
@@ -6184,16 +6876,22 @@ pub mod policies_client {
         pub async fn apply(
             &mut self,
             request: impl tonic::IntoRequest<super::ApplyPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApplyPoliciesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Policies/Apply");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Policies", "Apply"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Policies", "Apply"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -6206,7 +6904,7 @@ pub mod policies_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PoliciesServer.
@@ -6216,18 +6914,27 @@ pub mod policies_server {
         async fn export(
             &self,
             request: tonic::Request<super::ExportPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExportPoliciesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ExportPoliciesResponse>,
+            tonic::Status,
+        >;
         /// Returns what Apply would do now, or the error that it would return. Changes nothing.
         async fn diff(
             &self,
             request: tonic::Request<super::DiffPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApplyPoliciesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        >;
         /// Stores entries: all or none, in one entry of the log. Writes nothing if the cluster has them.
         /// States, modes and values that were set by hand stay.
         async fn apply(
             &self,
             request: tonic::Request<super::ApplyPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApplyPoliciesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct PoliciesServer<T> {
@@ -6250,7 +6957,10 @@ pub mod policies_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6294,7 +7004,10 @@ pub mod policies_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -6302,15 +7015,23 @@ pub mod policies_server {
                 "/brama.v1.Policies/Export" => {
                     #[allow(non_camel_case_types)]
                     struct ExportSvc<T: Policies>(pub Arc<T>);
-                    impl<T: Policies> tonic::server::UnaryService<super::ExportPoliciesRequest> for ExportSvc<T> {
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::ExportPoliciesRequest>
+                    for ExportSvc<T> {
                         type Response = super::ExportPoliciesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ExportPoliciesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Policies>::export(&inner, request).await };
+                            let fut = async move {
+                                <T as Policies>::export(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6339,15 +7060,23 @@ pub mod policies_server {
                 "/brama.v1.Policies/Diff" => {
                     #[allow(non_camel_case_types)]
                     struct DiffSvc<T: Policies>(pub Arc<T>);
-                    impl<T: Policies> tonic::server::UnaryService<super::DiffPoliciesRequest> for DiffSvc<T> {
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::DiffPoliciesRequest>
+                    for DiffSvc<T> {
                         type Response = super::ApplyPoliciesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DiffPoliciesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Policies>::diff(&inner, request).await };
+                            let fut = async move {
+                                <T as Policies>::diff(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6376,15 +7105,23 @@ pub mod policies_server {
                 "/brama.v1.Policies/Apply" => {
                     #[allow(non_camel_case_types)]
                     struct ApplySvc<T: Policies>(pub Arc<T>);
-                    impl<T: Policies> tonic::server::UnaryService<super::ApplyPoliciesRequest> for ApplySvc<T> {
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::ApplyPoliciesRequest>
+                    for ApplySvc<T> {
                         type Response = super::ApplyPoliciesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ApplyPoliciesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Policies>::apply(&inner, request).await };
+                            let fut = async move {
+                                <T as Policies>::apply(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6410,16 +7147,25 @@ pub mod policies_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6522,10 +7268,10 @@ pub mod access_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct AccessClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6556,18 +7302,22 @@ pub mod access_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> AccessClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> AccessClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AccessClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6606,13 +7356,22 @@ pub mod access_client {
         pub async fn create_token(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateTokenResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTokenResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Access/CreateToken");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Access/CreateToken",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Access", "CreateToken"));
@@ -6622,13 +7381,22 @@ pub mod access_client {
         pub async fn list_tokens(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTokensResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListTokensResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Access/ListTokens");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Access/ListTokens",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Access", "ListTokens"));
@@ -6640,13 +7408,22 @@ pub mod access_client {
         pub async fn revoke_token(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevokeTokenResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeTokenResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Access/RevokeToken");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Access/RevokeToken",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Access", "RevokeToken"));
@@ -6662,7 +7439,7 @@ pub mod access_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServer.
@@ -6672,19 +7449,28 @@ pub mod access_server {
         async fn create_token(
             &self,
             request: tonic::Request<super::CreateTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateTokenResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTokenResponse>,
+            tonic::Status,
+        >;
         /// Returns all tokens, sorted by name, without their secret texts.
         async fn list_tokens(
             &self,
             request: tonic::Request<super::ListTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTokensResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTokensResponse>,
+            tonic::Status,
+        >;
         /// Revokes a token. After the response, no write with it takes effect. Nodes in contact with a
         /// majority refuse it within a second, and end its streams. Succeeds also if the token does not
         /// exist.
         async fn revoke_token(
             &self,
             request: tonic::Request<super::RevokeTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevokeTokenResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RevokeTokenResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct AccessServer<T> {
@@ -6707,7 +7493,10 @@ pub mod access_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6751,7 +7540,10 @@ pub mod access_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -6759,15 +7551,23 @@ pub mod access_server {
                 "/brama.v1.Access/CreateToken" => {
                     #[allow(non_camel_case_types)]
                     struct CreateTokenSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::CreateTokenRequest> for CreateTokenSvc<T> {
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::CreateTokenRequest>
+                    for CreateTokenSvc<T> {
                         type Response = super::CreateTokenResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateTokenRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Access>::create_token(&inner, request).await };
+                            let fut = async move {
+                                <T as Access>::create_token(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6796,15 +7596,21 @@ pub mod access_server {
                 "/brama.v1.Access/ListTokens" => {
                     #[allow(non_camel_case_types)]
                     struct ListTokensSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::ListTokensRequest> for ListTokensSvc<T> {
+                    impl<T: Access> tonic::server::UnaryService<super::ListTokensRequest>
+                    for ListTokensSvc<T> {
                         type Response = super::ListTokensResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTokensRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Access>::list_tokens(&inner, request).await };
+                            let fut = async move {
+                                <T as Access>::list_tokens(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6833,15 +7639,23 @@ pub mod access_server {
                 "/brama.v1.Access/RevokeToken" => {
                     #[allow(non_camel_case_types)]
                     struct RevokeTokenSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::RevokeTokenRequest> for RevokeTokenSvc<T> {
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::RevokeTokenRequest>
+                    for RevokeTokenSvc<T> {
                         type Response = super::RevokeTokenResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RevokeTokenRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Access>::revoke_token(&inner, request).await };
+                            let fut = async move {
+                                <T as Access>::revoke_token(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6867,16 +7681,25 @@ pub mod access_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6923,10 +7746,10 @@ pub mod backups_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct BackupsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6957,18 +7780,22 @@ pub mod backups_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> BackupsClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BackupsClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BackupsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7008,17 +7835,22 @@ pub mod backups_client {
         pub async fn create(
             &mut self,
             request: impl tonic::IntoRequest<super::BackupRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::BackupChunk>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BackupChunk>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Backups/Create");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Backups", "Create"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Backups", "Create"));
             self.inner.server_streaming(req, path, codec).await
         }
     }
@@ -7031,7 +7863,7 @@ pub mod backups_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BackupsServer.
@@ -7040,7 +7872,8 @@ pub mod backups_server {
         /// Server streaming response type for the Create method.
         type CreateStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::BackupChunk, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Returns a backup file, from which `brama restore` creates a new cluster. It has the hashes of
         /// all tokens, so keep it secret.
@@ -7070,7 +7903,10 @@ pub mod backups_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7114,7 +7950,10 @@ pub mod backups_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -7122,13 +7961,24 @@ pub mod backups_server {
                 "/brama.v1.Backups/Create" => {
                     #[allow(non_camel_case_types)]
                     struct CreateSvc<T: Backups>(pub Arc<T>);
-                    impl<T: Backups> tonic::server::ServerStreamingService<super::BackupRequest> for CreateSvc<T> {
+                    impl<
+                        T: Backups,
+                    > tonic::server::ServerStreamingService<super::BackupRequest>
+                    for CreateSvc<T> {
                         type Response = super::BackupChunk;
                         type ResponseStream = T::CreateStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::BackupRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackupRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Backups>::create(&inner, request).await };
+                            let fut = async move {
+                                <T as Backups>::create(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7154,16 +8004,25 @@ pub mod backups_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -7400,10 +8259,10 @@ pub mod history_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct HistoryClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -7434,18 +8293,22 @@ pub mod history_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> HistoryClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HistoryClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             HistoryClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7484,29 +8347,44 @@ pub mod history_client {
         pub async fn read(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadHistoryResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ReadHistoryResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.History/Read");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.History", "Read"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.History", "Read"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns when another policy would have opened the circuit. Changes nothing.
         pub async fn try_policy(
             &mut self,
             request: impl tonic::IntoRequest<super::TryPolicyRequest>,
-        ) -> std::result::Result<tonic::Response<super::TryPolicyResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::TryPolicyResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.History/TryPolicy");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.History/TryPolicy",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.History", "TryPolicy"));
@@ -7522,12 +8400,15 @@ pub mod history_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.History/Audit");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.History", "Audit"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.History", "Audit"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -7540,7 +8421,7 @@ pub mod history_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HistoryServer.
@@ -7550,12 +8431,18 @@ pub mod history_server {
         async fn read(
             &self,
             request: tonic::Request<super::ReadHistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadHistoryResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadHistoryResponse>,
+            tonic::Status,
+        >;
         /// Returns when another policy would have opened the circuit. Changes nothing.
         async fn try_policy(
             &self,
             request: tonic::Request<super::TryPolicyRequest>,
-        ) -> std::result::Result<tonic::Response<super::TryPolicyResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::TryPolicyResponse>,
+            tonic::Status,
+        >;
         /// Returns who changed what: manual commands, and changes of modes, policies, tokens and members.
         /// Only admins get the events of tokens. Callers with limited scopes get only the events of their
         /// circuits.
@@ -7585,7 +8472,10 @@ pub mod history_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7629,7 +8519,10 @@ pub mod history_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -7637,15 +8530,23 @@ pub mod history_server {
                 "/brama.v1.History/Read" => {
                     #[allow(non_camel_case_types)]
                     struct ReadSvc<T: History>(pub Arc<T>);
-                    impl<T: History> tonic::server::UnaryService<super::ReadHistoryRequest> for ReadSvc<T> {
+                    impl<
+                        T: History,
+                    > tonic::server::UnaryService<super::ReadHistoryRequest>
+                    for ReadSvc<T> {
                         type Response = super::ReadHistoryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadHistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as History>::read(&inner, request).await };
+                            let fut = async move {
+                                <T as History>::read(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7674,12 +8575,21 @@ pub mod history_server {
                 "/brama.v1.History/TryPolicy" => {
                     #[allow(non_camel_case_types)]
                     struct TryPolicySvc<T: History>(pub Arc<T>);
-                    impl<T: History> tonic::server::UnaryService<super::TryPolicyRequest> for TryPolicySvc<T> {
+                    impl<T: History> tonic::server::UnaryService<super::TryPolicyRequest>
+                    for TryPolicySvc<T> {
                         type Response = super::TryPolicyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::TryPolicyRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TryPolicyRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as History>::try_policy(&inner, request).await };
+                            let fut = async move {
+                                <T as History>::try_policy(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7708,12 +8618,21 @@ pub mod history_server {
                 "/brama.v1.History/Audit" => {
                     #[allow(non_camel_case_types)]
                     struct AuditSvc<T: History>(pub Arc<T>);
-                    impl<T: History> tonic::server::UnaryService<super::AuditRequest> for AuditSvc<T> {
+                    impl<T: History> tonic::server::UnaryService<super::AuditRequest>
+                    for AuditSvc<T> {
                         type Response = super::AuditResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::AuditRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AuditRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as History>::audit(&inner, request).await };
+                            let fut = async move {
+                                <T as History>::audit(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7739,16 +8658,25 @@ pub mod history_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -7894,6 +8822,8 @@ pub struct CircuitTraffic {
     pub condition: i32,
     #[prost(double, optional, tag = "14")]
     pub admitted_share: ::core::option::Option<f64>,
+    /// The mean time of the last successes, in milliseconds. Only the clients of an adaptive circuit
+    /// state their times, and only a request with a `name` gets it.
     #[prost(double, optional, tag = "15")]
     pub success_ms: ::core::option::Option<f64>,
 }
@@ -8186,10 +9116,10 @@ pub mod monitor_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct MonitorClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -8220,18 +9150,22 @@ pub mod monitor_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> MonitorClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MonitorClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             MonitorClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -8270,13 +9204,22 @@ pub mod monitor_client {
         pub async fn list_incidents(
             &mut self,
             request: impl tonic::IntoRequest<super::ListIncidentsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListIncidentsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListIncidentsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Monitor/ListIncidents");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Monitor/ListIncidents",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListIncidents"));
@@ -8287,13 +9230,22 @@ pub mod monitor_client {
         pub async fn list_traffic(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTrafficRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTrafficResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListTrafficResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Monitor/ListTraffic");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Monitor/ListTraffic",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListTraffic"));
@@ -8303,13 +9255,22 @@ pub mod monitor_client {
         pub async fn list_clients(
             &mut self,
             request: impl tonic::IntoRequest<super::ListClientsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListClientsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Monitor/ListClients");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Monitor/ListClients",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListClients"));
@@ -8319,13 +9280,22 @@ pub mod monitor_client {
         pub async fn list_callers(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCallersRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListCallersResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListCallersResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Monitor/ListCallers");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Monitor/ListCallers",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListCallers"));
@@ -8335,13 +9305,22 @@ pub mod monitor_client {
         pub async fn list_dependencies(
             &mut self,
             request: impl tonic::IntoRequest<super::ListDependenciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListDependenciesResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListDependenciesResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Monitor/ListDependencies");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Monitor/ListDependencies",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListDependencies"));
@@ -8351,13 +9330,22 @@ pub mod monitor_client {
         pub async fn get_identity(
             &mut self,
             request: impl tonic::IntoRequest<super::GetIdentityRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetIdentityResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::GetIdentityResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Monitor/GetIdentity");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Monitor/GetIdentity",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Monitor", "GetIdentity"));
@@ -8368,13 +9356,22 @@ pub mod monitor_client {
         pub async fn node_clients(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeClientsRequest>,
-        ) -> std::result::Result<tonic::Response<super::NodeClientsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::NodeClientsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Monitor/NodeClients");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Monitor/NodeClients",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Monitor", "NodeClients"));
@@ -8390,7 +9387,7 @@ pub mod monitor_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MonitorServer.
@@ -8400,39 +9397,60 @@ pub mod monitor_server {
         async fn list_incidents(
             &self,
             request: tonic::Request<super::ListIncidentsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListIncidentsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListIncidentsResponse>,
+            tonic::Status,
+        >;
         /// Returns the circuits with calls in the last 5 minutes: first by their share of failed and
         /// rejected calls, then by their calls.
         async fn list_traffic(
             &self,
             request: tonic::Request<super::ListTrafficRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTrafficResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTrafficResponse>,
+            tonic::Status,
+        >;
         /// Returns the clients of all nodes that have a stream, or sent a request in the last minute.
         async fn list_clients(
             &self,
             request: tonic::Request<super::ListClientsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListClientsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsResponse>,
+            tonic::Status,
+        >;
         /// Returns the services that call a circuit, and the replicas that report its failures.
         async fn list_callers(
             &self,
             request: tonic::Request<super::ListCallersRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListCallersResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListCallersResponse>,
+            tonic::Status,
+        >;
         /// Returns the circuits that a service uses.
         async fn list_dependencies(
             &self,
             request: tonic::Request<super::ListDependenciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListDependenciesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListDependenciesResponse>,
+            tonic::Status,
+        >;
         /// Returns the name and the rights of the caller.
         async fn get_identity(
             &self,
             request: tonic::Request<super::GetIdentityRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetIdentityResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetIdentityResponse>,
+            tonic::Status,
+        >;
         /// Returns what this node alone knows of clients. Nodes ask each other with it. It can change with
         /// every version.
         async fn node_clients(
             &self,
             request: tonic::Request<super::NodeClientsRequest>,
-        ) -> std::result::Result<tonic::Response<super::NodeClientsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::NodeClientsResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct MonitorServer<T> {
@@ -8455,7 +9473,10 @@ pub mod monitor_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -8499,7 +9520,10 @@ pub mod monitor_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -8507,15 +9531,23 @@ pub mod monitor_server {
                 "/brama.v1.Monitor/ListIncidents" => {
                     #[allow(non_camel_case_types)]
                     struct ListIncidentsSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::ListIncidentsRequest> for ListIncidentsSvc<T> {
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::ListIncidentsRequest>
+                    for ListIncidentsSvc<T> {
                         type Response = super::ListIncidentsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListIncidentsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::list_incidents(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::list_incidents(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8544,15 +9576,23 @@ pub mod monitor_server {
                 "/brama.v1.Monitor/ListTraffic" => {
                     #[allow(non_camel_case_types)]
                     struct ListTrafficSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::ListTrafficRequest> for ListTrafficSvc<T> {
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::ListTrafficRequest>
+                    for ListTrafficSvc<T> {
                         type Response = super::ListTrafficResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTrafficRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::list_traffic(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::list_traffic(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8581,15 +9621,23 @@ pub mod monitor_server {
                 "/brama.v1.Monitor/ListClients" => {
                     #[allow(non_camel_case_types)]
                     struct ListClientsSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::ListClientsRequest> for ListClientsSvc<T> {
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::ListClientsRequest>
+                    for ListClientsSvc<T> {
                         type Response = super::ListClientsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListClientsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::list_clients(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::list_clients(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8618,15 +9666,23 @@ pub mod monitor_server {
                 "/brama.v1.Monitor/ListCallers" => {
                     #[allow(non_camel_case_types)]
                     struct ListCallersSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::ListCallersRequest> for ListCallersSvc<T> {
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::ListCallersRequest>
+                    for ListCallersSvc<T> {
                         type Response = super::ListCallersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListCallersRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::list_callers(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::list_callers(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8655,15 +9711,23 @@ pub mod monitor_server {
                 "/brama.v1.Monitor/ListDependencies" => {
                     #[allow(non_camel_case_types)]
                     struct ListDependenciesSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::ListDependenciesRequest> for ListDependenciesSvc<T> {
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::ListDependenciesRequest>
+                    for ListDependenciesSvc<T> {
                         type Response = super::ListDependenciesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListDependenciesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::list_dependencies(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::list_dependencies(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8692,15 +9756,23 @@ pub mod monitor_server {
                 "/brama.v1.Monitor/GetIdentity" => {
                     #[allow(non_camel_case_types)]
                     struct GetIdentitySvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::GetIdentityRequest> for GetIdentitySvc<T> {
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::GetIdentityRequest>
+                    for GetIdentitySvc<T> {
                         type Response = super::GetIdentityResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::GetIdentityRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::get_identity(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::get_identity(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8729,15 +9801,23 @@ pub mod monitor_server {
                 "/brama.v1.Monitor/NodeClients" => {
                     #[allow(non_camel_case_types)]
                     struct NodeClientsSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::NodeClientsRequest> for NodeClientsSvc<T> {
+                    impl<
+                        T: Monitor,
+                    > tonic::server::UnaryService<super::NodeClientsRequest>
+                    for NodeClientsSvc<T> {
                         type Response = super::NodeClientsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeClientsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::node_clients(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::node_clients(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8763,16 +9843,25 @@ pub mod monitor_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -8988,10 +10077,10 @@ pub mod webhooks_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct WebhooksClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -9022,18 +10111,22 @@ pub mod webhooks_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> WebhooksClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> WebhooksClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             WebhooksClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -9072,13 +10165,22 @@ pub mod webhooks_client {
         pub async fn add_webhook(
             &mut self,
             request: impl tonic::IntoRequest<super::AddWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::AddWebhookResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::AddWebhookResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Webhooks/AddWebhook");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Webhooks/AddWebhook",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Webhooks", "AddWebhook"));
@@ -9088,13 +10190,22 @@ pub mod webhooks_client {
         pub async fn list_webhooks(
             &mut self,
             request: impl tonic::IntoRequest<super::ListWebhooksRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListWebhooksResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ListWebhooksResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Webhooks/ListWebhooks");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Webhooks/ListWebhooks",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Webhooks", "ListWebhooks"));
@@ -9104,13 +10215,22 @@ pub mod webhooks_client {
         pub async fn remove_webhook(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveWebhookResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveWebhookResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Webhooks/RemoveWebhook");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Webhooks/RemoveWebhook",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Webhooks", "RemoveWebhook"));
@@ -9120,13 +10240,22 @@ pub mod webhooks_client {
         pub async fn pause_webhook(
             &mut self,
             request: impl tonic::IntoRequest<super::PauseWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::WebhookResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::WebhookResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Webhooks/PauseWebhook");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Webhooks/PauseWebhook",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Webhooks", "PauseWebhook"));
@@ -9136,13 +10265,22 @@ pub mod webhooks_client {
         pub async fn resume_webhook(
             &mut self,
             request: impl tonic::IntoRequest<super::ResumeWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::WebhookResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::WebhookResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Webhooks/ResumeWebhook");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Webhooks/ResumeWebhook",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Webhooks", "ResumeWebhook"));
@@ -9152,13 +10290,22 @@ pub mod webhooks_client {
         pub async fn test_webhook(
             &mut self,
             request: impl tonic::IntoRequest<super::TestWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::TestWebhookResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::TestWebhookResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/brama.v1.Webhooks/TestWebhook");
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Webhooks/TestWebhook",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("brama.v1.Webhooks", "TestWebhook"));
@@ -9174,7 +10321,7 @@ pub mod webhooks_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with WebhooksServer.
@@ -9184,17 +10331,26 @@ pub mod webhooks_server {
         async fn add_webhook(
             &self,
             request: tonic::Request<super::AddWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::AddWebhookResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AddWebhookResponse>,
+            tonic::Status,
+        >;
         /// Returns all webhooks, sorted by name.
         async fn list_webhooks(
             &self,
             request: tonic::Request<super::ListWebhooksRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListWebhooksResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListWebhooksResponse>,
+            tonic::Status,
+        >;
         /// Removes a webhook with its backlog. Succeeds also if it does not exist.
         async fn remove_webhook(
             &self,
             request: tonic::Request<super::RemoveWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveWebhookResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveWebhookResponse>,
+            tonic::Status,
+        >;
         /// Stops sending. Changes wait in the backlog.
         async fn pause_webhook(
             &self,
@@ -9209,7 +10365,10 @@ pub mod webhooks_server {
         async fn test_webhook(
             &self,
             request: tonic::Request<super::TestWebhookRequest>,
-        ) -> std::result::Result<tonic::Response<super::TestWebhookResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::TestWebhookResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct WebhooksServer<T> {
@@ -9232,7 +10391,10 @@ pub mod webhooks_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -9276,7 +10438,10 @@ pub mod webhooks_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -9284,15 +10449,23 @@ pub mod webhooks_server {
                 "/brama.v1.Webhooks/AddWebhook" => {
                     #[allow(non_camel_case_types)]
                     struct AddWebhookSvc<T: Webhooks>(pub Arc<T>);
-                    impl<T: Webhooks> tonic::server::UnaryService<super::AddWebhookRequest> for AddWebhookSvc<T> {
+                    impl<
+                        T: Webhooks,
+                    > tonic::server::UnaryService<super::AddWebhookRequest>
+                    for AddWebhookSvc<T> {
                         type Response = super::AddWebhookResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AddWebhookRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Webhooks>::add_webhook(&inner, request).await };
+                            let fut = async move {
+                                <T as Webhooks>::add_webhook(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9321,15 +10494,23 @@ pub mod webhooks_server {
                 "/brama.v1.Webhooks/ListWebhooks" => {
                     #[allow(non_camel_case_types)]
                     struct ListWebhooksSvc<T: Webhooks>(pub Arc<T>);
-                    impl<T: Webhooks> tonic::server::UnaryService<super::ListWebhooksRequest> for ListWebhooksSvc<T> {
+                    impl<
+                        T: Webhooks,
+                    > tonic::server::UnaryService<super::ListWebhooksRequest>
+                    for ListWebhooksSvc<T> {
                         type Response = super::ListWebhooksResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListWebhooksRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Webhooks>::list_webhooks(&inner, request).await };
+                            let fut = async move {
+                                <T as Webhooks>::list_webhooks(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9358,15 +10539,23 @@ pub mod webhooks_server {
                 "/brama.v1.Webhooks/RemoveWebhook" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveWebhookSvc<T: Webhooks>(pub Arc<T>);
-                    impl<T: Webhooks> tonic::server::UnaryService<super::RemoveWebhookRequest> for RemoveWebhookSvc<T> {
+                    impl<
+                        T: Webhooks,
+                    > tonic::server::UnaryService<super::RemoveWebhookRequest>
+                    for RemoveWebhookSvc<T> {
                         type Response = super::RemoveWebhookResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RemoveWebhookRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Webhooks>::remove_webhook(&inner, request).await };
+                            let fut = async move {
+                                <T as Webhooks>::remove_webhook(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9395,15 +10584,23 @@ pub mod webhooks_server {
                 "/brama.v1.Webhooks/PauseWebhook" => {
                     #[allow(non_camel_case_types)]
                     struct PauseWebhookSvc<T: Webhooks>(pub Arc<T>);
-                    impl<T: Webhooks> tonic::server::UnaryService<super::PauseWebhookRequest> for PauseWebhookSvc<T> {
+                    impl<
+                        T: Webhooks,
+                    > tonic::server::UnaryService<super::PauseWebhookRequest>
+                    for PauseWebhookSvc<T> {
                         type Response = super::WebhookResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PauseWebhookRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Webhooks>::pause_webhook(&inner, request).await };
+                            let fut = async move {
+                                <T as Webhooks>::pause_webhook(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9432,15 +10629,23 @@ pub mod webhooks_server {
                 "/brama.v1.Webhooks/ResumeWebhook" => {
                     #[allow(non_camel_case_types)]
                     struct ResumeWebhookSvc<T: Webhooks>(pub Arc<T>);
-                    impl<T: Webhooks> tonic::server::UnaryService<super::ResumeWebhookRequest> for ResumeWebhookSvc<T> {
+                    impl<
+                        T: Webhooks,
+                    > tonic::server::UnaryService<super::ResumeWebhookRequest>
+                    for ResumeWebhookSvc<T> {
                         type Response = super::WebhookResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ResumeWebhookRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Webhooks>::resume_webhook(&inner, request).await };
+                            let fut = async move {
+                                <T as Webhooks>::resume_webhook(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9469,15 +10674,23 @@ pub mod webhooks_server {
                 "/brama.v1.Webhooks/TestWebhook" => {
                     #[allow(non_camel_case_types)]
                     struct TestWebhookSvc<T: Webhooks>(pub Arc<T>);
-                    impl<T: Webhooks> tonic::server::UnaryService<super::TestWebhookRequest> for TestWebhookSvc<T> {
+                    impl<
+                        T: Webhooks,
+                    > tonic::server::UnaryService<super::TestWebhookRequest>
+                    for TestWebhookSvc<T> {
                         type Response = super::TestWebhookResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TestWebhookRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Webhooks>::test_webhook(&inner, request).await };
+                            let fut = async move {
+                                <T as Webhooks>::test_webhook(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9503,16 +10716,25 @@ pub mod webhooks_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -9609,8 +10831,10 @@ pub struct CircuitRegistration {
     #[prost(message, optional, tag = "1")]
     pub policy: ::core::option::Option<Policy>,
     #[prost(btree_map = "string, string", tag = "2")]
-    pub metadata:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// The policy follows the deployment of `ClientInfo.service`. See Deployment.
     #[prost(bool, tag = "3")]
     pub follow: bool,
@@ -9713,7 +10937,10 @@ pub struct CircuitView {
     /// The classes of failures that have rules of their own. An HTTP status without an entry has
     /// that of `4xx` or `5xx`.
     #[prost(btree_map = "string, message", tag = "14")]
-    pub classes: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ViewClass>,
+    pub classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ViewClass,
+    >,
     /// Absent with ADMIT_MISSING.
     #[prost(message, optional, tag = "15")]
     pub report: ::core::option::Option<Reporting>,
@@ -9923,10 +11150,10 @@ pub mod fleet_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct FleetClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -9957,18 +11184,22 @@ pub mod fleet_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> FleetClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FleetClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             FleetClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -10012,29 +11243,37 @@ pub mod fleet_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Fleet/Sync");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Fleet", "Sync"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Fleet", "Sync"));
             self.inner.unary(req, path, codec).await
         }
         /// Sends the views of `circuits`, then each view that changes, and heartbeats. Changes nothing.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::SyncRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::SyncResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SyncResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/brama.v1.Fleet/Watch");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("brama.v1.Fleet", "Watch"));
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Fleet", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
     }
@@ -10047,7 +11286,7 @@ pub mod fleet_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FleetServer.
@@ -10062,7 +11301,8 @@ pub mod fleet_server {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::SyncResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends the views of `circuits`, then each view that changes, and heartbeats. Changes nothing.
         async fn watch(
@@ -10091,7 +11331,10 @@ pub mod fleet_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -10135,7 +11378,10 @@ pub mod fleet_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -10143,12 +11389,21 @@ pub mod fleet_server {
                 "/brama.v1.Fleet/Sync" => {
                     #[allow(non_camel_case_types)]
                     struct SyncSvc<T: Fleet>(pub Arc<T>);
-                    impl<T: Fleet> tonic::server::UnaryService<super::SyncRequest> for SyncSvc<T> {
+                    impl<T: Fleet> tonic::server::UnaryService<super::SyncRequest>
+                    for SyncSvc<T> {
                         type Response = super::SyncResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SyncRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SyncRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Fleet>::sync(&inner, request).await };
+                            let fut = async move {
+                                <T as Fleet>::sync(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -10177,13 +11432,24 @@ pub mod fleet_server {
                 "/brama.v1.Fleet/Watch" => {
                     #[allow(non_camel_case_types)]
                     struct WatchSvc<T: Fleet>(pub Arc<T>);
-                    impl<T: Fleet> tonic::server::ServerStreamingService<super::SyncRequest> for WatchSvc<T> {
+                    impl<
+                        T: Fleet,
+                    > tonic::server::ServerStreamingService<super::SyncRequest>
+                    for WatchSvc<T> {
                         type Response = super::SyncResponse;
                         type ResponseStream = T::WatchStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SyncRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SyncRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Fleet>::watch(&inner, request).await };
+                            let fut = async move {
+                                <T as Fleet>::watch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -10209,16 +11475,25 @@ pub mod fleet_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
