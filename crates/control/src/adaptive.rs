@@ -47,7 +47,6 @@ use brama_core::status::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Sheddi
 use self::check::Check;
 use self::demand::Demand;
 use self::limit::{Limit, Step};
-use self::numbers::OUTLIER;
 use self::outage::Outage;
 use self::refusals::Refusal;
 use self::streak::Streaks;
@@ -145,7 +144,8 @@ impl Adaptive {
         let has_trouble = self
             .traffic
             .count(calls, more, client, clients, self.is_free(), at);
-        if self.is_free() {
+        // On a follower, the phase can have a limit that nobody applies.
+        if self.is_free() || !self.applied.is_some_and(|shed| shed.shedding.rejects_calls()) {
             self.streaks.count(&new, self.traffic.report_lag(clients), at);
         }
         let needs_check = self.check.count(&new, at);
@@ -187,9 +187,9 @@ impl Adaptive {
         self.traffic.last(f64::MAX, 0.0, now).latency.get()
     }
 
-    /// The longest time that the last success of one client can plausibly have taken.
-    pub(crate) fn longest_latency(&self) -> f64 {
-        OUTLIER * self.traffic.latency
+    /// The current time of a success, in seconds. 0: no client states it.
+    pub(crate) fn latency(&self) -> f64 {
+        self.traffic.latency
     }
 
     /// The share of failures that the load explains. A client with no more than that is not sick.
@@ -314,7 +314,10 @@ impl Adaptive {
                     .is_some_and(|shed| outage.is_relapse(shed.shedding.since));
                 let limit = Limit::after_stop(self.capacity, is_relapse, fleet);
                 let reason = Rule::Recovery.with([("stopped_for", outage.age(now)), ("rate", limit.rate)]);
-                match self.check.allows(Rule::Recovery, fleet.last_yield(), now) {
+                // A limit would cancel calls as the trickle has. A short break leaves no backlog.
+                let allows = |rule| self.check.allows(rule, fleet.last_yield(), now);
+                let is_short = self.capacity.is_none() && !is_relapse && outage.is_short(fleet);
+                match allows(Rule::Recovery) && allows(Rule::NothingSucceeds) && !is_short {
                     true => self.enter(Phase::Limited(limit), Rule::Recovery, None, now),
                     false => self.free(),
                 }
@@ -339,6 +342,8 @@ impl Adaptive {
         if judge.nothing_succeeds(limit.as_deref(), self.limited_at, fleet) {
             let (capacity, hangs) = stop::cause(limit.as_deref(), fleet);
             (self.capacity, self.streaks) = (capacity, Streaks::default());
+            // After an outage, an earlier queue says nothing about the next calls.
+            self.traffic.rise.take_if(|_| capacity.is_none());
             self.enter(
                 Phase::Stopped(Outage::new(hangs, now)),
                 Rule::NothingSucceeds,

@@ -92,7 +92,7 @@ impl Circuit {
 impl Judge<'_> {
     /// Applies the rules in their order.
     fn run(mut self, mut adaptive: Option<&mut Adaptive>) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
-        self.longest_latency = adaptive.as_deref().map_or(0.0, Adaptive::longest_latency);
+        self.latency = adaptive.as_deref().map_or(0.0, Adaptive::latency);
         if self.circuit.state != StateName::Closed {
             self.resume_after_opening();
             self.order_probes();

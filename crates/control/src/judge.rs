@@ -11,7 +11,7 @@ use brama_core::machine::ControlledCircuit;
 
 use crate::table::Table;
 use crate::table::client::Client;
-use crate::tuning::REPORT_TIME;
+use crate::tuning::{OUTLIER, REPORT_TIME};
 use crate::{Reason, Tuning};
 
 pub(crate) struct Judge<'a> {
@@ -22,8 +22,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) actions: Vec<(Action, Reason)>,
     /// With `adaptive`: the share of failures that an overload explains.
     pub(crate) failures_of_load: f64,
-    /// With `adaptive`: the longest time that a success can plausibly take, in seconds.
-    pub(crate) longest_latency: f64,
+    /// With `adaptive`: the current time of a success in the fleet, in seconds.
+    pub(crate) latency: f64,
     pub(crate) wake_at: Option<ClusterTime>,
 }
 
@@ -41,7 +41,7 @@ impl<'a> Judge<'a> {
             now,
             actions: Vec::new(),
             failures_of_load: 0.0,
-            longest_latency: 0.0,
+            latency: 0.0,
             wake_at: None,
         }
     }
@@ -71,21 +71,29 @@ impl<'a> Judge<'a> {
 
     /// Whether the usual failure rate cannot explain this many failures in a row.
     pub(crate) fn is_no_chance(&self, failures: u64) -> bool {
-        self.table.usual_failures.highest().powf(failures as f64) <= self.tuning.chance
+        let (usual, failures) = (&self.table.usual_failures, failures as f64);
+        usual.highest().powf(failures) <= self.tuning.chance
+            && (!self.circuit.policy.adaptive || usual.is_unusual(failures))
     }
 
     /// With `adaptive`: whether neither wrong requests, nor the stray failures of the fleet, nor
     /// its load explain the run of this client.
     pub(crate) fn fails_alone(&self, client: &Client) -> bool {
         let Some(run) = &client.run else { return true };
-        let usual = self.table.stray_failures.highest().max(self.failures_of_load);
+        let stray = &self.table.stray_failures;
         let failures = (run.failures - run.invalid) as f64;
         let meets_rule = run.rule.as_ref().is_none_or(|rule| failures >= rule.threshold);
         // The successes of long calls are still on their way, and a probe would take as long.
         // The fleet bounds that time, or one wrong time would keep a sick client calling.
-        let latency = client.load.latency.min(self.longest_latency.max(REPORT_TIME));
+        let latency = match client.load.latency > 0.0 {
+            true => client.load.latency.min((OUTLIER * self.latency).max(REPORT_TIME)),
+            false => self.latency,
+        };
         let lasts = latency < REPORT_TIME || client.failed_at.since(run.began_at).as_secs_f64() >= latency;
-        meets_rule && lasts && usual.powf(failures) <= self.tuning.chance
+        // When all clients begin to fail often, the usual rate is outdated.
+        let meanwhile = self.table.stray_calls.failure_rate_since(run.stray_calls);
+        let usual = stray.highest().max(meanwhile).max(self.failures_of_load);
+        meets_rule && lasts && stray.is_unusual(failures) && usual.powf(failures) <= self.tuning.chance
     }
 
     pub(crate) fn is_present(&self, client: &Client) -> bool {

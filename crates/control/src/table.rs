@@ -14,7 +14,7 @@ use brama_core::controller::observation::{Observation, ReportedCalls};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
 
-use self::client::Client;
+use self::client::{Client, StrayCalls};
 use self::failure_rate::{EndedRun, FailureRate};
 use self::room::ProvenClients;
 use self::window::WindowClock;
@@ -45,6 +45,7 @@ pub(crate) struct Table {
     pub(crate) usual_failures: FailureRate,
     /// The share of failures among the calls of the clients that also have successes.
     pub(crate) stray_failures: FailureRate,
+    pub(crate) stray_calls: StrayCalls,
     pub(crate) run: FleetRun,
     pub(crate) window: WindowClock,
 }
@@ -154,6 +155,7 @@ impl Table {
                 called_at,
             };
             self.stray_failures.count(&run, tuning);
+            self.stray_calls.failures += run.failures;
         }
         client.on_report(calls, at);
         // After a closing, late failures are those of the outage, or the probes of a suspension.
@@ -186,6 +188,7 @@ impl Table {
                 tuning,
             );
             self.successes += u64::from(calls.client.is_some());
+            self.stray_calls.successes += successes;
         } else if summary.successes > 0 {
             (self.run.failures, self.run.met_at, self.run.has_stopped) = (0, None, false);
         }
@@ -200,7 +203,7 @@ impl Table {
             (client.failed_at, client.needs_pause) = (at, !is_trickle);
         }
         if summary.trailing_failures > 0 {
-            let own = client.on_failures(calls, self.successes, at);
+            let own = client.on_failures(calls, self.successes, self.stray_calls, at);
             own.witness_of = (counted > 0).then_some(self.successes).or(own.witness_of);
         }
         if trailing_failures > 0 {

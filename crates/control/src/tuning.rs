@@ -2,6 +2,8 @@
 
 /// The time within which a picked call is reported. Failures within it can be one short blip.
 pub(crate) const REPORT_TIME: f64 = 0.25;
+/// A figure above this multiple of comparable ones is an outlier, such as a loop of retries.
+pub(crate) const OUTLIER: f64 = 4.0;
 
 /// Nodes with different numbers can be in one cluster. Times are milliseconds.
 #[derive(Clone, Copy, Debug)]

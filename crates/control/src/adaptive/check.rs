@@ -10,7 +10,7 @@
 
 use brama_core::ClusterTime;
 
-use super::numbers::{FEW, LAG, PAUSE, PICKS, SILENT_CALLS};
+use super::numbers::{FEW, LAG, PICKS, SILENT_CALLS};
 use super::tally::{Tally, Yield};
 use super::{Fleet, after, seconds};
 use crate::{Reason, Rule};
@@ -22,6 +22,10 @@ const LOST: f64 = 0.04;
 const KEPT_OF_BEST: f64 = 0.6;
 /// A rejected call can stand for this many calls, with those inside it.
 const WITH_INNER: f64 = 2.0;
+/// The rate without a limit comes from a short measurement, which can be too low by this factor.
+const LOW_BASELINE: f64 = 1.25;
+/// Calls give no evidence if the share that is not ignored falls to this part of the earlier one.
+const FEW_COUNTED: f64 = 0.3;
 /// Evidence is recent for this time, or for that of the longest call. Counts decay in this time.
 pub(super) const RECENT: f64 = 20.0;
 /// The first and the longest wait before the next try.
@@ -58,8 +62,12 @@ struct Trial {
     counted_share: f64,
     /// They decay with the time constant [`RECENT`].
     calls: Tally,
-    /// The last success or failure, and the ignored calls since then.
+    /// The last success or failure.
     outcome_at: ClusterTime,
+    /// The last time at which `ignored` was 0.
+    explained_at: ClusterTime,
+    /// The ignored calls since the last success, less those that the failures explain:
+    /// `ignored - FEW_COUNTED * failures / counted_share`.
     ignored: f64,
     /// The last evidence, and the rejected calls since then.
     evidence_at: ClusterTime,
@@ -119,6 +127,7 @@ impl Check {
             counted_share,
             calls: Tally::default(),
             outcome_at: now,
+            explained_at: now,
             ignored: 0.0,
             evidence_at: now,
             rejected: 0.0,
@@ -139,8 +148,12 @@ impl Check {
         trial.calls.add((-new.time / RECENT).exp(), new);
         trial.ignored += new.ignored;
         trial.rejected += new.rejected;
+        trial.ignored = (trial.ignored - FEW_COUNTED * new.failures / trial.counted_share).max(0.0);
         if new.successes + new.failures > 0.0 {
-            (trial.outcome_at, trial.ignored) = (at, 0.0);
+            trial.outcome_at = at;
+        }
+        if new.successes > 0.0 || trial.ignored == 0.0 {
+            (trial.explained_at, trial.ignored) = (at, 0.0);
         }
         trial.ignored >= FEW || (new.rejected > 0.0 && seconds(trial.evidence_at, at) > RECENT)
     }
@@ -148,13 +161,10 @@ impl Check {
     /// Why the limit or the stop must end. `None`: it may stay.
     pub(super) fn objection(&mut self, claim: Claim, fleet: &Fleet) -> Option<Reason> {
         let trial = self.trial.as_mut()?;
-        let is_repeated = self.waits.iter().any(|wait| wait.rule == trial.rule);
-        let objection = trial
-            .lacks_outcomes(is_repeated, fleet)
-            .or_else(|| match trial.baseline {
-                Some(baseline) => trial.loses_against(baseline, fleet),
-                None => trial.falls_in_vain(claim, fleet),
-            });
+        let objection = trial.lacks_outcomes(fleet).or_else(|| match trial.baseline {
+            Some(baseline) => trial.loses_against(baseline, fleet),
+            None => trial.falls_in_vain(claim, fleet),
+        });
         let Some((reason, least)) = objection else {
             return trial.lacks_evidence(claim, fleet);
         };
@@ -191,13 +201,13 @@ impl Check {
 }
 
 impl Trial {
-    /// Finds that the admitted calls neither succeed nor fail. A rejection can cancel them, as in a
-    /// fan-out. `is_repeated`: the same rule has failed the check before, so it gets more time.
-    fn lacks_outcomes(&self, is_repeated: bool, fleet: &Fleet) -> Option<(Reason, Yield)> {
-        let silence = seconds(self.outcome_at, fleet.now);
+    /// Finds that the admitted calls are ignored far more often than before, and that none
+    /// succeeds. A rejection can cancel them, as in a fan-out.
+    fn lacks_outcomes(&self, fleet: &Fleet) -> Option<(Reason, Yield)> {
+        let silence = seconds(self.explained_at, fleet.now);
         let is_chance = self.ignored * self.counted_share < SILENT_CALLS;
         let inputs = [("ignored", self.ignored), ("silence", silence)];
-        let is_overdue = silence > (FEW * fleet.traffic.latency).max(if is_repeated { PAUSE } else { 1.0 });
+        let is_overdue = silence > (FEW * fleet.traffic.latency).max(1.0);
         (is_overdue && !is_chance).then(|| (Rule::NoEvidence.with(inputs), Yield::default()))
     }
 
@@ -224,7 +234,7 @@ impl Trial {
         if fails_as_before {
             // Nobody counts the calls inside a rejected one, but the earlier rate has them.
             let with_inner = baseline.share * calls.wanted(WITH_INNER * self.counted_share);
-            expected = expected.max(with_inner.min(baseline.rate * calls.time));
+            expected = expected.max(with_inner.min(LOW_BASELINE * baseline.rate * calls.time));
         }
         let avoided = (expected / baseline.share.max(LOST) - expected - calls.failures).clamp(0.0, expected);
         let running = (baseline.rate * fleet.traffic.latency).min(FEW * fleet.demand.clients);

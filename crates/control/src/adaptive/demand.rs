@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 
 use brama_core::status::shedding::RunningLimit;
 
-use super::numbers::{FEW, OUTLIER};
+use super::numbers::FEW;
 use super::seconds;
 use super::traffic::Traffic;
 use crate::judge::Judge;
 use crate::table::load::DEMAND_TIME;
+use crate::tuning::OUTLIER;
 
 /// Clients whose demands differ by less than this factor form one group.
 const GROUP: f64 = 1.5;

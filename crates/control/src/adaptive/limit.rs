@@ -6,7 +6,7 @@ use brama_core::ClusterTime;
 use brama_core::status::shedding::RunningLimit;
 
 use super::check::{Check, Claim};
-use super::numbers::{BELOW_CAPACITY, LAG, MANY_PICKS, OUTLIER, PAUSE, PICKS};
+use super::numbers::{BELOW_CAPACITY, LAG, MANY_PICKS, PAUSE, PICKS};
 use super::queue::Queue;
 use super::refusals::Refusal;
 use super::streak::Streaks;
@@ -14,6 +14,7 @@ use super::tally::{Tally, Yield};
 use super::traffic::Traffic;
 use super::{Fleet, after, queue, ramp, refusals, seconds};
 use crate::judge::Judge;
+use crate::tuning::OUTLIER;
 use crate::{Reason, Rule};
 
 /// The time between two steps is at least this, and a quarter of the latency. Each step can send a

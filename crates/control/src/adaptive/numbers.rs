@@ -19,5 +19,3 @@ pub(super) const BELOW_CAPACITY: f64 = 0.85;
 pub(super) const MOST_GROWTH: f64 = 3.0;
 /// A dependency queues the calls of at most this many timeouts, and drops the others.
 pub(super) const QUEUE_TIMEOUTS: f64 = 3.0;
-/// A figure above this multiple of comparable ones is an outlier, such as a loop of retries.
-pub(super) const OUTLIER: f64 = 4.0;

@@ -7,11 +7,12 @@ use brama_core::report::Load;
 use brama_core::status::shedding::RunningLimit;
 
 use super::check::Claim;
-use super::numbers::{FEW, OUTLIER, PAUSE};
+use super::numbers::{FEW, PAUSE};
 use super::{Fleet, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
 use crate::table::client::Client;
+use crate::tuning::OUTLIER;
 
 /// The trickle has at most `FIRST_TRICKLE / sqrt(age)` calls a second. `age` begins at 1 s.
 const FIRST_TRICKLE: f64 = 22.0;
@@ -85,6 +86,11 @@ impl Outage {
     /// Whether calls hang again in an incident that began before, perhaps by the returning load.
     pub(super) fn is_relapse(&self, incident_since: ClusterTime) -> bool {
         self.hangs && after(incident_since, PAUSE) < self.since
+    }
+
+    /// Whether the first calls of the trickle have ended the stop.
+    pub(super) fn is_short(&self, fleet: &Fleet) -> bool {
+        self.age(fleet.now) < PAUSE + fleet.traffic.latency
     }
 
     pub(super) fn age(&self, now: ClusterTime) -> f64 {

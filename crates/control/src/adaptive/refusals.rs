@@ -13,9 +13,9 @@ use crate::tuning::REPORT_TIME;
 
 /// The share of 429s that begins a limit. No limit aims at a higher share of refusals.
 const MANY_THROTTLED: f64 = 0.1;
-/// A wrong limit costs about 20 calls until the check ends it. With fewer refusals a second than
+/// A wrong limit costs about 50 calls until the check ends it. With fewer refusals a second than
 /// this, that risk is worthwhile only if they last.
-const WORTHWHILE: f64 = 3.0;
+const WORTHWHILE: f64 = 10.0;
 /// Other failures must be this share, and this far above the usual one: a collapse is sudden.
 const MANY_FAILURES: f64 = 0.6;
 const SUDDEN: f64 = 0.35;

@@ -7,7 +7,7 @@ use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS};
 use super::{Fleet, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
-use crate::tuning::REPORT_TIME;
+use crate::tuning::{OUTLIER, REPORT_TIME};
 
 /// The shortest run of picked failures that stops a fleet.
 const MIN_RUN: u64 = 10;
@@ -53,9 +53,11 @@ impl Judge<'_> {
             return false;
         };
         let failed_at = self.clients().map(|(_, client)| client.failed_at).max();
-        // The stop has ended only for lack of evidence, and now there is some.
-        if run.has_stopped && limit.is_none() && failed_at > Some(limited_at) {
-            return true;
+        // The stop has ended only for lack of evidence, and now there is some. The calls that it
+        // has just admitted get the time to succeed, because a new stop would make them late.
+        if run.has_stopped && limit.is_none() {
+            let answered_at = after(limited_at, (2.0 * fleet.traffic.latency).min(PAUSE));
+            return failed_at > Some(limited_at) && self.has_come(answered_at);
         }
         let latest = began_at.plus_ms(self.tuning.max_silence_ms);
         let due_at = after(began_at, self.time_for_a_success(limit, fleet, began_at));
@@ -129,6 +131,8 @@ pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool)
     let last = traffic.last(1.0, MANY_PICKS, traffic.succeeded_at);
     let times_out = traffic.last(0.0, MIN_RUN as f64, now).timeouts > 0.0;
     let has_queued = match limit.and_then(Limit::pressed_law) {
+        // Far below the last answers, a queue would have drained.
+        Some(Law::Queue(_)) if OUTLIER * admitted < last.rate(last.successes) => false,
         Some(Law::Queue(_)) => return (Some(admitted), true),
         Some(Law::Refusals(_)) => false,
         Some(Law::Ramp) => true,

@@ -3,6 +3,7 @@
 use brama_core::ClusterTime;
 
 use super::check::RECENT;
+use super::numbers::PAUSE;
 use super::refusals::Refusal;
 use super::seconds;
 use super::tally::Tally;
@@ -18,12 +19,18 @@ pub(super) struct Streak {
     pub(super) since: ClusterTime,
     /// They decay with further refusals.
     pub(super) calls: Tally,
+    /// The longest time between two reports, in seconds.
+    longest_gap: f64,
+    /// After an unusual gap, as in an election, reports lack calls for this many further seconds.
+    incomplete_for: f64,
 }
 
 impl Streak {
     /// Whether its calls show what the dependency serves without a limit.
     pub(super) fn is_measured(&self) -> bool {
-        self.calls.time >= REPORT_TIME && self.calls.successes + self.calls.failures >= 4.0 * MEASURED
+        self.incomplete_for <= 0.0
+            && self.calls.time >= REPORT_TIME
+            && self.calls.successes + self.calls.failures >= 4.0 * MEASURED
     }
 }
 
@@ -56,12 +63,27 @@ impl Streaks {
                     Box::new(Streak {
                         since: at,
                         calls: Tally::default(),
+                        longest_gap: REPORT_TIME,
+                        incomplete_for: 0.0,
                     })
                 });
             }
-            let Some(Streak { since, calls }) = place.as_deref_mut() else {
+            let Some(Streak {
+                since,
+                calls,
+                longest_gap,
+                incomplete_for,
+            }) = place.as_deref_mut()
+            else {
                 continue;
             };
+            let gap = new.time.min(seconds(*since, at));
+            *incomplete_for = if gap > 2.0 * *longest_gap {
+                PAUSE
+            } else {
+                *incomplete_for - gap
+            };
+            *longest_gap = longest_gap.max(gap);
             if seconds(*since, at) - new.time >= lag {
                 calls.add((-(refused / (8.0 * MEASURED)).min(new.time / 2.0)).exp(), new);
             }

@@ -59,6 +59,25 @@ pub(crate) struct Run {
     pub(crate) began_after: u64,
     /// That count at the last failure in a run of the fleet.
     pub(crate) witness_of: Option<u64>,
+    /// The counts of the table at the first failure.
+    pub(crate) stray_calls: StrayCalls,
+}
+
+/// Counts the calls of the clients that work: their fresh successes, and the failures before those.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StrayCalls {
+    pub(crate) successes: u64,
+    pub(crate) failures: u64,
+}
+
+impl StrayCalls {
+    /// The failure rate since the counts were `earlier`, by Laplace's rule of succession:
+    /// `(failures + 1) / (calls + 2)`.
+    pub(crate) fn failure_rate_since(self, earlier: Self) -> f64 {
+        let failures = self.failures.saturating_sub(earlier.failures) as f64;
+        let successes = self.successes.saturating_sub(earlier.successes) as f64;
+        (failures + 1.0) / (failures + successes + 2.0)
+    }
 }
 
 impl Client {
@@ -82,11 +101,18 @@ impl Client {
     }
 
     /// Continues its run with the last failures of a report. `successes`: those of the table.
-    pub(crate) fn on_failures(&mut self, calls: &ReportedCalls, successes: u64, at: ClusterTime) -> &mut Run {
+    pub(crate) fn on_failures(
+        &mut self,
+        calls: &ReportedCalls,
+        successes: u64,
+        stray_calls: StrayCalls,
+        at: ClusterTime,
+    ) -> &mut Run {
         let run = self.run.get_or_insert_with(|| {
             Box::new(Run {
                 began_at: at,
                 began_after: successes,
+                stray_calls,
                 ..Run::default()
             })
         });

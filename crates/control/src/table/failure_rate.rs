@@ -4,6 +4,9 @@ use brama_core::ClusterTime;
 
 use crate::Tuning;
 
+/// A run is unusual from this multiple of the longest recent one on.
+const LONGER: f64 = 3.0;
+
 /// Two moving averages: `rate = (rate * memory + failures) / (memory + failures + successes)`.
 #[derive(Debug, Default)]
 pub(crate) struct FailureRate {
@@ -15,6 +18,8 @@ pub(crate) struct FailureRate {
     /// Since when `recent` is above a quarter, and whether a call from that time has succeeded. At
     /// the start of an outage, it rises only because earlier calls still succeed.
     risen: Option<(ClusterTime, bool)>,
+    /// The longest run of failures that a success has ended. It decays with further successes.
+    longest: f64,
 }
 
 /// A run of failures, and the successes that end it.
@@ -36,8 +41,16 @@ impl FailureRate {
         ] {
             *rate = (*rate * memory + failures) / (memory + failures + successes);
         }
+        let kept = tuning.usual_calls / (tuning.usual_calls + successes);
+        self.longest = failures.max(kept.sqrt() * self.longest);
         let (since, is_confirmed) = self.risen.unwrap_or((run.began_at, false));
         self.risen = (self.recent > 0.25).then_some((since, is_confirmed || since < run.called_at));
+    }
+
+    /// Whether a run is far longer than the recent ones. Retries, nested calls and fan-outs fail
+    /// together, so their runs are longer than the failure rate predicts.
+    pub(crate) fn is_unusual(&self, failures: f64) -> bool {
+        failures > LONGER * self.longest
     }
 
     /// The estimate that explains more failures.
