@@ -19,7 +19,7 @@
 //! One check above all laws ends a limit that costs successes or lacks evidence (`check.rs`).
 //!
 //! The rate is divided so that no client gets more than another that wants more. Each gets its part
-//! as a limit of running calls, which slows it as soon as the answers slow down (`demand.rs`).
+//! as a concurrency limit, which slows it as soon as the answers slow down (`demand.rs`).
 //!
 //! Times are seconds, and rates are calls a second without the ignored ones.
 
@@ -56,19 +56,25 @@ use crate::judge::Judge;
 use crate::table::load::ClientLoad;
 use crate::{Reason, Rule};
 
-/// A shedding outlasts an election, and ends soon if no controller renews it.
+/// How long a shedding lasts unless a controller renews it, in milliseconds. It outlasts an
+/// election.
 const LEASE_MS: u64 = 20_000;
-/// How long the controller of a follower expects the leader to decide as it has.
+/// How long a controller waits for its decision to be applied, in milliseconds. On a follower, it
+/// is applied only if the leader decides alike.
 const PENDING_MS: u64 = 1000;
-/// An incident ends when all calls have passed for this long. An overload often returns.
-const CALM_AFTER_OUTAGE_MS: u64 = 5000;
-const CALM_AFTER_OVERLOAD_MS: u64 = 15_000;
-/// The limit also ends when nobody has called for this long.
+/// The incident of an outage ends when all calls have passed for this many milliseconds.
+const OUTAGE_TAIL_MS: u64 = 5000;
+/// The incident of an overload ends when all calls have passed for this many milliseconds. It is
+/// longer than after an outage, because an overload often returns.
+const OVERLOAD_TAIL_MS: u64 = 15_000;
+/// A limit or a stop ends when no client has reported for this many milliseconds.
 const IDLE_MS: u64 = 30_000;
-/// Each change goes to all clients, so one below this factor waits. A trickle need not be exact.
+/// The least factor by which a limit must change to be proposed. Each change goes to all clients.
 const TOLERANCE: f64 = 1.05;
+/// The least factor by which a trickle must change to be proposed. A trickle need not be exact.
 const TRICKLE_TOLERANCE: f64 = 1.4;
 
+/// What the controller knows of the load of one adaptive circuit.
 #[derive(Debug, Default)]
 pub(crate) struct Adaptive {
     traffic: Traffic,
@@ -97,7 +103,7 @@ struct Pending {
 pub(crate) struct Reporter<'a> {
     pub(crate) session: u128,
     pub(crate) load: &'a mut ClientLoad,
-    /// Its report before this one.
+    /// The time of the client's previous report.
     pub(crate) reported_at: Option<ClusterTime>,
 }
 
@@ -109,7 +115,7 @@ enum Phase {
     Stopped(Outage),
 }
 
-/// What the laws decide by.
+/// The measurements by which the laws decide.
 #[derive(Clone, Copy)]
 struct Fleet<'a> {
     traffic: &'a Traffic,
@@ -162,7 +168,7 @@ impl Adaptive {
         size_of::<Self>() + self.traffic.heap_bytes() + self.check.heap_bytes() + boxes
     }
 
-    /// The slices in its history of calls.
+    /// The number of slices in the history of calls.
     pub(crate) fn slices(&self) -> usize {
         self.traffic.slices()
     }
@@ -291,7 +297,7 @@ impl Adaptive {
         }
     }
 
-    /// Begins a limit or a stop. See [`Check::begin`].
+    /// Begins a limit or a stop, and its trial by the [`Check`].
     fn enter(&mut self, phase: Phase, rule: Rule, baseline: Option<Tally>, now: ClusterTime) {
         self.phase = phase;
         self.check
@@ -372,7 +378,7 @@ impl Adaptive {
 
     /// The reason for a decision within a phase.
     fn usual_reason(&self, demand: &Demand, now: ClusterTime) -> Reason {
-        let (traffic, calm) = (&self.traffic, seconds(self.limited_at, now));
+        let (traffic, free_for) = (&self.traffic, seconds(self.limited_at, now));
         match &self.phase {
             Phase::Limited(limit) if demand.clients > 0.0 => {
                 limit.reason(Rule::Adjust, &Fleet { traffic, demand, now })
@@ -380,7 +386,7 @@ impl Adaptive {
             Phase::Stopped(outage) if demand.clients > 0.0 => {
                 Rule::Adjust.with([("stopped_for", outage.age(now)), ("demand", demand.total)])
             }
-            _ => Rule::Calm.with([("calm", calm), ("clients", demand.clients)]),
+            _ => Rule::IncidentOver.with([("free_for", free_for), ("clients", demand.clients)]),
         }
     }
 
@@ -392,9 +398,9 @@ impl Adaptive {
             self.free();
             return None;
         }
-        let (cause, calm_ms) = match self.capacity {
-            Some(_) => (SheddingCause::Overload, CALM_AFTER_OVERLOAD_MS),
-            None => (SheddingCause::Outage, CALM_AFTER_OUTAGE_MS),
+        let (cause, tail_ms) = match self.capacity {
+            Some(_) => (SheddingCause::Overload, OVERLOAD_TAIL_MS),
+            None => (SheddingCause::Outage, OUTAGE_TAIL_MS),
         };
         let mut shed = Shed {
             shedding: Shedding {
@@ -409,7 +415,7 @@ impl Adaptive {
         };
         let (rate, limit) = match &self.phase {
             Phase::Free => {
-                let lasts = self.applied.is_some() && !judge.has_come(self.limited_at.plus_ms(calm_ms));
+                let lasts = self.applied.is_some() && !judge.has_come(self.limited_at.plus_ms(tail_ms));
                 return lasts.then_some(shed);
             }
             Phase::Limited(limit) => {
@@ -426,7 +432,7 @@ impl Adaptive {
     }
 }
 
-/// Whether clients would hardly notice the difference.
+/// Whether two decisions are so similar that clients would hardly notice a change.
 fn are_alike(a: Option<Shed>, b: Option<Shed>) -> bool {
     let (Some(a), Some(b)) = (a, b) else {
         return a.is_none() && b.is_none();

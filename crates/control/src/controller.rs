@@ -11,7 +11,7 @@ use brama_core::{ClusterTime, Machine};
 use crate::circuit::Circuit;
 use crate::{Explained, Tuning};
 
-/// No table is cut below this many rows, so that it still knows a fleet from a single client.
+/// The fewest rows to which a table is cut, so that it still tells a fleet from a single client.
 const MIN_ROWS: usize = 8;
 
 /// The controller of one node.
@@ -114,7 +114,7 @@ impl Controller {
         decisions
     }
 
-    /// Whether it has a stop or a limit for an adaptive circuit, applied or not.
+    /// Whether the controller has a stop or a limit for an adaptive circuit, applied or not.
     pub fn limits_calls(&self, id: CircuitId) -> bool {
         self.circuits.get(&id).is_some_and(|known| known.limits_calls())
     }

@@ -14,6 +14,7 @@ use crate::table::client::Client;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 use crate::{Reason, Tuning};
 
+/// One judgement of one circuit. It collects the actions of the rules.
 pub(crate) struct Judge<'a> {
     pub(crate) table: &'a Table,
     pub(crate) circuit: &'a ControlledCircuit<'a>,
@@ -50,7 +51,7 @@ impl<'a> Judge<'a> {
         self.actions.push((action, reason));
     }
 
-    /// Whether this time has come. If not, the circuit is judged again then.
+    /// Whether the time `at` has come. If not, the circuit is judged again then.
     pub(crate) fn has_come(&mut self, at: ClusterTime) -> bool {
         if self.now < at {
             self.wake_at = self.wake_at.into_iter().chain([at]).min();
@@ -69,7 +70,7 @@ impl<'a> Judge<'a> {
         self.table.clients.iter().map(|(id, client)| (*id, &**client))
     }
 
-    /// Whether the usual failure rate cannot explain this many failures in a row.
+    /// Whether the usual failure rate cannot explain a run: `usual^failures <= chance`.
     pub(crate) fn is_no_chance(&self, failures: u64) -> bool {
         let (usual, failures) = (&self.table.usual_failures, failures as f64);
         usual.highest().powf(failures) <= self.tuning.chance
@@ -106,8 +107,8 @@ impl<'a> Judge<'a> {
             || (run.began_unpicked && run.began_at.is_some_and(has_had_no_time))
     }
 
-    /// Until when a success of this client can be expected. An adaptive circuit waits twice as long
-    /// for it, because its stop ends the suspensions, and the sick clients then take the trickle.
+    /// Until when a success of a client can be expected. An adaptive circuit waits twice as long,
+    /// because its stop ends the suspensions, and the sick clients then take the trickle.
     pub(crate) fn expected_until(&self, client: &Client) -> ClusterTime {
         let until = client.present_until(self.tuning);
         until.plus_ms(client.reported_at.ms_until(until) * u64::from(self.circuit.policy.adaptive))
@@ -130,7 +131,7 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Whether further outcomes can be expected of these clients, which are present.
+    /// Whether further outcomes can be expected of `clients`, which must be present.
     pub(crate) fn make_calls(&self, mut clients: impl Iterator<Item = (u128, &'a Client)>) -> bool {
         let mut successes = 0;
         clients.any(|(_, client)| {

@@ -70,7 +70,7 @@ rules! {
     /// No recent call speaks for the limit or the stop: it ends.
     NoEvidence = "no_evidence",
     /// All calls have passed for a while, or nobody calls: the incident ends.
-    Calm = "calm",
+    IncidentOver = "incident_over",
     /// The policy is no longer adaptive: the shedding ends.
     NotAdaptive = "not_adaptive",
 }
@@ -80,7 +80,7 @@ rules! {
 pub struct Reason {
     /// The rule.
     pub rule: Rule,
-    /// Its inputs by name. Times are seconds, and rates are calls a second.
+    /// The inputs of the rule, by name. Times are seconds, and rates are calls a second.
     pub inputs: Vec<(&'static str, f64)>,
 }
 
@@ -89,7 +89,7 @@ pub struct Reason {
 pub struct Explained {
     /// What the leader proposes.
     pub decision: Decision,
-    /// Why it does.
+    /// Why the controller has made the decision.
     pub reason: Reason,
 }
 

@@ -26,12 +26,12 @@ const SWEEP_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    /// By session.
+    /// The rows, by the session of each client.
     pub(crate) clients: BTreeMap<u128, Box<Client>>,
     /// The sum of [`Client::bytes`].
     row_bytes: usize,
     proven: ProvenClients,
-    /// Its reports. Each sweep halves the count.
+    /// The number of reports for this circuit. Each sweep halves it.
     reports: u64,
     /// When the circuit is judged next. Only a new table has no such time.
     pub(crate) due_at: Option<ClusterTime>,
@@ -45,6 +45,7 @@ pub(crate) struct Table {
     pub(crate) usual_failures: FailureRate,
     /// The share of failures among the calls of the clients that also have successes.
     pub(crate) stray_failures: FailureRate,
+    /// The calls of the clients that work, against which a run of one client is judged.
     pub(crate) stray_calls: StrayCalls,
     pub(crate) run: FleetRun,
     pub(crate) window: WindowClock,
@@ -54,26 +55,26 @@ pub(crate) struct Table {
 #[derive(Debug, Default)]
 pub(crate) struct FleetRun {
     pub(crate) began_at: Option<ClusterTime>,
-    /// Whether the first was not picked. The circuit can have been calm then: without picks, a
-    /// client is silent until its regular report.
+    /// Whether the first failure was not picked. The circuit can have been calm then: without
+    /// picks, a client is silent until its regular report.
     pub(crate) began_unpicked: bool,
-    /// Those that the state machine counts.
+    /// The failures that the state machine counts.
     pub(crate) counted: u64,
-    /// Whether the last of them was picked. Successes are then reported as fast as failures.
+    /// Whether the last failure was picked. Successes are then reported as fast as failures.
     pub(crate) is_picked: bool,
-    /// Those of them from proven clients and from the plain API.
+    /// The part of `counted` that comes from proven clients and from the plain API.
     pub(crate) proven: u64,
-    /// All, also those of suspended clients and of calls that were not picked.
+    /// All failures, also of suspended clients and of calls that were not picked.
     pub(crate) failures: u64,
-    /// When these reached the limit of their rule.
+    /// When `failures` reached the limit of their rule.
     pub(crate) met_at: Option<ClusterTime>,
-    /// Whether they have stopped an adaptive fleet.
+    /// Whether the run has stopped an adaptive fleet.
     pub(crate) has_stopped: bool,
 }
 
 impl FleetRun {
-    /// Its failures by the count that has more. In a large fleet, late reports of earlier successes
-    /// keep resetting `failures`.
+    /// The length of the run by the count that has more. In a large fleet, late reports of earlier
+    /// successes keep resetting `failures`.
     pub(crate) fn length(&self) -> u64 {
         self.failures.max(self.counted)
     }
@@ -114,7 +115,8 @@ impl Table {
         !client.is_proven
     }
 
-    /// Each client begins again, unless the state machine still has its suspension.
+    /// Forgets the runs and the suspensions of the clients. [`Table::update`] restores a suspension
+    /// that the state machine still has.
     fn on_closed(&mut self, is_stop: bool) {
         // A stop raises the generation too. If it is wrong, its run shows the new failure rate.
         let counted = if is_stop { self.run.counted } else { 0 };
@@ -227,7 +229,7 @@ impl Table {
     }
 
     /// Learns the suspensions from the replicated state, and forgets the sessions that have ended.
-    /// Returns when the latter is due again. `None`: the table is empty.
+    /// Returns when the next sweep is due. `None`: the table is empty.
     pub(crate) fn update(
         &mut self,
         circuit: &ControlledCircuit,

@@ -1,48 +1,54 @@
 //! The numbers of the controller.
 
-/// The time within which a picked call is reported. Failures within it can be one short blip.
+/// The seconds within which a client reports a picked call. Failures within this time can be one
+/// short blip.
 pub(crate) const REPORT_TIME: f64 = 0.25;
-/// A figure above this multiple of comparable ones is an outlier, such as a loop of retries.
+/// A figure is an outlier from this multiple of comparable ones on, as in a loop of retries.
 pub(crate) const OUTLIER: f64 = 4.0;
 
-/// Nodes with different numbers can be in one cluster. Times are milliseconds.
+/// The numbers of the rules for all policies. Nodes with different numbers can be in one cluster.
+/// Times are milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
-    /// The first short open period. It outlasts a blip, and is what a wrong opening costs.
+    /// The length of the first short open period. It outlasts a blip, and is what a wrong opening
+    /// costs.
     pub first_period_ms: u64,
     /// The factor between short open periods. A dead dependency gets 15 probes in two minutes, and
     /// the fleet is late by at most a quarter of an outage.
     pub period_growth: f64,
     /// The first pause of a suspended client. In a total outage, the circuit opens before it ends.
     pub first_pause_ms: u64,
-    /// The time of successes that makes a client steady and a fleet established. Tests and jobs
-    /// take less.
+    /// How long a client must have successes to be steady, and a fleet to be established. Tests and
+    /// jobs take less.
     pub steady_ms: u64,
-    /// The clients that speak for a fleet. Fewer can share one broken host.
+    /// The number of clients that speak for a fleet. Fewer can share one broken host.
     pub witnesses: usize,
-    /// The wait ends early only if the usual failure rate gives the run at most this probability.
+    /// A run of `n` failures is significant if `usual_failure_rate^n <= chance`.
     pub chance: f64,
-    /// The counted calls from which the usual failure rate comes: a few seconds of a large fleet.
+    /// The number of calls in the moving average of the usual failure rate: a few seconds of a
+    /// large fleet.
     pub usual_calls: f64,
     /// The time to ask clients for a success, or to commit a decision, on a busy cluster.
     pub round_trip_ms: u64,
-    /// With these successes of its healthy clients, even a new circuit waits for their outcomes.
+    /// The successes of healthy clients after which even a new circuit waits for their next
+    /// outcomes.
     pub busy_successes: u64,
-    /// A client is overdue after this many of its usual gaps. Calls at random times are that late
-    /// once in 150.
+    /// A client is overdue after `overdue_gaps * mean_gap` without a report. Calls at random times
+    /// are that late once in 150.
     pub overdue_gaps: f64,
-    /// No client is overdue sooner: a report interval and an election fit into this time.
+    /// The shortest silence after which a client is overdue. A report interval and an election fit
+    /// into it.
     pub min_silence_ms: u64,
-    /// A fleet that has only failures waits this long for quiet clients. So it has an incident
+    /// How long a fleet that has only failures waits for its quiet clients. So it has an incident
     /// within half a minute.
     pub max_silence_ms: u64,
-    /// A client lets healthier ones probe first for at most this part of the expiry, or for one
-    /// short period. They can have left.
+    /// The longest time for which healthier clients probe first is
+    /// `max(head_start * expiry, short open period)`. They can have left.
     pub head_start: f64,
-    /// With the open periods of the policy, this many failed probes of less healthy clients do not
-    /// count. Each would cost the fleet a whole period.
+    /// With the open periods of the policy: the number of failed probes of less healthy clients
+    /// that do not count. Each would cost the fleet a whole period.
     pub spare_probes: u32,
-    /// Fewer failed or slow calls say nothing about the rate of one client.
+    /// The fewest failed or slow calls that say anything about the rate of one client.
     pub min_bad_calls: u64,
     /// The memory of all tables, in bytes. The default holds about 400,000 rows.
     pub max_bytes: usize,

@@ -11,13 +11,13 @@ use super::queue::NOISE;
 use super::seconds;
 use crate::table::load::ClientLoad;
 
-/// Two times that differ by more than this factor belong to different kinds of calls.
+/// Two successes belong to different kinds of calls if their times differ by more than this factor.
 const APART: f64 = 3.0;
 
 /// The last success of one client.
 #[derive(Clone, Copy, Debug)]
 struct Answer {
-    /// A part of its session.
+    /// The low 64 bits of the client's session.
     client: u64,
     at: ClusterTime,
     took: f64,
@@ -27,12 +27,14 @@ struct Answer {
 #[derive(Debug, Default)]
 pub(super) struct LastAnswers([Option<Answer>; 3]);
 
+/// What the time of a success says about a queue.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Pace {
     Typical,
-    /// Calls that began much later have succeeded before it. A queue explains at most this time.
+    /// Calls that began much later have succeeded earlier. The value is the longest time that a
+    /// queue explains, in seconds.
     Overtaken(f64),
-    /// No other client has such times.
+    /// No other client has a similar time.
     Doubtful,
 }
 

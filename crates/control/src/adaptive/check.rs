@@ -15,21 +15,25 @@ use super::tally::{Tally, Yield};
 use super::{Fleet, after, seconds};
 use crate::{Reason, Rule};
 
-/// A limit may lose this part of the successes that were measured without it.
+/// The part of the successes that a limit may lose, against a measurement without it.
 const LOST: f64 = 0.04;
-/// Without such a measurement, it must keep this part of its own best successes and of its first
-/// rate, until the sign of load goes away. A figure within this factor of another is no change.
+/// A limit without a baseline fails the check if `successes < KEPT_OF_BEST * best` and
+/// `rate < KEPT_OF_BEST * first_rate` while the sign of load stays. Elsewhere, a figure within this
+/// factor of another counts as unchanged.
 const KEPT_OF_BEST: f64 = 0.6;
-/// A rejected call can stand for this many calls, with those inside it.
+/// The number of calls for which a rejected call can stand: itself, and a call inside it.
 const WITH_INNER: f64 = 2.0;
-/// The rate without a limit comes from a short measurement, which can be too low by this factor.
+/// The factor by which a baseline can be too low. It comes from a short measurement.
 const LOW_BASELINE: f64 = 1.25;
-/// Calls give no evidence if the share that is not ignored falls to this part of the earlier one.
+/// Admitted calls give no evidence once the share of them that is not ignored falls to
+/// `FEW_COUNTED` times the earlier share.
 const FEW_COUNTED: f64 = 0.3;
-/// Evidence is recent for this time, or for that of the longest call. Counts decay in this time.
+/// Evidence is recent for `max(RECENT, longest_call)` seconds. It is also the time constant with
+/// which the calls of a trial decay.
 pub(super) const RECENT: f64 = 20.0;
-/// The first and the longest wait before the next try.
+/// The seconds from a limit that did not help to the next try by the same rule.
 pub(super) const FIRST_WAIT: f64 = 120.0;
+/// The longest wait between two tries, in seconds.
 const LONGEST_WAIT: f64 = 960.0;
 
 /// What the check knows of one circuit.
@@ -44,11 +48,11 @@ pub(super) struct Check {
 /// What a limit or a stop states about itself at each judgement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
-    /// The calls a second that it admits.
+    /// The calls a second that the limit admits.
     pub(super) rate: f64,
     /// The last time at which a sign of too much load, or of an outage, was seen.
     pub(super) evidence_at: ClusterTime,
-    /// Whether it lowers the rate against a sign that has not gone away yet.
+    /// Whether the limit lowers its rate against a sign of load that has not gone away yet.
     pub(super) is_falling: bool,
 }
 
@@ -58,9 +62,9 @@ struct Trial {
     rule: Rule,
     /// What the dependency served without a limit, if that was measured and steady.
     baseline: Option<Yield>,
-    /// The share of the calls that were not ignored before.
+    /// The share of the calls that were not ignored before the trial.
     counted_share: f64,
-    /// They decay with the time constant [`RECENT`].
+    /// The calls of the trial. They decay with the time constant [`RECENT`].
     calls: Tally,
     /// The last success or failure.
     outcome_at: ClusterTime,
@@ -69,8 +73,9 @@ struct Trial {
     /// The ignored calls since the last success, less those that the failures explain:
     /// `ignored - FEW_COUNTED * failures / counted_share`.
     ignored: f64,
-    /// The last evidence, and the rejected calls since then.
+    /// The time of the last evidence for the limit or the stop.
     evidence_at: ClusterTime,
+    /// The rejected calls since `evidence_at`.
     rejected: f64,
     fall: Option<Fall>,
 }
@@ -84,18 +89,19 @@ struct Fall {
     measures_from: ClusterTime,
 }
 
-/// A limit that did not help.
+/// The wait after a limit that did not help.
 #[derive(Debug)]
 struct Wait {
     rule: Rule,
     since: ClusterTime,
     time: f64,
-    /// If the fleet gets less without a limit, the limit was not the cause of the loss.
+    /// The yield below which the wait ends early. If the fleet gets less without a limit, the limit
+    /// was not the cause of the loss.
     least: Yield,
 }
 
 impl Check {
-    /// Whether this rule may begin a limit. `free`: what the dependency serves without one.
+    /// Whether a rule may begin a limit. `free`: what the dependency serves without one.
     pub(super) fn allows(&self, rule: Rule, free: Yield, now: ClusterTime) -> bool {
         self.waits.iter().all(|wait| {
             let is_no_better = free.rate < wait.least.rate && free.share < wait.least.share;
@@ -211,6 +217,7 @@ impl Trial {
         (is_overdue && !is_chance).then(|| (Rule::NoEvidence.with(inputs), Yield::default()))
     }
 
+    /// Finds that calls are rejected although no recent call speaks for the limit or the stop.
     fn lacks_evidence(&mut self, claim: Claim, fleet: &Fleet) -> Option<Reason> {
         // A law can repeat an old verdict while no call ends.
         let evidence_at = claim.evidence_at.min(self.outcome_at);

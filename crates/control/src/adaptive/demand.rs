@@ -14,17 +14,21 @@ use crate::judge::Judge;
 use crate::table::load::DEMAND_TIME;
 use crate::tuning::OUTLIER;
 
-/// Clients whose demands differ by less than this factor form one group.
+/// Clients form one group if their demands differ by less than this factor.
 const GROUP: f64 = 1.5;
-/// A client's tokens act too late below this rate. A share then sets the rate of the fleet, and the
-/// tokens only hold a client that retries to this multiple of its part.
+/// The calls a second below which the token bucket of a client acts too late. A share then sets the
+/// rate of the fleet.
 const MIN_TOKEN_RATE: f64 = 0.5;
+/// Where another part of the limit sets the rate, tokens and places only hold a client that retries
+/// to this multiple of its part.
 const SPARE_TOKENS: f64 = 2.0;
-/// The share during a pause. With 0 there would be no limit, and each client would get a new token.
+/// The admitted share during a pause of the trickle. With 0 there would be no limit, and each
+/// client would get a new token.
 const LEAST_SHARE: f64 = 1e-9;
-/// The rates of the clients are their whole demand if at most this part of them has none yet.
+/// The sum of the clients' rates is the whole demand if less than this part of the clients has no
+/// rate yet.
 const FEW_UNKNOWN: f64 = 0.125;
-/// The time after which a call gives its place back, while no client has stated a timeout.
+/// The seconds after which a call gives its place back, while no client has stated a timeout.
 pub(super) const LONGEST_CALL: f64 = 30.0;
 
 /// What one client that is not suspended asks for.
@@ -38,20 +42,22 @@ struct Ask {
 
 /// What the clients ask for that are present and not suspended.
 pub(super) struct Demand {
-    /// Groups of clients, the quietest first: their number, and the rate of each.
+    /// The groups of clients, the quietest first. Each has its number of clients, and the rate of
+    /// one.
     groups: Vec<(f64, f64)>,
     pub(super) clients: f64,
+    /// The calls a second that the fleet wants to make.
     pub(super) total: f64,
     /// The running calls, without those that only [`Demand::excess`] explains.
     pub(super) running: f64,
     /// The mean time for which a call keeps its place beyond the latency.
     excess: f64,
-    /// The median of their timeouts, if most of them state one.
+    /// The median of the clients' timeouts, if most clients state one.
     pub(super) timeout: Option<f64>,
     /// The option `slow_call_duration`.
     pub(super) slow: Option<f64>,
     counted_share: f64,
-    /// No call runs for longer.
+    /// The seconds after which no call counts as running.
     pub(super) longest_call: f64,
 }
 
@@ -125,8 +131,8 @@ impl Demand {
         }
     }
 
-    /// The limit at which the fleet runs `total` calls that take `time` each. A client cannot run
-    /// less than one call, so a larger fleet is held to `rate` instead.
+    /// The concurrency limit at which the fleet runs `total` calls that take `time` each. A client
+    /// cannot run less than one call, so a larger fleet is held to `rate` instead.
     pub(super) fn running(&self, total: f64, time: f64, rate: f64) -> RunningLimit {
         let (total, time) = (total * (1.0 + self.excess / time), time + self.excess);
         let fleet = |places: f64| self.sum(|rate| used_places(rate * time, places));
@@ -157,8 +163,8 @@ impl Demand {
         }
     }
 
-    /// The limit at which clients like the median one begin `rate` calls, and none makes more than
-    /// its part of `most`.
+    /// The limit at which clients like the median one begin `rate` calls a second together. No
+    /// client exceeds its part of `most`.
     pub(super) fn trickle(&self, rate: f64, most: f64, time: f64) -> RunningLimit {
         let (clients, time) = (self.sum(|_| 1.0), time + self.excess);
         let mut below = 0.0;
@@ -177,7 +183,8 @@ impl Demand {
         }
     }
 
-    /// The tokens and the share for a rate. `begun`: the calls of a client by those that it checks.
+    /// The token rate and the share at which the fleet begins `rate` calls a second. `begun` maps
+    /// the calls that a client checks to those that it begins.
     fn pace(&self, rate: f64, begun: impl Fn(f64) -> f64) -> RunningLimit {
         let (mut level, mut share) = (self.level(rate, &begun), 1.0);
         if level < MIN_TOKEN_RATE {
@@ -192,7 +199,8 @@ impl Demand {
         }
     }
 
-    /// The most calls of one client at which the fleet makes `total`.
+    /// The max-min fair rate of one client: the `level` with
+    /// `sum(min(begun(rate), level)) = total`.
     fn level(&self, total: f64, begun: impl Fn(f64) -> f64) -> f64 {
         let fleet = |level: f64| self.sum(|rate| begun(rate).min(level));
         solve(fleet, total, total / self.sum(|_| 1.0), total)
@@ -244,14 +252,17 @@ fn largest(asks: &mut [Ask], figure: fn(&Ask) -> f64) -> Option<(&mut Ask, f64)>
     Some((&mut asks[place], next))
 }
 
-/// The mean running calls of a client with these places that would run `wanted` without a limit.
-/// This is Erlang's loss formula within a few percent, also for a fraction of a place.
+/// The mean running calls of a client with a concurrency limit of `places`, which would run
+/// `wanted` calls without it. With `k = sqrt(places)`, the result is
+/// `(wanted^-k + places^-k)^(-1 / k)`. That is Erlang's loss formula within a few percent, also for
+/// a fraction of a place.
 fn used_places(wanted: f64, places: f64) -> f64 {
     let (least, sharpness) = (wanted.min(places), places.sqrt());
     least / (1.0 + (least / wanted.max(places)).powf(sharpness)).powf(1.0 / sharpness)
 }
 
-/// The value between two positive bounds at which a rising function reaches `target`.
+/// Finds by bisection the value between two positive bounds at which a rising function reaches
+/// `target`.
 fn solve(function: impl Fn(f64) -> f64, target: f64, mut low: f64, mut high: f64) -> f64 {
     // This leaves an error of a thousandth if the bounds differ by a factor of 100.
     for _ in 0..12 {

@@ -17,29 +17,32 @@ use crate::judge::Judge;
 use crate::tuning::OUTLIER;
 use crate::{Reason, Rule};
 
-/// The time between two steps is at least this, and a quarter of the latency. Each step can send a
-/// view to each client, so it also grows with them.
+/// The seconds between two steps of a law are
+/// `max(STEP_TIME, latency / 4, clients / VIEWS_PER_SECOND)`.
 const STEP_TIME: f64 = 0.15;
+/// The most views a second that the steps of one limit cause. Each step can send one to each
+/// client.
 const VIEWS_PER_SECOND: f64 = 10_000.0;
-/// After a stop without a known capacity, the rate begins at this part of the demand. The law of a
-/// queue needs only half of that, because it admits more while calls are quick.
+/// After a stop without a known capacity, the rate begins at `OF_DEMAND * demand`. The law of a
+/// queue begins at half of that, because it admits more while calls are quick.
 const OF_DEMAND: f64 = 0.4;
-/// A lower rate needs no gentle start.
+/// A rate of up to this many calls a second needs no ramp after a stop.
 const LIGHT_LOAD: f64 = 40.0;
-/// The limit ends at this multiple of the demand.
+/// A limit ends when `rate >= ABOVE_DEMAND * demand`.
 const ABOVE_DEMAND: f64 = 1.3;
-/// While the dependency needs a break, this part of the rate passes.
+/// The part of the rate that passes while a queue drains or a quota is blocked.
 const DRAINING: f64 = 0.2;
-/// A rate of 0 could never grow.
+/// The lowest rate, in calls a second. Laws multiply the rate, so 0 could never grow.
 const LEAST_RATE: f64 = 0.001;
 
+/// A rate of calls for the whole fleet, and the law that moves it.
 #[derive(Debug)]
 pub(super) struct Limit {
     law: Law,
     pub(super) rate: f64,
     pub(super) since: ClusterTime,
     stepped_at: ClusterTime,
-    /// `None`: the fleet recovers from an outage.
+    /// The last step with a sign of too much load. `None`: the fleet recovers from an outage.
     pressed_at: Option<ClusterTime>,
     /// The last step at which only a part of the rate passed.
     pub(super) drained_at: ClusterTime,
@@ -63,7 +66,7 @@ pub(super) enum Law {
 
 pub(super) enum Step {
     Moves,
-    /// The dependency answers this rate, and no more.
+    /// The dependency answers `capacity` calls a second, and no more.
     IsFull {
         capacity: f64,
     },
@@ -109,7 +112,7 @@ impl Limit {
         };
         let refused = |refusal| allowed(refusals::begin(refusal, streaks.of(refusal)?, fleet, judge));
         let queue = || allowed(queue::begin(fleet, judge));
-        let is_pressed = |limit: &Self| limit.calm(fleet.now) <= fleet.traffic.latency.max(1.0);
+        let is_pressed = |limit: &Self| limit.unpressed_for(fleet.now) <= fleet.traffic.latency.max(1.0);
         let ramp = || allowed(ramp::begin(current, fleet, judge));
         let mut start = match current.map(Self::pressed_law) {
             // Refusals need a measurement without any limit.
@@ -128,7 +131,7 @@ impl Limit {
         Self::new(start.law, start.rate, true, now)
     }
 
-    /// Continues with this rate, without a sign of load.
+    /// Continues a limit at `rate`, without a sign of load.
     pub(super) fn resume(rate: f64, capacity: Option<f64>, traffic: &Traffic, now: ClusterTime) -> Self {
         let law = match traffic.latency > 0.0 {
             true => Law::Queue(Queue::empty(traffic)),
@@ -137,6 +140,7 @@ impl Limit {
         Self::new(law, rate, capacity.is_some(), now)
     }
 
+    /// The ramp with which the fleet returns from a stop.
     pub(super) fn after_stop(capacity: Option<f64>, is_relapse: bool, fleet: &Fleet) -> Self {
         // Long calls are reported late, so the demand seems low.
         let demand = fleet.wanted().max(fleet.traffic.usual_rate());
@@ -154,13 +158,13 @@ impl Limit {
         self.pressed_at.is_none()
     }
 
-    /// Its law, unless the fleet only recovers from an outage.
+    /// The law of the limit. `None`: the fleet only recovers from an outage.
     pub(super) fn pressed_law(&self) -> Option<Law> {
         self.pressed_at.map(|_| self.law)
     }
 
-    /// The time since it was last pressed.
-    pub(super) fn calm(&self, now: ClusterTime) -> f64 {
+    /// The seconds since the limit was last pressed.
+    pub(super) fn unpressed_for(&self, now: ClusterTime) -> f64 {
         seconds(self.pressed_at.unwrap_or(self.since), now)
     }
 
@@ -220,7 +224,7 @@ impl Limit {
         let Fleet { traffic, now, .. } = *fleet;
         // A queue that the limit keeps short shows only in the latency.
         let risen_at = traffic.rise.map(|_| traffic.succeeded_at);
-        let has_relief = self.is_recovering() || self.calm(now) > traffic.latency.max(LAG);
+        let has_relief = self.is_recovering() || self.unpressed_for(now) > traffic.latency.max(LAG);
         Claim {
             rate: self.rate,
             evidence_at: self.pressed_at.max(risen_at).unwrap_or(self.since),
@@ -228,7 +232,7 @@ impl Limit {
         }
     }
 
-    /// The figures behind its rate.
+    /// The figures behind the rate, for the log.
     pub(super) fn reason(&self, rule: Rule, fleet: &Fleet) -> Reason {
         let last = fleet.traffic.last(0.0, PICKS, fleet.now);
         rule.with([
@@ -236,7 +240,7 @@ impl Limit {
             ("demand", fleet.demand.total),
             ("latency", fleet.traffic.latency),
             ("failure_rate", last.share(last.failures)),
-            ("calm", self.calm(fleet.now)),
+            ("unpressed_for", self.unpressed_for(fleet.now)),
         ])
     }
 
@@ -255,7 +259,7 @@ impl Limit {
 }
 
 impl Fleet<'_> {
-    /// Whether these clients speak for the fleet. One alone can be sick.
+    /// Whether `clients` clients are enough to speak for the fleet. One alone can be sick.
     pub(super) fn are_several(&self, clients: usize, judge: &Judge) -> bool {
         clients as f64
             >= self

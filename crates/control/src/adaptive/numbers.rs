@@ -2,20 +2,23 @@
 
 use brama_core::status::shedding::MAX_PAUSE_MS;
 
-/// Fewer calls of one kind are chance.
+/// The fewest calls of one kind that count as evidence. Fewer can be chance.
 pub(super) const FEW: f64 = 3.0;
-/// A time in which this many calls usually end has none only once in 150.
+/// A silence is significant if this many calls were expected in it. With calls at random times, its
+/// probability is `exp(-5)`, or 1 in 150.
 pub(super) const SILENT_CALLS: f64 = 5.0;
-/// The picked calls of a quick measurement, and of a careful one.
+/// The number of picked calls in a quick measurement.
 pub(super) const PICKS: f64 = 12.0;
+/// The number of picked calls in a careful measurement.
 pub(super) const MANY_PICKS: f64 = 30.0;
-/// The time until a change of the limit shows in the measurements: views, reports and the mean.
+/// The seconds until a change of the limit shows in the measurements: the view, the next report and
+/// the moving average each take a part.
 pub(super) const LAG: f64 = 0.6;
-/// The longest pause of a client that decides alone.
+/// The longest pause of a client that decides alone, in seconds.
 pub(super) const PAUSE: f64 = MAX_PAUSE_MS as f64 / 1000.0;
-/// After too much load, the rate begins at this part of the estimated capacity.
+/// After an overload, the rate begins at `BELOW_CAPACITY * capacity`, so that a queue drains.
 pub(super) const BELOW_CAPACITY: f64 = 0.85;
-/// Without a sign of load, the rate grows to at most this multiple of the answers.
+/// Without a sign of load, a limit keeps `rate <= MOST_GROWTH * answers`.
 pub(super) const MOST_GROWTH: f64 = 3.0;
-/// A dependency queues the calls of at most this many timeouts, and drops the others.
+/// The assumed length of a dependency's queue, in timeouts. It drops further calls.
 pub(super) const QUEUE_TIMEOUTS: f64 = 3.0;

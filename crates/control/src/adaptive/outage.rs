@@ -19,34 +19,43 @@ const FIRST_TRICKLE: f64 = 22.0;
 /// To stay near what breakers in the processes send, the trickle also has at most
 /// `max(clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry), CONFIRMING / age^2)`.
 const CALLS_BY_AGE: f64 = 0.15;
+/// The calls of the trickle for each client and expiry: see [`CALLS_BY_AGE`].
 const CALLS_BY_EXPIRY: f64 = 0.8;
-/// The early calls that can refute a wrong stop, as when nine calls in ten fail. Calls that hang
-/// get none, because they could fill a queue.
+/// The number of early calls that can refute a wrong stop, as when nine calls in ten fail. Calls
+/// that hang get none, because they could fill a queue.
 const CONFIRMING: f64 = 14.0;
-/// The longest time between two calls. So all calls pass within ten seconds after the outage.
+/// The longest time between two calls of the trickle, in seconds. So all calls pass within ten
+/// seconds after the outage.
 const LONGEST_PAUSE: f64 = 4.5;
-/// A low share would leave long gaps by chance. So a trickle below this rate pauses after each
-/// failure, and then has this multiple of its rate, and at least this rate.
+/// A trickle below this many calls a second pauses after each failure, because a low share would
+/// leave long gaps by chance.
 const SEARCH: f64 = 4.0;
+/// After a pause, the trickle has `max(SEARCH, AFTER_PAUSE * mean)` calls a second until the next
+/// failure.
 const AFTER_PAUSE: f64 = 3.0;
-/// Each pause sends two views to each client. If a second would have more, one call in it passes.
+/// The most views a second that pauses may cause. Each pause sends two to each client. A larger
+/// fleet gets a steady trickle of at least one call a second.
 const VIEWS_PER_SECOND: f64 = 500.0;
-/// Calls that hang fail too late for pauses. They have at least one call a second for this time.
+/// Calls that hang fail too late for pauses. Their trickle has at least `min(1, STEADY_TIME / age)`
+/// calls a second.
 const STEADY_TIME: f64 = 70.0;
-/// Such calls are at most this part of the demand or the capacity, so that a queue drains.
+/// A trickle of calls that hang is at most this part of the capacity, or else of the demand, so
+/// that a queue drains.
 const DRAINING: f64 = 0.25;
 /// No client makes more than this multiple of its part of the trickle. It can be the only sick one.
 const UNEVEN: f64 = 2.0;
-/// The time in which a refused call is reported.
+/// The seconds within which a refused call is reported.
 const REFUSAL_TIME: f64 = 0.15;
 
+/// The state of a stop.
 #[derive(Debug)]
 pub(super) struct Outage {
     since: ClusterTime,
     /// Whether calls fail late.
     hangs: bool,
-    /// The last outcome of the trickle, and whether it was a success.
+    /// The time of the last outcome of the trickle.
     ended_at: ClusterTime,
+    /// Whether the last outcome of the trickle was a success.
     pub(super) has_success: bool,
 }
 
@@ -97,7 +106,8 @@ impl Outage {
         seconds(self.since, now)
     }
 
-    /// The trickle: its rate for the clients that obey only a share, and the limit of all others.
+    /// Returns the trickle as a rate, for the clients that obey only a share, and as a limit for
+    /// all others.
     pub(super) fn admit(
         &self,
         capacity: Option<f64>,
@@ -127,7 +137,8 @@ impl Outage {
         (rate, demand.trickle(rate, UNEVEN * mean, traffic.latency))
     }
 
-    /// The rate of now and the mean rate, for a dependency that refuses calls at once.
+    /// Returns the current rate and the mean rate of the trickle, for a dependency that refuses
+    /// calls at once.
     fn search(&self, mut mean: f64, fleet: &Fleet, judge: &mut Judge) -> (f64, f64) {
         let (mut rate, mut at) = (mean.max(1.0), self.ended_at);
         if mean < SEARCH && 2.0 * mean * fleet.demand.clients < VIEWS_PER_SECOND {

@@ -13,39 +13,48 @@ use super::{Fleet, seconds};
 use crate::Rule;
 use crate::judge::Judge;
 
-/// With this part of its budget, a call seldom times out, and the queue is seldom empty.
+/// The limit aims at `latency = TARGET * budget`. A call then seldom times out, and the queue is
+/// seldom empty.
 const TARGET: f64 = 0.5;
-/// Calls that usually need more get this multiple of their usual time, up to a part of the timeout.
+/// Calls that usually take longer get the target
+/// `min(ABOVE_USUAL * usual_latency, HIGHEST_TARGET * timeout)`.
 const ABOVE_USUAL: f64 = 1.4;
+/// The highest target, as a part of the timeout.
 const HIGHEST_TARGET: f64 = 0.75;
-/// The budget if nothing is known of it: this multiple of the usual latency, and at least a second.
+/// If nothing is known of the budget, it is `max(GUESSED_BUDGET * usual_latency, 1 s)`.
 const GUESSED_BUDGET: f64 = 8.0;
-/// A latency is the mean of at least these picks, and of half the time of a call.
+/// The fewest picks in a measured latency. The measurement also covers half the time of a call.
 const LATENCY_PICKS: f64 = 6.0;
-/// Two latencies that differ by less than this factor are the same.
+/// Two latencies count as equal if they differ by less than this factor.
 pub(super) const NOISE: f64 = 1.2;
-/// The share of timeouts that is no chance, and the share that only a queue explains.
+/// The share of timeouts that is no chance.
 const MANY_TIMEOUTS: f64 = 0.15;
+/// The share of timeouts that only a queue explains.
 const MOST: f64 = 0.5;
-/// With this multiple of the calls that fit into the target, the next ones time out.
+/// New calls time out from `running = OVERFULL * rate * target` on.
 const OVERFULL: f64 = 1.6;
 /// The rate follows the answers with the time constant `MEMORY * (latency + LAG)`. A shorter one
 /// would follow their noise.
 const MEMORY: f64 = 3.0;
-/// The rate aims at `answers * (target / latency)^GAIN`, which corrects wrong estimates.
+/// The rate aims at `answers * (target / latency)^GAIN`. A full dependency answers at its capacity,
+/// so the first factor is the right rate, and the second corrects a queue that is too long or too
+/// short.
 const GAIN: f64 = 0.2;
-/// If a higher latency has stayed below the target for this many times the target, the rate grows
-/// by the room between them.
-const CALM: f64 = 8.0;
+/// If a risen latency has stayed below the target for `STEADY_TARGETS * target` seconds, the rate
+/// grows by the factor `target / latency`.
+const STEADY_TARGETS: f64 = 8.0;
 
+/// The state of the law for a queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Queue {
-    /// The budget while no client states one.
+    /// The budget in seconds, for as long as no client states one.
     budget: f64,
     /// The calls that the dependency will serve, and that no client reports as running.
     hidden: f64,
-    /// The lowest latency so far. Once the limit has had its time, that is the one without a queue.
+    /// The lowest latency under this limit.
     lowest: f64,
+    /// Whether the limit has had the time to drain the queue. `lowest` is then the latency without
+    /// a queue.
     is_settled: bool,
 }
 
@@ -78,7 +87,8 @@ impl Fleet<'_> {
     }
 }
 
-/// Whether these running calls are more than `expected`, and not by chance.
+/// Whether `running` is more than one standard deviation above `expected`:
+/// `running > expected + sqrt(expected)`.
 fn exceeds(running: f64, expected: f64) -> bool {
     running > expected + expected.sqrt()
 }
@@ -97,7 +107,7 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
     if picks < FEW {
         return None;
     }
-    // Their time begins with the first of them.
+    // The measured time begins with the first answer, so `n` answers span `n - 1` gaps.
     let answers = answered.rate(answered.successes) * (picks - 1.0) / picks;
     // If calls are only slower, just the longest of them time out.
     let ended = traffic.last(0.0, PICKS, now);
@@ -172,8 +182,8 @@ impl Queue {
         )
     }
 
-    /// The last latency with the calls that have timed out, and the share of those. Calls from
-    /// before the end of a drain say nothing about the queue of now.
+    /// Returns the last latency, in which a timeout counts with the whole budget, and the share of
+    /// timeouts. Calls from before the end of a drain say nothing about the current queue.
     fn latency(self, limit: &Limit, fleet: &Fleet) -> (f64, f64) {
         let budget = fleet.stated_budget().unwrap_or(self.budget);
         let (traffic, target) = (fleet.traffic, self.target(fleet));
@@ -184,7 +194,7 @@ impl Queue {
         (latency + timed_out * (budget - latency).max(0.0), timed_out)
     }
 
-    /// `time`: that since the last step.
+    /// Moves the rate towards the target latency. `time`: the seconds since the last step.
     pub(super) fn step(&mut self, limit: &Limit, fleet: &Fleet, time: f64) -> Change {
         let Fleet { traffic, now, .. } = *fleet;
         self.measure_lowest(limit, fleet);
@@ -201,13 +211,15 @@ impl Queue {
         let is_full = room * NOISE * NOISE < 1.0 && timed_out < MANY_TIMEOUTS && calls.picks >= LATENCY_PICKS;
         let least = if room > 1.0 && traffic.rise.is_none() {
             (MOST_GROWTH * answers / limit.rate).max(1.0)
-        } else if room > 1.0 && limit.calm(now) > CALM * target {
+        } else if room > 1.0 && limit.unpressed_for(now) > STEADY_TARGETS * target {
             room.min(MOST_GROWTH * answers / limit.rate).max(1.0)
         } else if !is_pressed || (!is_full && (drains || seconds(since, now) < latency + LAG)) {
             1.0
         } else {
             0.0
         };
+        // wanted = answers * (target / latency)^GAIN
+        // rate   = rate + (wanted - rate) * time / memory
         let wanted = (answers * room.powf(GAIN)).max(least * limit.rate);
         let memory = (latency.max(traffic.usual_latency()) + LAG) * if is_full { 1.0 } else { MEMORY };
         // A rate that has filled the queue until calls time out is too high.
@@ -260,7 +272,8 @@ impl Queue {
     /// See [`Limit::admit`].
     pub(super) fn admit(self, limit: &Limit, rate: f64, fleet: &Fleet) -> (f64, RunningLimit) {
         let (target, (latency, _)) = (self.target(fleet), self.latency(limit, fleet));
-        // A limit of running calls does this by itself, and without the lag.
+        // paced = rate * (target + LAG) / (latency + LAG)
+        // A concurrency limit slows the calls like this by itself, and without the lag.
         let paced = rate * (target + LAG) / (latency + LAG);
         (paced, fleet.demand.running(rate * target, target, paced))
     }

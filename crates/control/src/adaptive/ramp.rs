@@ -11,21 +11,24 @@ use super::{Fleet, seconds};
 use crate::Rule;
 use crate::judge::Judge;
 
-/// The answers are those of at least this time.
+/// The shortest measurement of the answers, in seconds.
 const TIME: f64 = 0.7;
-/// While this share of the calls is slow, the rate is this part of the answers.
+/// The share of slow calls from which the limit is pressed.
 const MANY_SLOW: f64 = 0.4;
+/// A pressed limit has `rate = DRAINING * answers`, so that the queue drains.
 const DRAINING: f64 = 0.75;
-/// After an overload, the rate rises by at most this part in a second, up to the answers. After
-/// [`HASTE`] it may be twice as high as they are, so the limit ends by time.
+/// After an overload, the rate grows as `exp(GROWTH * seconds)`.
 const GROWTH: f64 = 0.4;
+/// After an overload, the rate stays below `answers * (1 + (unpressed_for / HASTE)^2)`. So the
+/// limit ends by time.
 const HASTE: f64 = 15.0;
-/// With `slow_call_duration`, it may be this multiple of them, because slow calls warn of a queue.
+/// With `slow_call_duration`, this number replaces the 1 in the bound of [`HASTE`], because slow
+/// calls warn of a queue.
 const ABOVE_ANSWERS: f64 = 1.1;
-/// After an outage, the rate doubles in this time.
+/// After an outage, the rate doubles in this many seconds.
 const DOUBLING: f64 = 0.15;
 
-/// The rate of the answers since this time, if many of the last calls are slow.
+/// The answers a second from `since` on, if many of the last calls are slow.
 fn slow_answers(since: ClusterTime, fleet: &Fleet) -> Option<f64> {
     let Fleet { traffic, now, .. } = *fleet;
     let last = traffic.last_since(since, TIME / 2.0, PICKS, now);
@@ -49,7 +52,8 @@ pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Op
     })
 }
 
-/// `time`: that since the last step.
+/// Lowers the rate while calls are slow, and otherwise raises it. `time`: the seconds since the
+/// last step.
 pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> Change {
     if let Some(answers) = slow_answers(limit.since, fleet) {
         // The first answers after a stop are those of too few calls.
@@ -66,7 +70,7 @@ pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> Change {
         true => (2_f64.ln() / DOUBLING, MOST_GROWTH, PICKS / 1.5, time.exp()),
         false => (
             GROWTH,
-            near + (limit.calm(fleet.now) / HASTE).powi(2),
+            near + (limit.unpressed_for(fleet.now) / HASTE).powi(2),
             4.0 * PICKS,
             1.0,
         ),

@@ -13,21 +13,25 @@ use crate::tuning::REPORT_TIME;
 
 /// The share of 429s that begins a limit. No limit aims at a higher share of refusals.
 const MANY_THROTTLED: f64 = 0.1;
-/// A wrong limit costs about 50 calls until the check ends it. With fewer refusals a second than
-/// this, that risk is worthwhile only if they last.
+/// The refusals a second from which a limit begins at once. A wrong limit costs about 50 calls
+/// until the check ends it, so fewer refusals must first last for [`FIRST_WAIT`].
 const WORTHWHILE: f64 = 10.0;
-/// Other failures must be this share, and this far above the usual one: a collapse is sudden.
+/// The share of failures other than 429s that begins a limit.
 const MANY_FAILURES: f64 = 0.6;
+/// A collapse is sudden: it needs `failure_rate - usual_failure_rate >= SUDDEN`.
 const SUDDEN: f64 = 0.35;
-/// A limit aims at `refused share = REFUSED / sqrt(rate)`, and at least at the second number. Calls
-/// at random times need that excess to use a whole quota.
+/// A limit aims at `refused_share = REFUSED / sqrt(rate)`. Calls at random times need that excess
+/// to use a whole quota.
 const REFUSED: f64 = 0.2;
+/// The lowest share of 429s at which a limit aims.
 const MIN_REFUSED_SHARE: f64 = 0.03;
-/// With this share of 429s, the fleet is blocked. It then drains, and lowers the rate once.
+/// The share of 429s from which the fleet counts as blocked. The limit then drains, and lowers its
+/// rate once.
 const BLOCKED: f64 = 0.9;
-/// Without refusals, the growth doubles in this time, or in that of a call.
+/// Without refusals, the growth of the rate doubles every `max(HASTE, latency)` seconds.
 const HASTE: f64 = 2.4;
 
+/// A way in which a dependency refuses calls.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Refusal {
     /// A 429 says that load is the cause.
@@ -45,7 +49,8 @@ impl Refusal {
         }
     }
 
-    /// Its refusals among exact counts, which do not tell timeouts from other failures.
+    /// The refusals of this kind among exact counts, which do not tell timeouts from other
+    /// failures.
     pub(super) fn count(self, calls: &Tally) -> f64 {
         match self {
             Self::Throttled => calls.throttled,
@@ -53,7 +58,7 @@ impl Refusal {
         }
     }
 
-    /// The refused calls among these.
+    /// The refusals of this kind among picked calls, without the usual failures.
     fn of(self, calls: &Calls, fleet: &Fleet) -> f64 {
         let usual = &fleet.traffic.usual;
         match self {
@@ -129,7 +134,8 @@ fn has_collapsed(fleet: &Fleet) -> bool {
         })
 }
 
-/// `time`: that since the last step.
+/// Moves the rate towards the share of refusals at which the limit aims. `time`: the seconds since
+/// the last step.
 pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) -> Change {
     let calls = fleet.traffic.last_since(
         limit.since.max(limit.drained_at),
@@ -157,7 +163,10 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
         Refusal::Failures => (2.0 * reaction, MANY_THROTTLED, HASTE / 2.0),
     };
     let wanted = (REFUSED / limit.rate.sqrt()).clamp(least_share, MANY_THROTTLED);
-    let growth = wanted * (limit.calm(fleet.now) / haste.max(fleet.traffic.latency)).exp2();
+    // growth = wanted * 2^(unpressed_for / haste)
+    // rate   = rate * exp((growth - refused) * time / reaction)
+    // So the rate is steady when `refused = wanted`, and rises ever faster without refusals.
+    let growth = wanted * (limit.unpressed_for(fleet.now) / haste.max(fleet.traffic.latency)).exp2();
     // Reports and the tokens of the clients lag, so the rate would fall too far.
     let accepted = fleet.traffic.last(LAG + fleet.traffic.latency, PICKS, fleet.now);
     let least = accepted.rate(accepted.successes).min(limit.rate);

@@ -11,11 +11,11 @@ use crate::tuning::{OUTLIER, REPORT_TIME};
 
 /// The shortest run of picked failures that stops a fleet.
 const MIN_RUN: u64 = 10;
-/// A single client with a lower rate has a plain breaker: it has no load to shed.
+/// A single client with fewer calls a second has a plain breaker: it has no load to shed.
 const FEW_CALLS: f64 = 10.0;
-/// Failures below this part of the admitted calls are stray errors.
+/// Under a limit, failures are stray errors while `failures < STRAY * admitted`.
 const STRAY: f64 = 0.25;
-/// A queue grows if fewer calls end than this part of those that begin.
+/// A queue grows while `ended < QUEUED * admitted`.
 const QUEUED: f64 = 0.75;
 
 impl Judge<'_> {

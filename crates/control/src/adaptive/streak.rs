@@ -17,7 +17,8 @@ pub(super) const MEASURED: f64 = 20.0;
 #[derive(Debug)]
 pub(super) struct Streak {
     pub(super) since: ClusterTime,
-    /// They decay with further refusals.
+    /// The calls of the streak. They decay exponentially, with a memory of `8 * MEASURED` refusals
+    /// and of at least 2 s.
     pub(super) calls: Tally,
     /// The longest time between two reports, in seconds.
     longest_gap: f64,
@@ -26,7 +27,7 @@ pub(super) struct Streak {
 }
 
 impl Streak {
-    /// Whether its calls show what the dependency serves without a limit.
+    /// Whether the streak has enough calls to show what the dependency serves without a limit.
     pub(super) fn is_measured(&self) -> bool {
         self.incomplete_for <= 0.0
             && self.calls.time >= REPORT_TIME
@@ -52,7 +53,8 @@ impl Streaks {
         streak.is_measured().then_some((rule, streak.calls))
     }
 
-    /// Counts the calls of a report. `lag`: the time for which reports still have earlier calls.
+    /// Counts the calls of a report. `lag`: the seconds for which reports still have calls from
+    /// before the streak.
     pub(super) fn count(&mut self, new: &Tally, lag: f64, at: ClusterTime) {
         for refusal in [Refusal::Throttled, Refusal::Failures] {
             let (place, refused) = (&mut self.0[refusal as usize], refusal.count(new));

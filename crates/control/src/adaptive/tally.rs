@@ -3,13 +3,13 @@
 
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
-/// The calls of some time. A wrong request counts as ignored.
+/// The calls of a fleet in some seconds. A wrong request counts as ignored.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub(super) time: f64,
     pub(super) successes: f64,
     pub(super) failures: f64,
-    /// Those failures with a 429.
+    /// The failures with a 429.
     pub(super) throttled: f64,
     pub(super) ignored: f64,
     pub(super) rejected: f64,
@@ -22,7 +22,7 @@ pub(super) struct Tally {
 pub(super) struct Yield {
     /// The successes a second.
     pub(super) rate: f64,
-    /// Their share of the calls that the fleet wants to make.
+    /// The share of successes among the calls that the fleet wants to make.
     pub(super) share: f64,
 }
 
@@ -36,7 +36,7 @@ impl Yield {
 }
 
 impl Tally {
-    /// The calls of a report. `time`: that since the last report of any client.
+    /// The calls of a report. `time`: the seconds since the last report of any client.
     pub(super) fn of(calls: &ReportedCalls, more: &AdaptiveCalls, begun: f64, time: f64) -> Self {
         let all = &calls.summary;
         let mut new = Self {
@@ -57,7 +57,7 @@ impl Tally {
         new
     }
 
-    /// Multiplies these calls by `kept`, and adds others.
+    /// Multiplies each count by `kept`, and adds that of `other`.
     pub(super) fn add(&mut self, kept: f64, other: &Self) {
         for (sum, added) in [
             (&mut self.time, other.time),
@@ -97,7 +97,8 @@ impl Tally {
         self.to_yield(0.0)
     }
 
-    /// As [`Tally::free_yield`], with one standard error added to the share.
+    /// As [`Tally::free_yield`], with one standard error added to the share:
+    /// `sqrt(share * (1 - share) / calls)`.
     pub(super) fn best_yield(self) -> Yield {
         let Yield { rate, share } = self.free_yield();
         let error = (share * (1.0 - share) / self.wanted(0.0).max(1.0)).sqrt();
@@ -107,7 +108,7 @@ impl Tally {
         }
     }
 
-    /// `counted_share`: see [`Tally::wanted`].
+    /// The yield under a limit. `counted_share`: see [`Tally::wanted`].
     pub(super) fn to_yield(self, counted_share: f64) -> Yield {
         Yield {
             rate: self.accepted() / self.time.max(f64::MIN_POSITIVE),

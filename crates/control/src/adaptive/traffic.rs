@@ -11,32 +11,39 @@ use super::seconds;
 use crate::table::load::ClientLoad;
 use crate::tuning::REPORT_TIME;
 
-/// The history has this many slices. Each has at least this time, and an eighth of the latency.
+/// The number of slices in the history of calls.
 const SLICES: usize = 64;
+/// A slice lasts `max(SLICE_TIME, latency / 8)` seconds.
 const SLICE_TIME: f64 = 0.05;
-/// A controller that is short of memory drops only slices of this age, so a busy circuit keeps all.
+/// A controller that is short of memory drops only slices that are older than this many seconds. So
+/// a busy circuit keeps all.
 const OLD_SLICE_TIME: f64 = 10.0;
-/// Up to this many clients report so often that all their calls count as picked.
+/// The largest fleet whose calls all count as picked, because its clients report so often.
 const FEW_CLIENTS: usize = 24;
-/// The current latency is that of about this many successes.
+/// The number of successes in the moving average of the current latency.
 const LATENCY_SAMPLES: f64 = 5.0;
-/// The usual figures are those of at least this time, and of this many calls in a row.
+/// The usual figures decay with the time constant `max(USUAL_TIME, USUAL_CALLS * latency)` seconds.
 const USUAL_TIME: f64 = 20.0;
+/// The usual figures cover at least the time of this many calls in a row: see [`USUAL_TIME`].
 const USUAL_CALLS: f64 = 10.0;
-/// A latency of this multiple of the usual one is no noise.
+/// The latency has risen if `latency > RISEN * usual_latency`. A smaller change can be noise.
 pub(super) const RISEN: f64 = 1.5;
-/// A success that takes this multiple of the current latency can begin another rise.
+/// After a silence, a success with `took > JUMP * latency` begins a new rise. A delay causes such a
+/// jump, and a queue does not.
 const JUMP: f64 = 1.8;
 
 /// The calls that have ended in some time. A picked call counts for all that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Calls {
+    /// The seconds in which the calls have ended.
     pub(super) time: f64,
+    /// The number of picked calls from which the counts are estimated.
     pub(super) picks: f64,
     pub(super) successes: f64,
     pub(super) failures: f64,
-    /// Those failures that have timed out, and those with a 429.
+    /// The failures that have timed out.
     pub(super) timeouts: f64,
+    /// The failures with a 429.
     pub(super) throttled: f64,
     /// The share of slow calls, from the clients that state no times.
     pub(super) slow: Mean,
@@ -44,6 +51,7 @@ pub(super) struct Calls {
     pub(super) latency: Mean,
 }
 
+/// A weighted mean, as its sum and its count.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Mean {
     pub(super) sum: f64,
@@ -61,37 +69,42 @@ struct Slice {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rise {
     pub(super) since: ClusterTime,
-    /// Its first values.
+    /// The mean of the first latencies of the rise.
     pub(super) first: Mean,
-    /// Its highest value. If no client knows its timeout, that is just above this.
+    /// The highest latency of the rise. If no client states a timeout, the timeout is taken to be
+    /// this latency.
     pub(super) longest: f64,
 }
 
+/// The measured calls of one circuit.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     slices: VecDeque<Slice>,
     pub(super) reported_at: ClusterTime,
     /// The current time of a success. 0: no client states it.
     pub(super) latency: f64,
-    /// That of the successes that no others have overtaken. It alone shows a queue.
+    /// The moving average of the successes that no others have overtaken. Only this latency shows a
+    /// queue.
     typical: f64,
-    /// The part of its own timeout that a success uses. An unknown timeout counts as used.
+    /// The moving average of `took / timeout` over the successes. An unknown timeout gives 1.
     pub(super) of_timeout: f64,
     pub(super) rise: Option<Rise>,
-    /// The last picked success, and the time from it to the next failure. A queue answers until it
-    /// is too long, and a dependency that hangs is silent for a timeout.
+    /// The time of the last picked success.
     pub(super) succeeded_at: ClusterTime,
+    /// The seconds from the last picked success to the next failure. A queue answers until it is
+    /// too long, and a dependency that hangs is silent for a timeout.
     pub(super) silence: Option<f64>,
-    /// The calls while all pass. Older ones fade.
+    /// The calls from the times in which all pass, with exponential decay.
     pub(super) usual: Calls,
-    /// Their rate, without the times in which most fail.
+    /// The calls a second in `usual`, without the times in which most calls fail.
     usual_rate: Mean,
     answers: LastAnswers,
     /// The share of the calls that say nothing about the dependency.
     ignored: Mean,
 }
 
-/// A moving average of about [`LATENCY_SAMPLES`] times. 0: it has none yet.
+/// The next value of a moving average: `mean + (took - mean) / LATENCY_SAMPLES`. A `mean` of 0 has
+/// no samples yet.
 fn smoothed(mean: f64, took: f64) -> f64 {
     mean + (took - mean) / if mean > 0.0 { LATENCY_SAMPLES } else { 1.0 }
 }
@@ -101,7 +114,7 @@ impl Mean {
         (self.sum, self.count) = (self.sum + sum, self.count + count);
     }
 
-    fn fade(&mut self, kept: f64) {
+    fn decay(&mut self, kept: f64) {
         (self.sum, self.count) = (kept * self.sum, kept * self.count);
     }
 
@@ -115,12 +128,12 @@ impl Calls {
         self.successes + self.failures
     }
 
-    /// The part of all calls that these are.
+    /// The part of all ended calls that `calls` are.
     pub(super) fn share(&self, calls: f64) -> f64 {
         calls / self.ended().max(f64::MIN_POSITIVE)
     }
 
-    /// The picks from which these calls are known.
+    /// The number of picks from which the count `calls` is estimated.
     pub(super) fn picks_of(&self, calls: f64) -> f64 {
         self.share(calls) * self.picks
     }
@@ -129,7 +142,7 @@ impl Calls {
         calls / self.time.max(SLICE_TIME)
     }
 
-    /// Multiplies these calls by `kept`, and adds others.
+    /// Multiplies each count by `kept`, and adds that of `other`.
     fn add(&mut self, kept: f64, other: &Self) {
         for (sum, added) in [
             (&mut self.time, other.time),
@@ -142,7 +155,7 @@ impl Calls {
             *sum = kept * *sum + added;
         }
         for (mean, added) in [(&mut self.slow, other.slow), (&mut self.latency, other.latency)] {
-            mean.fade(kept);
+            mean.decay(kept);
             mean.add(added.sum, added.count);
         }
     }
@@ -292,13 +305,15 @@ impl Traffic {
 
     fn begin_slice(&mut self, is_free: bool, at: ClusterTime) {
         if let Some(calls) = self.slices.back().map(|slice| slice.calls) {
+            // `kept = exp(-min(time / usual_time, picks / MANY_PICKS))`: the figures decay with
+            // time, but never faster than new picks replace them.
             let kept = (-(calls.time / self.usual_time()).min(calls.picks / MANY_PICKS)).exp();
-            self.ignored.fade(kept);
+            self.ignored.decay(kept);
             // A queue must not become usual while it grows.
             if is_free && self.rise.is_none() {
                 self.usual.add(kept, &calls);
                 if calls.successes >= calls.failures {
-                    self.usual_rate.fade(kept);
+                    self.usual_rate.decay(kept);
                     self.usual_rate.add(calls.ended(), calls.time);
                 }
             }
@@ -334,7 +349,7 @@ impl Traffic {
         }
     }
 
-    /// The last calls before `until`: at least those of this time, and at least these picks.
+    /// The newest calls before `until`, which cover at least `time` seconds and `picks` picks.
     pub(super) fn last(&self, time: f64, picks: f64, until: ClusterTime) -> Calls {
         self.last_since(ClusterTime::ZERO, time, picks, until)
     }
@@ -358,7 +373,7 @@ impl Traffic {
         sum
     }
 
-    /// 0: no client states it.
+    /// The mean time of a success while all calls pass. 0: no client states it.
     pub(super) fn usual_latency(&self) -> f64 {
         self.usual.latency.get().unwrap_or(0.0)
     }
@@ -372,7 +387,7 @@ impl Traffic {
         (self.ignored.count - self.ignored.sum + 1.0) / (self.ignored.count + 1.0)
     }
 
-    /// The time after which the reports have the calls that were not picked, and the long calls
+    /// The seconds after which the reports have the calls that were not picked, and the long calls
     /// that have begun.
     pub(super) fn report_lag(&self, clients: usize) -> f64 {
         self.latency

@@ -7,6 +7,7 @@ use crate::Rule;
 use crate::judge::Judge;
 
 impl Judge<'_> {
+    /// Opens a closed circuit, dismisses the rule that it waits for, or lets it wait.
     pub(crate) fn judge_opening(&mut self) {
         let Some(waiting) = &self.circuit.waiting else {
             if !self.circuit.policy.adaptive
@@ -98,7 +99,7 @@ impl Judge<'_> {
         self.has_come(gone_at.min(latest)).then(|| rule.clone())
     }
 
-    /// `rule`: `None` for that of the wait.
+    /// Opens the circuit. `rule`: `None` for the rule that the circuit waits for.
     pub(crate) fn open(&mut self, rule: Option<DecidingRule>, by: Rule) {
         let is_by_clients = self
             .clients()

@@ -9,7 +9,8 @@ use crate::judge::Judge;
 use crate::table::client::Client;
 
 impl Judge<'_> {
-    /// Waits until the open period almost ends, because calls that were in flight still fail.
+    /// Says which clients probe first. It waits until the open period almost ends, because calls
+    /// that were in flight still fail.
     pub(crate) fn order_probes(&mut self) {
         let (circuit, tuning) = (self.circuit, self.tuning);
         let Some(starts_at) = circuit.half_opens_at.filter(|at| self.is_near(*at)) else {
@@ -44,7 +45,7 @@ impl Judge<'_> {
         }
     }
 
-    /// The short period that follows this one, and a further time without a success:
+    /// The next short open period, after `elapsed_ms` further milliseconds without a success:
     /// `period + (growth - 1) * (period + elapsed)`.
     fn grown(&self, period_ms: u64, elapsed_ms: u64) -> u64 {
         period_ms + ((self.tuning.period_growth - 1.0) * (period_ms + elapsed_ms) as f64) as u64

@@ -7,7 +7,7 @@ use brama_core::policy::Window;
 use crate::Rule;
 use crate::judge::Judge;
 use crate::table::client::Client;
-use crate::table::window::FADED;
+use crate::table::window::WINDOW_DECAY;
 
 /// The rate of some clients by one rule.
 #[derive(Default)]
@@ -98,7 +98,7 @@ impl<'a> Judge<'a> {
     fn rate<'c>(&self, kind: RuleKind, clients: impl IntoIterator<Item = &'c Client>) -> Rate {
         let mut sum = Rate::default();
         for client in clients {
-            let recent = self.table.window.faded(&client.recent);
+            let recent = self.table.window.decayed(&client.recent);
             let bad = match kind {
                 RuleKind::SlowCallRate => recent.slow,
                 _ if self.circuit.policy.slow_as_failure => recent.failures + recent.slow,
@@ -120,8 +120,8 @@ impl<'a> Judge<'a> {
             Window::Ms(_) => policy.minimum_calls,
         };
         let needed = f64::from(minimum) * clients as f64;
-        // The calls of one window have about half of their weight, and no success fades to nothing.
+        // The calls of one window have about half of their weight, and no success decays to 0.
         let has_calls = rate.total as f64 >= needed && rate.calls >= needed / 2.0;
-        threshold > 0.0 && has_calls && rate.share() >= threshold.min(1.0 - FADED * FADED)
+        threshold > 0.0 && has_calls && rate.share() >= threshold.min(1.0 - WINDOW_DECAY * WINDOW_DECAY)
     }
 }

@@ -11,19 +11,24 @@ use crate::Rule;
 use crate::judge::Judge;
 use crate::table::client::Client;
 
-/// With `adaptive`, the suspended clients together probe about this often, in milliseconds.
+/// With `adaptive`, a pause grows to `suspended_clients * ADAPTIVE_PROBE_MS` milliseconds, so all
+/// suspended clients together probe at a fixed rate.
 const ADAPTIVE_PROBE_MS: u64 = 150;
-/// The pauses of each still grow to this many milliseconds.
+/// With `adaptive`, the pause of a client grows to at least this many milliseconds, however few are
+/// suspended.
 const MIN_ADAPTIVE_PAUSE_MS: u64 = 1000;
-/// With `adaptive`, each pause has a decision for this long, in milliseconds.
+/// With `adaptive`, each pause of a suspension has a decision during its first `ANNOUNCED_MS`
+/// milliseconds.
 const ANNOUNCED_MS: u64 = 60_000;
-/// From this many suspensions on, a circuit stores only the first bytes of a reason. With whole
-/// reasons, it would take 4 MiB, and a node of 0.9.0 could not write its snapshot.
+/// The number of suspensions for which a circuit stores whole reasons. With all reasons, it would
+/// take 4 MiB, and a node of 0.9.0 could not write its snapshot.
 const WHOLE_REASONS: usize = 256;
+/// The bytes of a reason that a circuit stores beyond [`WHOLE_REASONS`] suspensions.
 const SHORT_REASON_BYTES: usize = 64;
 
 impl Judge<'_> {
-    /// In the grace period, no new suspension begins: the successes are still on their way.
+    /// Begins or continues the suspension of each sick client. In the grace period, none begins:
+    /// the successes are still on their way.
     pub(crate) fn suspend_sick_clients(&mut self, has_grace: bool) {
         let others_call = self.make_calls(self.healthy());
         let is_limited = self
@@ -56,7 +61,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Begins a pause that is as long as all pauses `since` together, and one first pause.
+    /// Begins a pause of `now - since + first_pause`, up to the longest pause. So each pause is
+    /// about twice as long as the last.
     pub(crate) fn suspend(&mut self, id: u128, client: &Client, rule: DecidingRule, since: ClusterTime) {
         if self.circuit.suspended.len() >= MAX_CLIENTS && !self.is_suspended(id) {
             return;
@@ -142,7 +148,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether another client has succeeded since the run of this one began.
+    /// Whether another client has succeeded since the run of `client` began.
     pub(crate) fn others_succeeded(&self, client: &Client) -> bool {
         client
             .run

@@ -11,30 +11,35 @@ use crate::Tuning;
 use crate::table::load::ClientLoad;
 use crate::table::window::RecentCalls;
 
-/// The entry of a row in the map of its table, and what the allocator adds to a row or to its run.
+/// The bytes that a row or a run needs besides its own: the entry in the map, and what the
+/// allocator adds.
 const OVERHEAD_BYTES: usize = 56;
 
 /// What the reports of one session say.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
     pub(crate) reported_at: ClusterTime,
-    /// The recent gaps between its reports: their number, their milliseconds, and their calls.
+    /// The number of recent gaps between the client's reports. Each sweep halves it.
     gaps: f64,
+    /// The milliseconds of the gaps that `gaps` counts.
     gaps_ms: f64,
+    /// The calls in the gaps that `gaps` counts, with the rejected ones.
     wanted_calls: f64,
-    /// The times of its first and its last success.
+    /// The times of the client's first and last success.
     pub(crate) succeeded: Option<(ClusterTime, ClusterTime)>,
     pub(crate) successes: u64,
+    /// Whether the client has had a success since the circuit last closed.
     pub(crate) is_proven: bool,
-    /// Its failures since its last success.
+    /// The client's failures since its last success.
     pub(crate) run: Option<Box<Run>>,
-    /// The time of its last failed or slow call.
+    /// The time of the client's last failed or slow call.
     pub(crate) failed_at: ClusterTime,
-    /// Whether no pause has answered that call yet.
+    /// Whether the call at `failed_at` has not been answered with a pause yet.
     pub(crate) needs_pause: bool,
-    /// Its last suspension of this generation, also if that has ended: the start and the rule.
+    /// The start and the rule of the client's last suspension in this generation, also if that has
+    /// ended.
     pub(crate) suspension: Option<Box<(ClusterTime, DecidingRule)>>,
-    /// Whether its last report has rejected calls and no success.
+    /// Whether the client's last report has rejected calls and no success.
     pub(crate) is_rejecting: bool,
     pub(crate) recent: RecentCalls,
     pub(crate) load: ClientLoad,
@@ -45,21 +50,23 @@ pub(crate) struct Client {
 pub(crate) struct Run {
     pub(crate) began_at: ClusterTime,
     pub(crate) failures: u64,
-    /// Those of each class with a rule of its own, and of all others (`None`).
+    /// The failures of each class that has a rule of its own, and of all others (`None`).
     by_class: Vec<(Option<Name>, u64)>,
-    /// With `adaptive`: those that answer a wrong request, and whether the last ones do.
+    /// With `adaptive`: the failures that answer a wrong request, such as a 404.
     pub(crate) invalid: u64,
+    /// Whether all failures of the last report answer a wrong request.
     pub(crate) ends_invalid: bool,
-    /// Those with a permit.
+    /// The failures of calls with a permit.
     pub(crate) probes: u64,
-    /// The rule that they meet.
+    /// The rule that the run meets.
     pub(crate) rule: Option<DecidingRule>,
     pub(crate) reason: Option<Arc<str>>,
     /// [`Table::successes`](crate::table::Table::successes) at the first failure.
     pub(crate) began_after: u64,
-    /// That count at the last failure in a run of the fleet.
+    /// [`Table::successes`](crate::table::Table::successes) at the client's last failure that
+    /// counted for a run of the fleet.
     pub(crate) witness_of: Option<u64>,
-    /// The counts of the table at the first failure.
+    /// The table's [`StrayCalls`] at the first failure.
     pub(crate) stray_calls: StrayCalls,
 }
 
@@ -81,7 +88,7 @@ impl StrayCalls {
 }
 
 impl Client {
-    /// Follows the rhythm of its reports, and its successes.
+    /// Follows the rhythm of the client's reports, and its successes.
     pub(crate) fn on_report(&mut self, calls: &ReportedCalls, at: ClusterTime) {
         let summary = &calls.summary;
         if self.reported_at != ClusterTime::ZERO {
@@ -100,7 +107,8 @@ impl Client {
         }
     }
 
-    /// Continues its run with the last failures of a report. `successes`: those of the table.
+    /// Continues the client's run with the last failures of a report. `successes` and `stray_calls`
+    /// are the counts of the table.
     pub(crate) fn on_failures(
         &mut self,
         calls: &ReportedCalls,
@@ -140,7 +148,7 @@ impl Client {
         run
     }
 
-    /// Halves the weight of its rhythm so far.
+    /// Halves the weight of the gaps so far.
     pub(crate) fn age(&mut self) {
         for sum in [&mut self.gaps, &mut self.gaps_ms, &mut self.wanted_calls] {
             *sum /= 2.0;
@@ -163,7 +171,8 @@ impl Client {
             + self.suspension.as_deref().map_or(0, size_of_val)
     }
 
-    /// The higher it is, the more a suspension of this client depends on its row.
+    /// A rank by how much a suspension of this client depends on its row. The highest needs it
+    /// most.
     pub(crate) fn trouble(&self) -> (bool, u64, bool) {
         (
             self.suspension.is_some(),
@@ -176,16 +185,17 @@ impl Client {
         self.run.as_ref().map_or(0, |run| run.failures)
     }
 
-    /// The rule that its run meets.
+    /// The rule that the client's run meets.
     pub(crate) fn met_rule(&self) -> Option<&DecidingRule> {
         self.run.as_ref()?.rule.as_ref()
     }
 
-    /// The calls that it wants to make in a millisecond.
+    /// The calls that the client wants to make in a millisecond.
     pub(crate) fn rate(&self) -> f64 {
         self.wanted_calls / self.gaps_ms.max(1.0)
     }
 
+    /// When the client's next report is overdue.
     pub(crate) fn present_until(&self, tuning: &Tuning) -> ClusterTime {
         let gap_ms = self.gaps_ms / self.gaps.max(f64::MIN_POSITIVE);
         self.reported_at

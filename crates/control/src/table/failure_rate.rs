@@ -4,21 +4,22 @@ use brama_core::ClusterTime;
 
 use crate::Tuning;
 
-/// A run is unusual from this multiple of the longest recent one on.
+/// A run is unusual if `failures > LONGER * longest`, for the longest recent run.
 const LONGER: f64 = 3.0;
 
 /// Two moving averages: `rate = (rate * memory + failures) / (memory + failures + successes)`.
 #[derive(Debug, Default)]
 pub(crate) struct FailureRate {
-    /// With a memory of [`Tuning::usual_calls`].
+    /// The average with a memory of [`Tuning::usual_calls`] calls.
     pub(crate) lasting: f64,
-    /// With a memory of [`Tuning::witnesses`] calls, so that one long run with a success at its end
-    /// makes the next such run no surprise.
+    /// The average with a memory of [`Tuning::witnesses`] calls. So one long run with a success at
+    /// its end makes the next such run no surprise.
     recent: f64,
     /// Since when `recent` is above a quarter, and whether a call from that time has succeeded. At
     /// the start of an outage, it rises only because earlier calls still succeed.
     risen: Option<(ClusterTime, bool)>,
-    /// The longest run of failures that a success has ended. It decays with further successes.
+    /// The longest run of failures that a success has ended. It decays with a memory of twice
+    /// [`Tuning::usual_calls`] successes.
     longest: f64,
 }
 
@@ -26,7 +27,7 @@ pub(crate) struct FailureRate {
 pub(crate) struct EndedRun {
     pub(crate) failures: u64,
     pub(crate) successes: u64,
-    /// The first failure.
+    /// The time of the first failure.
     pub(crate) began_at: ClusterTime,
     /// The start of the call that has succeeded last.
     pub(crate) called_at: ClusterTime,

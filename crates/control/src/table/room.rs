@@ -12,14 +12,14 @@ use super::Table;
 use super::client::Client;
 use crate::Tuning;
 
-/// A client keeps its claim to a row for this long after a report, in milliseconds. An overloaded
-/// node asks for a report every 80 s.
+/// How long a client keeps its claim to a row after a report, in milliseconds. An overloaded node
+/// asks for a report every 80 s.
 const CLAIM_MS: u64 = 90_000;
-/// The first node of a table's map, and the entries that the controller has for the table.
+/// The bytes of the first node of a table's map, and of the controller's entries for the table.
 const TABLE_OVERHEAD_BYTES: usize = 448;
 /// The bits of a [`ProvenClients`] for each row of its table: 2 million for a full table.
 const BITS_PER_ROW: usize = 512;
-/// The bits that stand for one client.
+/// The number of bits that stand for one client in a Bloom filter.
 const HASHES: usize = 8;
 
 /// The proven clients that have lost their rows, as two Bloom filters that take turns. Without it,

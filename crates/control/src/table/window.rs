@@ -1,7 +1,7 @@
 //! The recent calls of each client, for the rules with a rate.
 //!
-//! An exact window for each client would take too much memory. So its calls fade instead, while the
-//! window of the fleet moves on.
+//! An exact window for each client would take too much memory. So its calls decay exponentially
+//! instead, while the window of the fleet moves on.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +12,23 @@ use brama_core::policy::Window;
 use super::client::Client;
 use crate::Tuning;
 
-/// The weight of a call after one window. With it, a total outage reaches 50 % after half of a
-/// window, as it does in an exact one.
-pub(crate) const FADED: f64 = 0.25;
+/// A call has the weight `WINDOW_DECAY^windows` when the window has moved by `windows` lengths. So
+/// a total outage reaches 50 % after half of a window, as it does in an exact one.
+pub(crate) const WINDOW_DECAY: f64 = 0.25;
 
 /// How far the window of a circuit has moved.
 #[derive(Debug, Default)]
 pub(crate) struct WindowClock {
+    /// The distance that the window has moved, in its lengths.
     windows: f64,
     moved_at: ClusterTime,
-    /// The present clients, and the rows of the table and the time when they were counted.
+    /// The number of present clients.
     pub(crate) clients: usize,
+    /// The number of rows and the time at which `clients` was counted.
     counted: (usize, ClusterTime),
 }
 
-/// The fading calls of one client.
+/// The calls of one client, with exponential decay.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RecentCalls {
     /// [`WindowClock::windows`] at the last change.
@@ -34,7 +36,7 @@ pub(crate) struct RecentCalls {
     pub(crate) calls: f64,
     pub(crate) failures: f64,
     pub(crate) slow: f64,
-    /// The calls since the circuit closed. They do not fade.
+    /// The client's calls since the circuit closed, without decay.
     pub(crate) total: u64,
 }
 
@@ -68,15 +70,15 @@ impl WindowClock {
             Window::Calls(length) => ended as f64 / f64::from(length) / self.clients.max(1) as f64,
         };
         self.moved_at = at;
-        *recent = self.faded(recent);
+        *recent = self.decayed(recent);
         recent.calls += ended as f64;
         recent.failures += summary.failures as f64;
         recent.slow += summary.slow as f64;
         recent.total += ended.max(summary.slow);
     }
 
-    pub(crate) fn faded(&self, recent: &RecentCalls) -> RecentCalls {
-        let weight = FADED.powf(self.windows - recent.windows);
+    pub(crate) fn decayed(&self, recent: &RecentCalls) -> RecentCalls {
+        let weight = WINDOW_DECAY.powf(self.windows - recent.windows);
         RecentCalls {
             windows: self.windows,
             calls: weight * recent.calls,

@@ -177,7 +177,12 @@ fn each_decision_of_an_outage_names_its_rule_and_its_figures() {
     let rules: Vec<_> = rules.filter(|rule| *rule != Rule::Adjust).collect();
     assert_eq!(
         rules,
-        [Rule::NothingSucceeds, Rule::Recovery, Rule::Unused, Rule::Calm]
+        [
+            Rule::NothingSucceeds,
+            Rule::Recovery,
+            Rule::Unused,
+            Rule::IncidentOver
+        ]
     );
 }
 
