@@ -320,10 +320,9 @@ impl Adaptive {
                     .is_some_and(|shed| outage.is_relapse(shed.shedding.since));
                 let limit = Limit::after_stop(self.capacity, is_relapse, fleet);
                 let reason = Rule::Recovery.with([("stopped_for", outage.age(now)), ("rate", limit.rate)]);
-                // A limit would cancel calls as the trickle has. A short break leaves no backlog.
+                // If the rejections of the stop have cancelled calls, those of a limit would too.
                 let allows = |rule| self.check.allows(rule, fleet.last_yield(), now);
-                let is_short = self.capacity.is_none() && !is_relapse && outage.is_short(fleet);
-                match allows(Rule::Recovery) && allows(Rule::NothingSucceeds) && !is_short {
+                match allows(Rule::Recovery) && allows(Rule::NothingSucceeds) {
                     true => self.enter(Phase::Limited(limit), Rule::Recovery, None, now),
                     false => self.free(),
                 }

@@ -73,8 +73,10 @@ impl<'a> Judge<'a> {
     /// Whether the usual failure rate cannot explain a run: `usual^failures <= chance`.
     pub(crate) fn is_no_chance(&self, failures: u64) -> bool {
         let (usual, failures) = (&self.table.usual_failures, failures as f64);
+        // During an incident, the recent runs are those of the incident.
+        let needs_longer_run = self.circuit.policy.adaptive && self.circuit.shed.is_none();
         usual.highest().powf(failures) <= self.tuning.chance
-            && (!self.circuit.policy.adaptive || usual.is_unusual(failures))
+            && (!needs_longer_run || usual.is_unusual(failures))
     }
 
     /// With `adaptive`: whether neither wrong requests, nor the stray failures of the fleet, nor
@@ -91,8 +93,13 @@ impl<'a> Judge<'a> {
             false => self.latency,
         };
         let lasts = latency < REPORT_TIME || client.failed_at.since(run.began_at).as_secs_f64() >= latency;
-        // When all clients begin to fail often, the usual rate is outdated.
-        let meanwhile = self.table.stray_calls.failure_rate_since(run.stray_calls);
+        // When all clients begin to fail often, the usual rate is outdated. But if nobody succeeds,
+        // a suspension spares the dependency, and with quick calls a wrong one ends soon.
+        let is_quick = latency < REPORT_TIME && !run.has_timeouts;
+        let meanwhile = match is_quick && self.table.run.length() > run.failures {
+            true => 0.0,
+            false => self.table.stray_calls.failure_rate_since(run.stray_calls),
+        };
         let usual = stray.highest().max(meanwhile).max(self.failures_of_load);
         meets_rule && lasts && stray.is_unusual(failures) && usual.powf(failures) <= self.tuning.chance
     }

@@ -23,7 +23,8 @@ const LOST: f64 = 0.04;
 const KEPT_OF_BEST: f64 = 0.6;
 /// The number of calls for which a rejected call can stand: itself, and a call inside it.
 const WITH_INNER: f64 = 2.0;
-/// The factor by which a baseline can be too low. It comes from a short measurement.
+/// The factor by which the baseline of a limit for 429s can be too low, because its measurement is
+/// short. After a collapse, calls fail for a while under any limit, so that baseline stays.
 const LOW_BASELINE: f64 = 1.25;
 /// Admitted calls give no evidence once the share of them that is not ignored falls to
 /// `FEW_COUNTED` times the earlier share.
@@ -241,7 +242,12 @@ impl Trial {
         if fails_as_before {
             // Nobody counts the calls inside a rejected one, but the earlier rate has them.
             let with_inner = baseline.share * calls.wanted(WITH_INNER * self.counted_share);
-            expected = expected.max(with_inner.min(LOW_BASELINE * baseline.rate * calls.time));
+            let error = if self.rule == Rule::Throttled {
+                LOW_BASELINE
+            } else {
+                1.0
+            };
+            expected = expected.max(with_inner.min(error * baseline.rate * calls.time));
         }
         let avoided = (expected / baseline.share.max(LOST) - expected - calls.failures).clamp(0.0, expected);
         let running = (baseline.rate * fleet.traffic.latency).min(FEW * fleet.demand.clients);

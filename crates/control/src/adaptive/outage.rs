@@ -97,11 +97,6 @@ impl Outage {
         self.hangs && after(incident_since, PAUSE) < self.since
     }
 
-    /// Whether the first calls of the trickle have ended the stop.
-    pub(super) fn is_short(&self, fleet: &Fleet) -> bool {
-        self.age(fleet.now) < PAUSE + fleet.traffic.latency
-    }
-
     pub(super) fn age(&self, now: ClusterTime) -> f64 {
         seconds(self.since, now)
     }

@@ -56,6 +56,8 @@ pub(crate) struct Run {
     pub(crate) invalid: u64,
     /// Whether all failures of the last report answer a wrong request.
     pub(crate) ends_invalid: bool,
+    /// With `adaptive`: whether a call of the run has timed out.
+    pub(crate) has_timeouts: bool,
     /// The failures of calls with a permit.
     pub(crate) probes: u64,
     /// The rule that the run meets.
@@ -134,6 +136,7 @@ impl Client {
         run.failures = run.failures.saturating_add(added);
         let invalid = calls.adaptive.map_or(0, |more| more.invalid.min(added));
         (run.invalid, run.ends_invalid) = (run.invalid.saturating_add(invalid), invalid == added);
+        run.has_timeouts |= calls.adaptive.is_some_and(|more| more.timeouts > 0);
         run.probes += u64::from(calls.is_probe);
         run.reason = calls.reason.clone().or(run.reason.take());
         if length >= calls.limit {

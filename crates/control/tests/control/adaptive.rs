@@ -165,7 +165,7 @@ fn wrong_requests_stop_nobody_but_a_dependency_that_refuses_all_callers_does() {
 #[test]
 fn each_decision_of_an_outage_names_its_rule_and_its_figures() {
     let mut fleet = Fleet::established(12, adaptive());
-    fleet.run(5000, |_| false);
+    fleet.run(2000, |_| false);
     fleet.run(15_000, |_| true);
     let first = fleet.reasons[0].to_string();
     assert!(
@@ -184,16 +184,6 @@ fn each_decision_of_an_outage_names_its_rule_and_its_figures() {
             Rule::IncidentOver
         ]
     );
-}
-
-#[test]
-fn no_ramp_follows_a_short_stop() {
-    let mut fleet = Fleet::established(12, adaptive());
-    fleet.run(1000, |_| false);
-    fleet.run(15_000, |_| true);
-    let rules = fleet.reasons.iter().map(|reason| reason.rule);
-    let rules: Vec<_> = rules.filter(|rule| *rule != Rule::Adjust).collect();
-    assert_eq!(rules, [Rule::NothingSucceeds, Rule::Recovery, Rule::IncidentOver]);
 }
 
 #[test]
