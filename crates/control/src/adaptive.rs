@@ -102,6 +102,8 @@ struct Pending {
 /// The client of a report.
 pub(crate) struct Reporter<'a> {
     pub(crate) session: u128,
+    /// The clients of the fleet that have had a success, up to three.
+    pub(crate) working: usize,
     pub(crate) load: &'a mut ClientLoad,
     /// The time of the client's previous report.
     pub(crate) reported_at: Option<ClusterTime>,
@@ -146,7 +148,7 @@ impl Adaptive {
             reporter.load.count(calls, more, gap)
         });
         let new = Tally::of(calls, more, begun, seconds(self.traffic.reported_at, at));
-        let client = reporter.map(|reporter| (reporter.session, reporter.load));
+        let client = reporter.map(|reporter| (reporter.session, reporter.working, reporter.load));
         let has_trouble = self
             .traffic
             .count(calls, more, client, clients, self.is_free(), at);

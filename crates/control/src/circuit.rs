@@ -35,9 +35,13 @@ impl Circuit {
         };
         let has_run = calls.summary.trailing_failures > 0 && table.run.length() >= tuning.witnesses as u64;
         let clients = table.clients.len();
+        // The rows of jobs and of sick clients confirm no time. Only a success needs this count.
+        let rows = table.clients.values().take_while(|_| calls.summary.successes > 0);
+        let working = rows.filter(|client| client.successes > 0).take(3).count();
         let reporter = session.and_then(|session| {
             Some(Reporter {
                 session,
+                working,
                 load: &mut table.clients.get_mut(&session)?.load,
                 reported_at: reported_at.filter(|at| *at != ClusterTime::ZERO),
             })

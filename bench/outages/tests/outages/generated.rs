@@ -66,6 +66,17 @@ fn a_dependency_with_room_keeps_its_healthy_callers() {
     }
 }
 
+#[test]
+fn one_of_two_working_clients_cannot_keep_a_limit_with_its_times() {
+    let limits = Limits {
+        clients: 40,
+        load: 150.0,
+        basic: false,
+    };
+    let verdict = Trial::of_brama(&Case::generate(900_399, &limits, true)).verdict();
+    assert_eq!(verdict.holds(Property::Ends), Some(true));
+}
+
 /// Each run has hash tables with other keys.
 #[test]
 fn a_seed_repeats_a_run() {

@@ -39,7 +39,7 @@ pub(super) enum Pace {
 }
 
 impl LastAnswers {
-    /// Judges a success that has just ended. `clients`: the size of the fleet.
+    /// Judges a success that has just ended. `clients`: how many clients have had a success.
     pub(super) fn judge(
         &mut self,
         session: u128,

@@ -117,7 +117,7 @@ impl Bench {
         (self.traffic).count(
             &calls,
             &more,
-            Some((client as u128, load)),
+            Some((client as u128, CLIENTS, load)),
             CLIENTS,
             true,
             self.now,

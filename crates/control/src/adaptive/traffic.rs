@@ -192,11 +192,12 @@ impl Calls {
 
 impl Traffic {
     /// Returns whether the calls can be a sign of too much load, at most once for each slice.
+    /// `client`: the session, the `working` and the load of a [`Reporter`](super::Reporter).
     pub(super) fn count(
         &mut self,
         calls: &ReportedCalls,
         more: &AdaptiveCalls,
-        client: Option<(u128, &mut ClientLoad)>,
+        client: Option<(u128, usize, &mut ClientLoad)>,
         clients: usize,
         is_free: bool,
         at: ClusterTime,
@@ -214,12 +215,14 @@ impl Traffic {
         if new.picks == 0.0 && new.slow.count == 0.0 {
             return false;
         }
-        if let Some((session, load)) = client.filter(|(_, load)| new.successes > 0.0 && load.latency > 0.0) {
+        if let Some((session, working, load)) =
+            client.filter(|(.., load)| new.successes > 0.0 && load.latency > 0.0)
+        {
             // A success can seem longer than its timeout if its process has stalled.
             let took = load
                 .latency
                 .min(load.timeout(self.usual_latency()).unwrap_or(f64::MAX));
-            let counted = match self.answers.judge(session, load, clients, at) {
+            let counted = match self.answers.judge(session, load, working, at) {
                 Pace::Typical => {
                     self.count_rise(took, is_free, at);
                     Some(took)
