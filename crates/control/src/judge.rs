@@ -96,7 +96,7 @@ impl<'a> Judge<'a> {
         // When all clients begin to fail often, the usual rate is outdated. But if nobody succeeds,
         // a suspension spares the dependency, and with quick calls a wrong one ends soon.
         let is_quick = latency < REPORT_TIME && !run.has_timeouts;
-        let meanwhile = match is_quick && self.table.run.length() > run.failures {
+        let meanwhile = match is_quick && self.table.run.length() >= run.failures {
             true => 0.0,
             false => self.table.stray_calls.failure_rate_since(run.stray_calls),
         };

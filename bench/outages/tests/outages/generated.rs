@@ -57,7 +57,7 @@ fn a_dependency_with_room_keeps_its_healthy_callers() {
         (500_665, "quick failures overtake long calls"),
         (500_399, "a new leader would try a useless limit again"),
         (500_590, "a rejection hides an inner call"),
-        (700_732, "all clients begin to fail often"),
+        (700_447, "most calls of all clients begin to hang"),
         (811_214, "a stop cancels the calls of a fan-out"),
         (820_720, "an election interrupts a measurement"),
     ] {
