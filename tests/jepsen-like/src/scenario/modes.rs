@@ -22,6 +22,9 @@ use crate::toolkit::*;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long the mode lasts. Longer than the change of a leader.
 const DURATION: Duration = Duration::from_secs(5 + 3 * SLOWDOWN);
+/// A client's default in a release. It also limits the time to open a stream, which a busy debug
+/// build can exceed with this many circuits.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(3 * SLOWDOWN);
 /// The circuits of the clients that report beside the command.
 const BUSY_CIRCUITS: usize = 20;
 const REPORTERS: Range<u32> = 1..9;
@@ -135,6 +138,7 @@ async fn clients(cluster: &TestCluster) -> Result<Vec<(Client, Vec<Circuit>)>> {
         let client = Client::builder()
             .endpoints(endpoints.clone())
             .begin_with_first()
+            .unreachable_after(UNREACHABLE_AFTER)
             .connect_lazy()?;
         let names = cluster.circuits.iter().skip(BUSY_CIRCUITS);
         let circuits = names.map(|(_, spec)| client.circuit(spec.name.identifier.as_str()));
