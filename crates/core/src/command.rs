@@ -591,7 +591,7 @@ impl Due {
     }
 }
 
-/// See [`Command::Declare`](crate::Command::Declare).
+/// See [`Command::Declare`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Declare {
     /// Registers a missing circuit. For an existing one, only its policy and its caller matter.

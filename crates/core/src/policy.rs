@@ -1,7 +1,7 @@
 //! Policies of circuits, and how they are inherited.
 //!
 //! An option that is not set on the circuit is inherited: from its
-//! [profile](crate::policy::profile), then from the runtime global policy, then from the bootstrap
+//! [profile], then from the runtime global policy, then from the bootstrap
 //! defaults, then from the [built-in](built_in) values.
 
 use std::collections::BTreeMap;

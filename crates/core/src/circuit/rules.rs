@@ -5,7 +5,7 @@
 //! 1. **Count** it in the window and in its run of failures.
 //! 2. **Find** the first rule that is met, in the order of [`RuleKind`]. With `min_reporters`, a
 //!    rule that too few reporters have met only suspends those reporters.
-//! 3. **Open** the circuit. The circuit of a fleet [waits](super::fleet::controlled) for the
+//! 3. **Open** the circuit. The circuit of a fleet [waits](super::fleet) for the
 //!    controller instead, unless the dependency has said when to try again.
 
 pub(crate) mod classes;

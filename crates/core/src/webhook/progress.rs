@@ -17,7 +17,7 @@ const SWEEP_MS: u64 = 3_600_000;
 /// The outage of a circuit, as one webhook sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Outage {
-    /// [`Webhook::id`].
+    /// [`Webhook::id`](super::Webhook::id).
     pub(crate) webhook: u64,
     pub(crate) first: Arc<OngoingIncident>,
     /// The minimum duration counts from then. For PagerDuty, this can be the end of a mode.
