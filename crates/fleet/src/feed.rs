@@ -14,8 +14,7 @@ use crate::feeds::StreamId;
 use crate::view::View;
 use crate::watcher::{Deliver, Watcher};
 
-/// The most streams of a circuit with a small fleet. More streams are a large fleet, whoever has
-/// opened them.
+/// A circuit with more streams than this has a large fleet, even if few clients opened them.
 const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
 
 #[derive(Debug, Default)]

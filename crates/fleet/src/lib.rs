@@ -31,8 +31,8 @@ pub use self::memory::{MemoryFull, Reservation};
 pub use self::stream::{Stream, StreamOptions};
 pub use self::view::Wanted;
 
-/// The most clients of a node that are a small fleet. All calls of a small fleet count for
-/// consecutive failures, and each client is told of a failure.
+/// A fleet is small if a node has at most this many of its clients. In a small fleet, every call
+/// counts for consecutive failures, and the node notifies each client of a failure.
 const SMALL_FLEET: usize = 8;
 /// The time between two updates of the shares.
 pub const TICK: Duration = Duration::from_millis(250);
