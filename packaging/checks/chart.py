@@ -14,9 +14,11 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+import addons
 from containers import Image, Network
 from control_plane import CORE, ControlPlane
 from kubelet import ASSIGNED, Kubelet
@@ -88,11 +90,14 @@ def main() -> None:
         api = ControlPlane()
         check_usual_values()
         check_proxy()
+        check_pause()
+        check_secrets_per_pod()
     cluster = Cluster(Kubelet(api, network, Image.of_binary(binary)))
     for name, check in [
         ("install", cluster.install),
         ("changes that lose the majority", cluster.refuse_changes),
         ("rolling restart", cluster.restart),
+        ("ServiceMonitor", cluster.monitor),
     ]:
         with step(name):
             check()
@@ -110,6 +115,7 @@ def main() -> None:
         ("recover and restore", cluster.recover_and_restore),
         ("add voters", cluster.add_voters),
         ("remove voters", cluster.remove_voters),
+        ("certificates of cert-manager", cluster.use_cert_manager),
         ("one node without TLS", cluster.install_plain),
         ("an assigned user id", cluster.install_with_assigned_user),
     ]:
@@ -206,6 +212,40 @@ def check_proxy() -> None:
     expect(proxy_of(render({"httpsProxySecret": own})) == (own, None), "an own Secret is not used")
 
 
+def voter_pod(values: dict[str, Any]) -> Any:
+    return render(values)["StatefulSet/all-brama"]["spec"]["template"]["spec"]
+
+
+def check_pause() -> None:
+    def pause(*flags: str) -> list[str]:
+        text = run("helm", "template", "brama", CHART, *flags)
+        return re.findall(r"(?:GracePeriodSeconds: |sleep: \{seconds: )(\d+)", text)
+
+    for flags, wanted in [
+        ("--kube-version=1.30.0-gke.1", ["35", "5"]),
+        ("--kube-version=1.30.0 --set=preStopSeconds=null", ["35", "5"]),
+        ("--kube-version=1.30.0 --set=preStopSeconds=40", ["70", "40"]),
+        ("--kube-version=1.30.0 --set=preStopSeconds=0", ["30"]),
+        ("--kube-version=1.29.9", ["30"]),
+    ]:
+        found = pause(*flags.split())
+        expect(found == wanted, f"{flags}: {found}")
+
+
+def check_secrets_per_pod() -> None:
+    def ca_file(pod: Any) -> set[str]:
+        env = pod["containers"][0]["env"]
+        return {each["value"] for each in env if each["name"] in ("BRAMA_CA", "BRAMA_SECURITY__CA_FILE")}
+
+    values = {"tls": {"secretPerPod": True}}
+    pod = voter_pod(values)
+    grown = voter_pod({**values, "voters": 7, "learners": 32, "nodeIds": {"all-brama-1": 9}})
+    expect(pod == grown, "a new pod or id would restart the voters")
+    expect(ca_file(pod) == {"/etc/brama/tls/$(POD_NAME).ca.crt"}, str(pod))
+    shared = voter_pod({"tls": {"secretPerPod": True, "secretName": "trust"}})
+    expect(ca_file(shared) == {"/etc/brama/tls/ca.crt"}, str(shared))
+
+
 def expect_refused(command: str, problem: str) -> None:
     result = attempt("bash", "-c", KUBECTL + command)
     expect(result.returncode != 0 and problem in result.stderr, f"{command}: {result.stderr}")
@@ -266,6 +306,29 @@ class Cluster:
         with self.writing(restarts=VOTERS):
             sh(restart)
 
+    def monitor(self) -> None:
+        addons.define("monitoring.coreos.com", "ServiceMonitor")
+        sh(*self.page.take("Monitor with the Prometheus Operator"))
+        pages = addons.scrape("brama")
+        wanted = {(job, pod) for job in ("brama", "brama-circuits") for pod in VOTERS}
+        expect(sorted(target for target, _ in pages) == sorted(wanted), f"targets: {dict(pages).keys()}")
+        for (job, _), text in pages:
+            metric = "brama_ready" if job == "brama" else "brama_circuit_condition"
+            expect(metric in text, f"{job} lacks {metric}")
+
+    def use_cert_manager(self) -> None:
+        addons.define("cert-manager.io", "Issuer", "Certificate")
+        create, switch = self.page.take("Use cert-manager")
+        sh(create)
+        for _ in ("switch", "renew"):
+            old = {served_certificate(pod) for pod in VOTERS}
+            addons.issue_certificates()
+            with self.writing(restarts=VOTERS if switch else []):
+                sh(switch)
+                wait_for("new certificates", partial(has_new_certificates, old))
+            switch = ""
+        self.expect_members(voters={1, 2, 3})
+
     def upgrade(self) -> None:
         with self.writing(restarts=VOTERS):
             sh(self.upgrade_commands)
@@ -276,7 +339,7 @@ class Cluster:
         old = {served_certificate(pod) for pod in VOTERS}
         with self.writing(restarts=[]):
             sh(*self.page.take("Renew certificates"))
-            wait_for("new certificates", lambda: old.isdisjoint(map(served_certificate, VOTERS)))
+            wait_for("new certificates", partial(has_new_certificates, old))
 
     def add_and_remove_learner(self) -> None:
         add, remove = self.page.take("Add learners")
@@ -466,6 +529,10 @@ class Cluster:
 
         wanted = dict.fromkeys(voters, True) | dict.fromkeys(learners or (), False)
         wait_for(f"the members {wanted}", lambda: members() == wanted)
+
+
+def has_new_certificates(old: set[bytes | None]) -> bool:
+    return old.isdisjoint(map(served_certificate, VOTERS))
 
 
 def served_certificate(pod: str) -> bytes | None:

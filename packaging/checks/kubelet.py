@@ -127,6 +127,8 @@ class Pod:
                 self._report(has_started and self.probe("readinessProbe"))
             time.sleep(INTERVAL)
         if self.process:
+            if lifecycle := self.container_spec.get("lifecycle"):
+                time.sleep(lifecycle["preStop"]["sleep"]["seconds"])
             self.process.terminate()
             code = self.process.wait(self.spec["terminationGracePeriodSeconds"])
             self.kubelet.exits.append((self.name, code))
@@ -166,20 +168,30 @@ class Pod:
     def _update_files(self) -> bool:
         """Writes the files of ConfigMaps and Secrets. Returns whether all of these exist."""
         for volume in self.spec["volumes"]:
-            if source := volume.get("configMap"):
-                found = self.api.call("GET", f"{CORE}/configmaps/{source['name']}")
-            elif source := volume.get("secret"):
-                found = self.api.call("GET", f"{CORE}/secrets/{source['secretName']}")
-            else:
+            kind = next((kind for kind in ("configMap", "secret", "projected") if kind in volume), None)
+            if not kind:
                 continue
-            if not found:
-                return False
-            for name, text in found["data"].items():
-                path = self.folders[volume["name"]] / name
-                content = base64.b64decode(text) if "secret" in volume else text.encode()
-                if not path.exists() or path.read_bytes() != content:
-                    write_whole(path, content, source["defaultMode"], self.group)
+            for source in volume[kind].get("sources", [volume]):
+                if (files := self._files(source)) is None:
+                    return False
+                for name, content in files.items():
+                    path = self.folders[volume["name"]] / name
+                    if not path.exists() or path.read_bytes() != content:
+                        write_whole(path, content, volume[kind]["defaultMode"], self.group)
         return True
+
+    def _files(self, source: Json) -> dict[str, bytes] | None:
+        """The files of a ConfigMap or a Secret, by their paths. None: the pod must wait for it."""
+        is_secret = "secret" in source
+        spec = source["secret" if is_secret else "configMap"]
+        name = spec.get("secretName") or spec["name"]
+        found = self.api.call("GET", f"{CORE}/{'secrets' if is_secret else 'configmaps'}/{name}")
+        data = found["data"] if found else {}
+        paths = {item["key"]: item["path"] for item in spec.get("items", [])} or {key: key for key in data}
+        if not spec.get("optional") and (not found or paths.keys() - data.keys()):
+            return None
+        decode = base64.b64decode if is_secret else str.encode
+        return {paths[key]: decode(text) for key, text in data.items() if key in paths}
 
     def _report(self, is_ready: bool) -> None:
         if is_ready != self.is_ready:

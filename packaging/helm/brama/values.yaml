@@ -57,6 +57,9 @@ tls:
   enabled: true
   # A Secret with ca.crt, and with nodeID.crt and nodeID.key for each node. Empty: NAME-tls.
   secretName: ""
+  # Each pod has a Secret of its own, POD-tls, with tls.crt, tls.key and ca.crt, as cert-manager
+  # writes it. If secretName is set too, that Secret has the ca.crt of all pods.
+  secretPerPod: false
 
 # Settings of all nodes, by section and key of docs/reference/configuration.md. A change restarts
 # the pods. `defaults` and the first four `limits` apply only when the cluster is created.
@@ -84,6 +87,10 @@ resources:
   requests:
     cpu: 250m
     memory: 512Mi
+
+# The seconds for which a pod that must stop still serves, until no Service leads to it. It needs
+# Kubernetes 1.30. 0: no pause.
+preStopSeconds: 5
 
 service:
   type: ClusterIP

@@ -66,6 +66,43 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ .Values.tls.secretName | default (printf "%s-tls" (include "brama.name" .)) }}
 {{- end -}}
 
+{{/* The path of ca.crt, tls.crt or tls.key in a pod. The argument is (list ROOT FILE). */}}
+{{- define "brama.tlsFile" -}}
+{{- $tls := (first .).Values.tls -}}
+{{- $isShared := or (not $tls.secretPerPod) (and $tls.secretName (eq (last .) "ca.crt")) -}}
+/etc/brama/tls/{{ if not $isShared }}$(POD_NAME).{{ end }}{{ last . }}
+{{- end -}}
+
+{{/*
+The sources of the volume with the Secret of each pod. The argument is (list ROOT ROLE). All pods of
+a StatefulSet have one template, so each mounts the Secrets of all. The list has every pod that
+values.schema.json allows, because a list that grows with the pods would restart all of them.
+*/}}
+{{- define "brama.podSecrets" -}}
+{{- $isLearner := eq (last .) "learner" -}}
+{{- with (first .).Values.tls.secretName }}
+- secret: {name: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
+{{- end }}
+{{- range $ordinal := until (ternary 32 7 $isLearner) }}
+{{- $pod := printf "%s%s-%d" (include "brama.name" (first $)) (ternary "-learner" "" $isLearner) $ordinal }}
+- secret:
+    name: {{ $pod }}-tls
+    optional: true
+    items:
+      {{- range list "ca.crt" "tls.crt" "tls.key" }}
+      - {key: {{ . }}, path: {{ $pod }}.{{ . }}}
+      {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The pause before a node stops. The image has no `sleep`, and Kubernetes has one from 1.30 on. */}}
+{{- define "brama.preStopSeconds" -}}
+{{- if and (not .Values.maintenance) (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) -}}
+{{- /* `--reuse-values` from an earlier chart lacks the value. */ -}}
+{{ ternary 5 .Values.preStopSeconds (kindIs "invalid" .Values.preStopSeconds) }}
+{{- end -}}
+{{- end -}}
+
 {{/* JSON: the value `nodeIds`, without the entries that an upgrade has set to null. */}}
 {{- define "brama.nodeIds" -}}
 {{- $ids := dict -}}

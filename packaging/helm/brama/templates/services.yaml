@@ -5,6 +5,7 @@ metadata:
   name: {{ include "brama.name" . }}-nodes
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "brama.labels" . | nindent 4 }}
+    app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -20,6 +21,7 @@ metadata:
   name: {{ include "brama.name" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "brama.labels" . | nindent 4 }}
+    app.kubernetes.io/component: client
   {{- with .Values.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}

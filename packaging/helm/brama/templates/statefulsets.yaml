@@ -8,6 +8,7 @@
 {{- $_ := set $podAnnotations "checksum/proxy" (derivePassword 1 "maximum" . $.Release.Namespace $name | sha256sum) }}
 {{- end }}
 {{- $affinity := .Values.affinity | default dict }}
+{{- $pause := include "brama.preStopSeconds" . | int }}
 {{- range $role, $replicas := dict "voter" (int .Values.voters) "learner" (int .Values.learners) }}
 {{- if $replicas }}
 {{- with $ }}
@@ -43,7 +44,7 @@ spec:
       automountServiceAccountToken: {{ (.Values.serviceAccount | default dict).automount | default false }}
       enableServiceLinks: false
       # A node hands over leadership and stops within 5 seconds.
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: {{ add 30 $pause }}
       securityContext: {{- include "brama.securityContext" . | nindent 8 }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
@@ -101,9 +102,16 @@ spec:
               value: {{ ternary "[::1]:7401" "127.0.0.1:7401" .Values.ipv6 | quote }}
             {{- if .Values.tls.enabled }}
             - name: BRAMA_CA
-              value: /etc/brama/tls/ca.crt
+              value: {{ include "brama.tlsFile" (list . "ca.crt") }}
             - name: BRAMA_TOKEN_FILE
               value: /var/lib/brama/{{ .Values.dataDir }}/owner.token
+            {{- if .Values.tls.secretPerPod }}
+            # Not in the file: a pod that restarts before it is updated has the earlier volume.
+            {{- range $key, $file := dict "CA" "ca.crt" "CERT" "tls.crt" "KEY" "tls.key" }}
+            - name: BRAMA_SECURITY__{{ $key }}_FILE
+              value: {{ include "brama.tlsFile" (list $ $file) }}
+            {{- end }}
+            {{- end }}
             {{- end }}
             {{- if and .Values.backupClaim (not (dig "backup" "dir" "" (.Values.config | default dict))) }}
             - name: BRAMA_BACKUP__DIR
@@ -117,6 +125,12 @@ spec:
           ports:
             - {name: client, containerPort: 7401}
             - {name: peer, containerPort: 7411}
+          {{- if $pause }}
+          # Kubernetes removes an endpoint while it sends SIGTERM, so callers can still arrive.
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ $pause }}}
+          {{- end }}
           {{- if not .Values.maintenance }}
           # The port opens after the node has read its snapshot.
           startupProbe:
@@ -162,8 +176,13 @@ spec:
             name: {{ $name }}
         {{- if .Values.tls.enabled }}
         - name: tls
+          {{- if .Values.tls.secretPerPod }}
+          projected:
+            sources: {{- include "brama.podSecrets" (list . $role) | trim | nindent 14 }}
+          {{- else }}
           secret:
             secretName: {{ include "brama.secret" . | quote }}
+          {{- end }}
             defaultMode: 288 # 0440
         {{- end }}
         {{- if .Values.maintenance }}
