@@ -7,6 +7,7 @@ use brama_core::limits::MAX_EXPIRY_MS;
 use crate::Rule;
 use crate::judge::Judge;
 use crate::table::client::Client;
+use crate::tuning::OUTLIER;
 
 impl Judge<'_> {
     /// Says which clients probe first. It waits until the open period almost ends, because calls
@@ -89,9 +90,14 @@ impl Judge<'_> {
     /// The delay of each client. Each rank waits until the better ones are overdue with a call.
     fn delays_by_rank(&self, expiry_ms: u64) -> ProbeOrder {
         let (tuning, retries) = (self.tuning, self.suspects_stale_connections());
+        // The busiest client wins the race for a permit. If only busy clients are sick, they would
+        // fail one probe after the other. So within a rank, much quieter clients go first.
+        let failed = self.clients().filter(|(_, client)| client.failures() > 0);
+        let least_failed = failed.map(|(_, client)| client.rate()).reduce(f64::min);
+        let is_busy = |client: &Client| OUTLIER * client.rate() >= least_failed.unwrap_or(0.0);
         let mut ranked: Vec<_> = self
             .clients()
-            .map(|(id, client)| (self.rank(id, client, retries), id, client))
+            .map(|(id, client)| ((self.rank(id, client, retries), is_busy(client)), id, client))
             .collect();
         ranked.sort_by_key(|(rank, ..)| *rank);
         let of_period = (self.circuit.period_ms).map_or(0, |ms| ms.min(expiry_ms.saturating_sub(ms)));
