@@ -25,6 +25,9 @@ enum Server {
     Quota,
     /// A quota for the last two seconds, in which refused calls count too.
     Counted,
+    /// Refusing calls takes its capacity: with the `load` of the last second, it answers the share
+    /// `(capacity / load)^2`.
+    Thrashing,
     /// All calls end like this during the fault.
     Down(Ending),
     /// The share of failures grows from none to all during the fault.
@@ -87,6 +90,7 @@ impl Overload {
             spike("quota", Server::Quota),
             long("long-quota", Server::Quota),
             spike("counted", Server::Counted),
+            Self { spike: 4.0, ..new("thrashing", Server::Thrashing) },
             new("lock", Server::Down(Ending::TimedOut)),
             new("restart", Server::Down(Ending::Refused)),
             Self { added: 0.55, ..new("far", Server::Unlimited) },
@@ -192,6 +196,14 @@ impl<'a> Run<'a> {
                 self.recent_calls.push_back(now);
                 self.recent_calls.retain(|at| now < at + 2.0);
                 if self.recent_calls.len() as f64 > 2.0 * quota {
+                    return Err(Ending::Throttled);
+                }
+            }
+            Server::Thrashing => {
+                self.recent_calls.push_back(now);
+                self.recent_calls.retain(|at| now < at + 1.0);
+                let answered = (quota / self.recent_calls.len() as f64).powi(2);
+                if request.dice().random::<f64>() > answered {
                     return Err(Ending::Throttled);
                 }
             }

@@ -331,10 +331,8 @@ impl Adaptive {
                 return Some(reason);
             }
             Phase::Stopped(outage) => {
-                return self
-                    .check
-                    .objection(outage.claim(), fleet)
-                    .inspect(|_| self.free());
+                let objection = self.check.objection(outage.claim(), fleet);
+                return objection.inspect(|objection| self.overrule(objection));
             }
             Phase::Limited(limit) => Some(limit),
             Phase::Free => None,
@@ -368,13 +366,22 @@ impl Adaptive {
         if let Step::IsFull { capacity } = step {
             self.capacity = Some(capacity);
         }
-        let end = match step {
-            Step::IsUnused => Some(limit.reason(Rule::Unused, fleet)),
-            // Only a limit that has passed the check can begin again without a new measurement.
-            _ => (self.check.objection(limit.claim(fleet), fleet))
-                .inspect(|_| self.streaks = Streaks::default()),
-        };
-        end.inspect(|_| self.free())
+        if let Step::IsUnused = step {
+            let reason = limit.reason(Rule::Unused, fleet);
+            self.free();
+            return Some(reason);
+        }
+        let objection = self.check.objection(limit.claim(fleet), fleet);
+        objection.inspect(|objection| self.overrule(objection))
+    }
+
+    /// Ends a limit or a stop that has failed the check. The next one needs a new measurement.
+    fn overrule(&mut self, objection: &Reason) {
+        self.streaks = Streaks::default();
+        if objection.rule == Rule::NoEvidence {
+            self.traffic.forget_rise();
+        }
+        self.free();
     }
 
     /// The reason for a decision within a phase.

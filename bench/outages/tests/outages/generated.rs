@@ -8,6 +8,12 @@ const LIMITS: Limits = Limits {
     load: 10.0,
     basic: false,
 };
+/// Those of `scripts/bench cases`.
+const USUAL_LIMITS: Limits = Limits {
+    clients: 40,
+    load: 150.0,
+    basic: false,
+};
 /// Three of each kind.
 const CASES: u64 = 57;
 
@@ -47,11 +53,6 @@ fn the_adaptive_policy_breaks_only_the_known_cases() {
 /// Each seed has broken *harmless* in one way.
 #[test]
 fn a_dependency_with_room_keeps_its_healthy_callers() {
-    let limits = Limits {
-        clients: 40,
-        load: 150.0,
-        basic: false,
-    };
     for (seed, what) in [
         (500_466, "only the busy clients are sick"),
         (500_665, "quick failures overtake long calls"),
@@ -61,20 +62,29 @@ fn a_dependency_with_room_keeps_its_healthy_callers() {
         (811_214, "a stop cancels the calls of a fan-out"),
         (820_720, "an election interrupts a measurement"),
     ] {
-        let verdict = Trial::of_brama(&Case::generate(seed, &limits, true)).verdict();
+        let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
         assert_eq!(verdict.holds(Property::Harmless), Some(true), "{what}");
     }
 }
 
+/// Each seed has broken *ends* in one way.
 #[test]
-fn one_of_two_working_clients_cannot_keep_a_limit_with_its_times() {
-    let limits = Limits {
-        clients: 40,
-        load: 150.0,
-        basic: false,
-    };
-    let verdict = Trial::of_brama(&Case::generate(900_399, &limits, true)).verdict();
-    assert_eq!(verdict.holds(Property::Ends), Some(true));
+fn no_limit_outlasts_its_cause() {
+    for (seed, what) in [
+        (900_399, "one of two clients states wrong times"),
+        (910_290, "the leader has started during the stop"),
+        (910_899, "the last latency is from before the outage"),
+    ] {
+        let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
+        let holds = [Property::Ends, Property::Recovers].map(|property| verdict.holds(property));
+        assert_eq!(holds, [Some(true); 2], "{what}");
+    }
+}
+
+#[test]
+fn busy_sick_clients_do_not_take_all_probes() {
+    let verdict = Trial::of_brama(&Case::generate(921_734, &USUAL_LIMITS, false)).verdict();
+    assert_eq!(verdict.holds(Property::NotWorse), Some(true));
 }
 
 /// Each run has hash tables with other keys.

@@ -43,6 +43,7 @@ fn a_quota_is_used_with_few_refused_calls() {
         ("quota", 95.0, 300.0),
         ("long-quota", 95.0, 300.0),
         ("counted", 62.0, 500.0),
+        ("thrashing", 75.0, 1000.0),
     ] {
         let (good, wasted) = means(name, true, size(2, 10));
         assert!(good >= least && wasted <= most, "{name}: {good}, {wasted}");

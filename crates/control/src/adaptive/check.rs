@@ -10,7 +10,7 @@
 
 use brama_core::ClusterTime;
 
-use super::numbers::{FEW, LAG, PICKS, SILENT_CALLS};
+use super::numbers::{FEW, LAG, PICKS, SETTLING, SILENT_CALLS};
 use super::tally::{Tally, Yield};
 use super::{Fleet, after, seconds};
 use crate::{Reason, Rule};
@@ -61,11 +61,12 @@ pub(super) struct Claim {
 #[derive(Debug)]
 struct Trial {
     rule: Rule,
+    since: ClusterTime,
     /// What the dependency served without a limit, if that was measured and steady.
     baseline: Option<Yield>,
     /// The share of the calls that were not ignored before the trial.
     counted_share: f64,
-    /// The calls of the trial. They decay with the time constant [`RECENT`].
+    /// The calls of the trial after [`SETTLING`]. They decay with the time constant [`RECENT`].
     calls: Tally,
     /// The last success or failure.
     outcome_at: ClusterTime,
@@ -128,14 +129,18 @@ impl Check {
             (self.waits.iter()).find(|wait| wait.rule == rule && now < after(wait.since, wait.time));
         let baseline = baseline.map(Tally::free_yield);
         let baseline = baseline.map(|free| cut_short.map_or(free, |wait| free.midpoint(wait.least)));
+        // A change of the rule is no outcome, so the ignored calls of the last trial still count.
+        let (explained_at, ignored) =
+            (self.trial.as_ref()).map_or((now, 0.0), |last| (last.explained_at, last.ignored));
         self.trial = Some(Box::new(Trial {
             rule,
+            since: now,
             baseline,
             counted_share,
             calls: Tally::default(),
             outcome_at: now,
-            explained_at: now,
-            ignored: 0.0,
+            explained_at: if ignored > 0.0 { explained_at } else { now },
+            ignored,
             evidence_at: now,
             rejected: 0.0,
             fall: None,
@@ -152,7 +157,9 @@ impl Check {
         let Some(trial) = &mut self.trial else {
             return false;
         };
-        trial.calls.add((-new.time / RECENT).exp(), new);
+        if seconds(trial.since, at) - new.time >= SETTLING {
+            trial.calls.add((-new.time / RECENT).exp(), new);
+        }
         trial.ignored += new.ignored;
         trial.rejected += new.rejected;
         trial.ignored = (trial.ignored - FEW_COUNTED * new.failures / trial.counted_share).max(0.0);
@@ -214,7 +221,9 @@ impl Trial {
         let silence = seconds(self.explained_at, fleet.now);
         let is_chance = self.ignored * self.counted_share < SILENT_CALLS;
         let inputs = [("ignored", self.ignored), ("silence", silence)];
-        let is_overdue = silence > (FEW * fleet.traffic.latency).max(1.0);
+        // Each admitted call has an outcome within its timeout.
+        let longest = fleet.demand.timeout.map_or(f64::MAX, |timeout| 2.0 * timeout);
+        let is_overdue = silence > (FEW * fleet.traffic.latency).min(longest).max(1.0);
         (is_overdue && !is_chance).then(|| (Rule::NoEvidence.with(inputs), Yield::default()))
     }
 

@@ -143,7 +143,11 @@ impl Limit {
     /// The ramp with which the fleet returns from a stop.
     pub(super) fn after_stop(capacity: Option<f64>, is_relapse: bool, fleet: &Fleet) -> Self {
         // Long calls are reported late, so the demand seems low.
-        let demand = fleet.wanted().max(fleet.traffic.usual_rate());
+        let demand = match fleet.traffic.usual_rate() {
+            // A controller that has started during the stop knows only the calls of the trickle.
+            0.0 => fleet.demand.total,
+            usual => usual.max(fleet.wanted()),
+        };
         let part = if fleet.traffic.latency > 0.0 {
             OF_DEMAND / 2.0
         } else {

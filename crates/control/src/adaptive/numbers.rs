@@ -14,6 +14,9 @@ pub(super) const MANY_PICKS: f64 = 30.0;
 /// The seconds until a change of the limit shows in the measurements: the view, the next report and
 /// the moving average each take a part.
 pub(super) const LAG: f64 = 0.6;
+/// The seconds after the start of a limit in which the outcomes still show the earlier load.
+/// Reports lag, and a dependency usually counts its calls over a second.
+pub(super) const SETTLING: f64 = 1.0;
 /// The longest pause of a client that decides alone, in seconds.
 pub(super) const PAUSE: f64 = MAX_PAUSE_MS as f64 / 1000.0;
 /// After an overload, the rate begins at `BELOW_CAPACITY * capacity`, so that a queue drains.

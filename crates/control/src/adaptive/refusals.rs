@@ -2,7 +2,7 @@
 
 use super::check::FIRST_WAIT;
 use super::limit::{Change, Law, Limit, Start};
-use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, PICKS};
+use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, PICKS, SETTLING};
 use super::streak::{MEASURED, Streak};
 use super::tally::Tally;
 use super::traffic::Calls;
@@ -153,6 +153,14 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
             rate: limit.rate * if is_new { BELOW_CAPACITY } else { 1.0 },
             is_pressed: true,
             drains: true,
+        };
+    }
+    // The limit begins at the accepted rate, and its first refusals come from the earlier load.
+    if refusal == Refusal::Throttled && seconds(limit.since, fleet.now) < SETTLING {
+        return Change {
+            rate: limit.rate,
+            is_pressed: true,
+            drains: false,
         };
     }
     let reaction = (PICKS / limit.rate).clamp(LAG, HASTE);

@@ -260,7 +260,7 @@ fn the_law_of_refusals_falls_to_the_accepted_rate_and_grows_without_refusals() {
     for (refusal, refused) in [(Refusal::Throttled, Throttled), (Refusal::Failures, Refused)] {
         let mut bench = Bench::after(Took(0.1));
         let mut limit = bench.limit(Law::Refusals(refusal), 100.0);
-        bench.step(&mut limit, 3.0, 100.0, &[Took(0.1), refused]);
+        bench.step(&mut limit, 4.0, 100.0, &[Took(0.1), refused]);
         assert!((45.0..55.0).contains(&limit.rate), "{refusal:?}: {}", limit.rate);
         assert!(matches!(
             bench.step(&mut limit, 12.0, 100.0, &[Took(0.1)]),
@@ -318,11 +318,25 @@ fn the_check_keeps_a_limit_that_only_replaces_refusals() {
 }
 
 #[test]
+fn neither_the_check_nor_the_law_judges_the_refusals_of_the_earlier_load() {
+    let mut bench = Bench::after(Took(0.1));
+    bench.begin_check(&[Took(0.1), Throttled]);
+    let mut limit = bench.limit(Law::Refusals(Refusal::Throttled), 20.0);
+    bench.step(
+        &mut limit,
+        0.9,
+        80.0,
+        &[Took(0.1), Rejected, Throttled, Throttled, Rejected, Rejected],
+    );
+    assert_eq!((limit.rate, bench.objection(20.0, bench.now)), (20.0, None));
+}
+
+#[test]
 fn the_check_ends_a_limit_that_costs_successes_and_each_next_try_waits_longer() {
     let mut bench = Bench::after(Took(0.1));
     for wait in [120.0, 240.0] {
         let free = bench.begin_check(&[Took(0.1), Throttled]);
-        bench.play(1.5, 40.0, &[Took(0.1), Rejected, Throttled, Rejected]);
+        bench.play(2.5, 40.0, &[Took(0.1), Rejected, Throttled, Rejected]);
         assert_eq!(bench.objection(20.0, bench.now), Some(Rule::CostsSuccesses));
         bench.check.end();
         let allows = |rule, free, time| bench.check.allows(rule, free, after(bench.now, time));
@@ -367,4 +381,14 @@ fn ignored_and_rejected_calls_are_no_evidence() {
         bench.play(0.4, 40.0, &calls);
         assert_eq!(bench.objection(20.0, began_at), Some(Rule::NoEvidence));
     }
+}
+
+#[test]
+fn a_stop_that_replaces_a_limit_inherits_its_ignored_calls() {
+    let mut bench = Bench::after(Took(0.1));
+    for rule in [Rule::Queue, Rule::NothingSucceeds] {
+        bench.check.begin(rule, None, 1.0, bench.now);
+        bench.play(0.6, 40.0, &[Ignored, Rejected]);
+    }
+    assert_eq!(bench.objection(0.0, bench.now), Some(Rule::NoEvidence));
 }

@@ -295,6 +295,13 @@ impl Traffic {
         }
     }
 
+    /// Takes the usual latency as the current one, because no recent call confirms a higher one.
+    pub(super) fn forget_rise(&mut self) {
+        if self.rise.take().is_some() {
+            (self.latency, self.typical) = (self.usual_latency(), self.usual_latency());
+        }
+    }
+
     fn usual_time(&self) -> f64 {
         USUAL_TIME.max(USUAL_CALLS * self.latency)
     }
