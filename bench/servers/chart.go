@@ -32,6 +32,15 @@ const (
 
 type drawing struct{ strings.Builder }
 
+func (d *drawing) begin(width, height int) {
+	fmt.Fprintf(d, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d"`,
+		width, height)
+	d.WriteString(" font-family=\"sans-serif\">\n")
+	d.box(0, 0, width, height, "white")
+}
+
+func (d *drawing) end() string { return d.String() + "</svg>\n" }
+
 func (d *drawing) text(x, y int, style, text string) {
 	fmt.Fprintf(d, "<text x=\"%d\" y=\"%d\" %s>%s</text>\n", x, y, style, html.EscapeString(text))
 }
@@ -56,10 +65,7 @@ func chart(s summary) string {
 	width, height := max(leastWidth, columnAt(len(columns))), bottom+len(notes)*lineHeight+margin
 
 	var d drawing
-	fmt.Fprintf(&d, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d"`,
-		width, height)
-	d.WriteString(" font-family=\"sans-serif\">\n")
-	d.box(0, 0, width, height, "white")
+	d.begin(width, height)
 	d.text(margin, titleLine, titleStyle, "Good requests, in % of the possible ones ("+s.describeSeeds()+")")
 	for i, kind := range columns {
 		d.text(columnAt(i), headingLine, boldStyle, kind.title)
@@ -75,7 +81,7 @@ func chart(s summary) string {
 	for i, note := range notes {
 		d.text(margin, bottom+gap+(i+1)*lineHeight, smallStyle, note)
 	}
-	return d.String() + "</svg>\n"
+	return d.end()
 }
 
 func columnAt(index int) int { return margin + labelWidth + index*columnWidth }

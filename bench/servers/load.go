@@ -60,12 +60,11 @@ func (l *lane) request(replica int, takes float64) {
 			return err
 		})
 		cancel()
+		calls.rejected = attempt + 1 - calls.good - calls.wasted
 		if calls.good == 0 {
 			time.Sleep(duration(l.options.pause))
 		}
 	}
-	if began >= l.faultBegins() {
-		second := int((began - l.faultBegins()) / l.stretch)
-		l.score.add(second, calls, l.now()-began, l.isJob(replica))
-	}
+	second := math.Floor((began - l.faultBegins()) / l.stretch)
+	l.score.add(int(second), calls, l.now()-began, l.isJob(replica))
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -17,6 +18,8 @@ const (
 )
 
 func main() {
+	// Each client would log each start and end of its rejections.
+	slog.SetLogLoggerLevel(slog.LevelError)
 	options, err := parseOptions()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "error:", err)
@@ -47,11 +50,19 @@ func run(o *options) error {
 		return errors.New("the files have no run of these scenarios and guards")
 	}
 	fmt.Print(table(summary))
-	if o.chart == "" {
+	return errors.Join(
+		writePicture(o.chart, func() string { return chart(summary) }),
+		writePicture(o.timeline, func() string { return drawTimeline(figures.runs, o) }),
+	)
+}
+
+// writePicture does nothing without a path.
+func writePicture(path string, draw func() string) error {
+	if path == "" {
 		return nil
 	}
-	if err := os.WriteFile(o.chart, []byte(chart(summary)), fileMode); err != nil {
-		return fmt.Errorf("write the chart: %w", err)
+	if err := os.WriteFile(path, []byte(draw()), fileMode); err != nil {
+		return fmt.Errorf("write the picture: %w", err)
 	}
 	return nil
 }

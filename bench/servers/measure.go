@@ -145,6 +145,7 @@ func (l *lane) result() result {
 		scenario: l.name, guard: l.kind.name, seed: l.seed, fault: l.fault,
 		good: l.score.goodPercent(), wasted: l.score.wasted, p99: l.score.p99(),
 		late: l.score.late, timeout: l.timeout,
+		story: l.story, stretch: l.stretch, seconds: l.score.seconds,
 	}
 }
 

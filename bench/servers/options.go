@@ -25,7 +25,7 @@ type options struct {
 	seeds, parallel, port   int
 	series                  bool
 	scenarios, guards, read []string
-	save, chart             string
+	save, chart, timeline   string
 }
 
 func parseOptions() (*options, error) {
@@ -34,10 +34,11 @@ func parseOptions() (*options, error) {
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed of the load")
 	flag.IntVar(&o.seeds, "seeds", 3, "run so many seeds, one after the other, and print their mean")
 	flag.IntVar(&o.parallel, "parallel", 1, "scenarios side by side, besides the light ones")
-	flag.IntVar(&o.port, "port", 22500, "the first of up to 260 ports on 127.0.0.1")
+	flag.IntVar(&o.port, "port", 22500, "the first of up to 290 ports on 127.0.0.1")
 	flag.BoolVar(&o.series, "series", false, "also print good/wasted for each second")
 	flag.StringVar(&o.save, "save", "", "write the figures of each run to this `file`")
 	flag.StringVar(&o.chart, "chart", "", "draw the good requests into this SVG `file`")
+	flag.StringVar(&o.timeline, "timeline", "", "draw the calls of each second of the first seed into this SVG `file`")
 	flag.Func("read", "measure nothing, and merge these `files` of -save (commas, or repeat the flag)",
 		func(paths string) error {
 			o.read = append(o.read, strings.Split(paths, ",")...)
@@ -59,6 +60,9 @@ func parseOptions() (*options, error) {
 	}
 	if o.seeds < 1 || o.parallel < 1 {
 		return nil, errors.New("-seeds and -parallel must be at least 1")
+	}
+	if o.timeline != "" && len(o.read) > 0 {
+		return nil, errors.New("-timeline needs a measurement, because the files of -read lack the seconds")
 	}
 	return o, o.parameters.validate()
 }
@@ -92,7 +96,7 @@ func (p *parameters) declare(flags *flag.FlagSet) {
 	flags.Float64Var(&p.added, "added", 0.55, "added latency of a far dependency, as a share of the timeout")
 	flags.Float64Var(&p.pause, "pause", 0.02, "seconds before each retry")
 	flags.Float64Var(&p.long, "long", 6, "mean seconds of a long call; its timeout is five times that")
-	flags.Float64Var(&p.expiry, "expiry", 3, "open period of all breakers, in seconds")
+	flags.Float64Var(&p.expiry, "expiry", 3, "open period of the guard gobreaker, in seconds")
 	flags.Float64Var(&p.from, "from", 10, "second at which the fault starts")
 	flags.Float64Var(&p.lasts, "lasts", 30, "seconds of the fault")
 	flags.Float64Var(&p.length, "length", 48, "seconds of a scenario")

@@ -27,6 +27,10 @@ type result struct {
 	good               float64
 	wasted             int
 	p99, late, timeout float64
+	// Only the timeline needs these, and no file has them.
+	story   string
+	stretch float64
+	seconds map[int]tally
 }
 
 func (r result) wasLate() bool { return r.late > lateShare*r.timeout }

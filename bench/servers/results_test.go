@@ -61,3 +61,21 @@ func TestDamagedFilesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestATimelineSumsTheCallsOfTheFirstSeed(t *testing.T) {
+	first, second := farRun("none", 1, 0, 0), farRun("none", 2, 0, 0)
+	first.story, first.stretch = "a < b", 1
+	first.seconds = map[int]tally{-1: {good: 3}, 0: {good: 1, wasted: 2, rejected: 5}}
+	second.seconds = map[int]tally{0: {good: 99}}
+	o := &options{seed: 1, scenarios: []string{"far"}, guards: []string{"none"}}
+	o.from, o.lasts, o.length = 0.5, 1, 3
+	picture := drawTimeline([]result{first, second}, o)
+	for _, wanted := range []string{">4 answered<", ">2 failed<", ">5 rejected<"} {
+		if !strings.Contains(picture, wanted) || strings.Contains(picture, "99 answered") {
+			t.Errorf("the picture lacks %q, or has the second seed:\n%s", wanted, picture)
+		}
+	}
+	if err := xml.Unmarshal([]byte(picture), new(struct{})); err != nil {
+		t.Errorf("the timeline is no XML: %v", err)
+	}
+}

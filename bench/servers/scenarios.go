@@ -26,7 +26,9 @@ const (
 
 // A scenario is a fleet, a server and a fault. Times are seconds.
 type scenario struct {
-	name, fault            string
+	name, fault string
+	// The heading of its timeline. The default is `fault`.
+	story                  string
 	server                 serverKind
 	replicas, retries      int
 	rate, latency, timeout float64
@@ -48,7 +50,8 @@ func scenarios(p *parameters) []scenario {
 	busier := fmt.Sprintf("%g times the load", p.factor)
 	longCalls := fmt.Sprintf(", calls of %g s", p.long)
 	all := []scenario{
-		{name: "backlog", fault: "gunicorn: " + slower, server: gunicorn, slowdown: p.factor},
+		{name: "backlog", fault: "gunicorn: " + slower, server: gunicorn, slowdown: p.factor,
+			story: "Overload: a web server becomes too slow"},
 		{name: "three", fault: "gunicorn: " + slower + ", 3 replicas",
 			server: gunicorn, slowdown: p.factor, replicas: 3},
 		{name: "quiet", fault: fmt.Sprintf("gunicorn: %s, %g calls/s", slower, p.rate/20),
@@ -64,7 +67,8 @@ func scenarios(p *parameters) []scenario {
 			server: gunicorn, workers: p.workers},
 		{name: "lock", fault: "PostgreSQL: a lock blocks all queries",
 			server: pgbouncer, outage: lockOutage},
-		{name: "restart", fault: "PgBouncer is down", server: pgbouncer, outage: restartOutage},
+		{name: "restart", fault: "PgBouncer is down", server: pgbouncer, outage: restartOutage,
+			story: "Outage: a database is down"},
 		{name: "quota", fault: "nginx: 429 at " + busier, server: nginxQuota, spike: p.factor},
 		{name: "retry-after", fault: "nginx: 429 with Retry-After",
 			server: nginxRetryAfter, spike: p.factor},
@@ -86,6 +90,7 @@ func scenarios(p *parameters) []scenario {
 
 // fillIn sets what the scenario leaves open.
 func (s *scenario) fillIn(p *parameters) {
+	s.story = cmp.Or(s.story, s.fault)
 	s.replicas = cmp.Or(s.replicas, p.replicas)
 	s.rate = cmp.Or(s.rate, p.rate)
 	s.latency = cmp.Or(s.latency, p.latency)

@@ -5,8 +5,12 @@ import (
 	"sync"
 )
 
-// A tally counts the calls that succeeded, and those that were made and failed.
-type tally struct{ good, wasted int }
+// A tally counts the calls that succeeded, that were made and failed, and that were not made.
+type tally struct{ good, wasted, rejected int }
+
+func (t *tally) add(other tally) {
+	*t = tally{t.good + other.good, t.wasted + other.wasted, t.rejected + other.rejected}
+}
 
 // A score counts from the start of the fault to the end of the run.
 type score struct {
@@ -16,7 +20,8 @@ type score struct {
 	// The seconds of each good request, without those of the batch job.
 	times           []float64
 	wasted, jobGood int
-	seconds         map[int]tally
+	// By the second since the start of the fault. The seconds before it are negative.
+	seconds map[int]tally
 }
 
 // expect notes a request that the server can answer with this probability.
@@ -34,8 +39,12 @@ func (s *score) add(second int, calls tally, took float64, isJob bool) {
 	if s.seconds == nil {
 		s.seconds = map[int]tally{}
 	}
-	before := s.seconds[second]
-	s.seconds[second] = tally{before.good + calls.good, before.wasted + calls.wasted}
+	sum := s.seconds[second]
+	sum.add(calls)
+	s.seconds[second] = sum
+	if second < 0 {
+		return
+	}
 	s.wasted += calls.wasted
 	if isJob {
 		s.jobGood += calls.good
