@@ -101,7 +101,11 @@ enum Command {
     Soak(Soak),
 }
 
-fn main() -> anyhow::Result<ExitCode> {
+fn main() -> ExitCode {
+    brama_harness::closed_pipe::end_quietly(start)
+}
+
+fn start() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
     let runtime = if arguments.threads <= 1 {
         tokio::runtime::Builder::new_current_thread()

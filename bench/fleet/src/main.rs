@@ -9,6 +9,7 @@ mod servers;
 mod worker;
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use clap::{Args, Parser};
 
@@ -73,7 +74,11 @@ fn rate(text: &str) -> Result<f64, &'static str> {
         .ok_or("must be a number from 0.001 to 1000")
 }
 
-fn main() -> anyhow::Result<()> {
+fn main() -> ExitCode {
+    brama_harness::closed_pipe::end_quietly(run)
+}
+
+fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     if arguments.worker {
         return worker::serve(&arguments.load);

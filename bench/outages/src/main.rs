@@ -1,10 +1,12 @@
-//! The program of `scripts/bench outages` and of `scripts/bench cases`.
+//! The program of `scripts/bench outages`, `cases` and `ordinary`.
 
 mod judge;
+mod ordinary_table;
 mod output;
 mod real;
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -61,6 +63,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Cases(judge::Arguments),
+    Ordinary(ordinary_table::Arguments),
 }
 
 /// A policy of Brama.
@@ -91,11 +94,21 @@ fn name(value: &impl ValueEnum) -> String {
         .map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-fn main() -> anyhow::Result<()> {
+fn main() -> ExitCode {
+    brama_harness::closed_pipe::end_quietly(run)
+}
+
+fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    if let Some(Command::Cases(arguments)) = &arguments.command {
-        return judge::run(arguments);
+    match &arguments.command {
+        Some(Command::Cases(arguments)) => judge::run(arguments)?,
+        Some(Command::Ordinary(arguments)) => ordinary_table::run(arguments),
+        None => compare(arguments)?,
     }
+    Ok(())
+}
+
+fn compare(arguments: Arguments) -> anyhow::Result<()> {
     let parameters = &arguments.parameters;
     ensure!(
         parameters.from + parameters.lasts < parameters.length,

@@ -1,4 +1,4 @@
-//! Ordinary traffic whose calls are neither alike nor independent, for tests in simulated time.
+//! Ordinary traffic whose calls are neither alike nor independent, in simulated time.
 //!
 //! Each scenario has made the adaptive policy reject good calls once, or is the overload that a
 //! cure for that must still limit. Times are seconds.
@@ -210,10 +210,14 @@ impl Ordinary {
         ]
     }
 
+    /// All scenarios.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::with_room().into_iter().chain(Self::without_room())
+    }
+
     /// The scenario with this name.
     pub fn named(name: &str) -> Option<Self> {
-        let mut all = Self::with_room().into_iter().chain(Self::without_room());
-        all.find(|scenario| scenario.name == name)
+        Self::all().find(|scenario| scenario.name == name)
     }
 
     fn new(name: &'static str, call: fn(f64, &mut SmallRng) -> Call) -> Self {

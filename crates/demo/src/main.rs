@@ -6,6 +6,9 @@
 //! hidden subcommands. They exit when their standard input is closed, so none outlives the runner.
 
 mod checks;
+#[expect(unreachable_pub, reason = "the harness exports it")]
+#[path = "../../../tests/harness/src/closed_pipe.rs"]
+mod closed_pipe;
 mod messages;
 mod processes;
 mod replica;
@@ -48,6 +51,10 @@ enum Role {
 }
 
 fn main() -> ExitCode {
+    closed_pipe::end_quietly(run)
+}
+
+fn run() -> ExitCode {
     let demo = Demo::parse();
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,

@@ -18,6 +18,7 @@
 //! crate, which depends on it.
 
 pub mod certificates;
+pub mod closed_pipe;
 pub mod findings;
 pub mod in_process;
 pub mod link;

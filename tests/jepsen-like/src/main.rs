@@ -63,10 +63,10 @@ enum Internal {
     #[command(hide = true)]
     CanRun { scenario: String },
     /// Print the commit that `upgrade` starts from, according to the table in
-    /// docs/operate/upgrade.md
+    /// tests/released/README.md
     #[command(hide = true)]
     PreviousRelease {
-        /// Path of docs/operate/upgrade.md
+        /// Path of tests/released/README.md
         page: PathBuf,
     },
     /// Run a program with its temporary files (TMPDIR) on a lossy disk; needs root and /dev/fuse
@@ -195,8 +195,12 @@ impl RunArgs {
     }
 }
 
+fn main() -> ExitCode {
+    brama_harness::closed_pipe::end_quietly(start)
+}
+
 #[tokio::main]
-async fn main() -> ExitCode {
+async fn start() -> ExitCode {
     let matches = Faults::command().get_matches();
     let command = match Faults::from_arg_matches(&matches) {
         Ok(faults) => faults.command,

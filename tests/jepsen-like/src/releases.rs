@@ -1,5 +1,5 @@
-//! Finds the commit to upgrade from, in the table of feature levels in docs/operate/upgrade.md. The
-//! table contains the first commit of each version.
+//! Finds the commit to upgrade from, in the table of feature levels in tests/released/README.md.
+//! The table contains the first commit of each version.
 
 use anyhow::{Context, bail};
 

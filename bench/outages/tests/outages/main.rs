@@ -10,6 +10,7 @@ mod fidelity;
 mod generated;
 mod judge;
 mod ordinary;
+mod program;
 mod servers;
 
 /// The seeds move the end of the fault, so that no guard wins by the timing of one probe.

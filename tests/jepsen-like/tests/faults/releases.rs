@@ -30,6 +30,6 @@ fn an_invalid_table_is_reported() {
 
 #[test]
 fn the_page_of_this_build_has_it() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/upgrade.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/README.md");
     previous_release(&std::fs::read_to_string(page).unwrap()).unwrap();
 }
