@@ -149,6 +149,11 @@ impl Adaptive {
         });
         let new = Tally::of(calls, more, begun, seconds(self.traffic.reported_at, at));
         let client = reporter.map(|reporter| (reporter.session, reporter.working, reporter.load));
+        // A dead dependency fails the calls that are usually ignored too. The trickle must be sized
+        // for the time after it, when only some calls can show the recovery.
+        if !self.is_stopped() {
+            self.traffic.count_ignored(calls, more);
+        }
         let has_trouble = self
             .traffic
             .count(calls, more, client, clients, self.is_free(), at);

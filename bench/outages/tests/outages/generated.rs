@@ -73,6 +73,8 @@ fn no_limit_outlasts_its_cause() {
     for (seed, what) in [
         (900_399, "one of two clients states wrong times"),
         (910_290, "the leader has started during the stop"),
+        (940_330, "calls that are usually ignored have hung"),
+        (960_451, "the calls of the trickle are ignored"),
         (910_899, "the last latency is from before the outage"),
     ] {
         let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();

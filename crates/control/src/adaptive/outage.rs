@@ -55,6 +55,8 @@ pub(super) struct Outage {
     hangs: bool,
     /// The time of the last outcome of the trickle.
     ended_at: ClusterTime,
+    /// The ignored calls of the trickle since `ended_at`.
+    ignored: f64,
     /// Whether the last outcome of the trickle was a success.
     pub(super) has_success: bool,
 }
@@ -65,15 +67,18 @@ impl Outage {
             since,
             hangs,
             ended_at: since,
+            ignored: 0.0,
             has_success: false,
         }
     }
 
-    /// Returns whether the report has an outcome of the trickle.
+    /// Returns whether the report can change the trickle.
     pub(super) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, at: ClusterTime) -> bool {
         if calls.is_late || calls.summary.successes + calls.summary.failures == 0 {
-            return false;
+            self.ignored += calls.summary.ignored as f64;
+            return self.hangs && calls.summary.ignored > 0;
         }
+        self.ignored = 0.0;
         // Not every program gives a timeout its class. But a quick refusal leaves no call running.
         let waits =
             |load: Load| load.running > 0 && self.age(at) > PAUSE + OUTLIER * load.success_us as f64 / 1e6;
@@ -124,7 +129,9 @@ impl Outage {
         let (rate, mean) = if self.hangs {
             judge.has_come(after(now, age / 2.0));
             let most = DRAINING * capacity.unwrap_or(demand.total);
-            let rate = mean.max((STEADY_TIME / age).min(1.0)).min(most);
+            // An ignored call shows nothing, so further calls take its place.
+            let rate = (1.0 + self.ignored) * (STEADY_TIME / age).min(1.0);
+            let rate = rate.max(mean).min(most);
             (rate, rate)
         } else {
             self.search(mean, fleet, judge)

@@ -15,7 +15,7 @@ use crate::tuning::REPORT_TIME;
 const MANY_THROTTLED: f64 = 0.1;
 /// The refusals a second from which a limit begins at once. A wrong limit costs about 50 calls
 /// until the check ends it, so fewer refusals must first last for [`FIRST_WAIT`].
-const WORTHWHILE: f64 = 3.0;
+const WORTHWHILE: f64 = 4.0;
 /// The share of failures other than 429s that begins a limit.
 const MANY_FAILURES: f64 = 0.6;
 /// A collapse is sudden: it needs `failure_rate - usual_failure_rate >= SUDDEN`.

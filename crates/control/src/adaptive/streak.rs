@@ -3,7 +3,7 @@
 use brama_core::ClusterTime;
 
 use super::check::RECENT;
-use super::numbers::PAUSE;
+use super::numbers::{PAUSE, SETTLING};
 use super::refusals::Refusal;
 use super::seconds;
 use super::tally::Tally;
@@ -27,10 +27,11 @@ pub(super) struct Streak {
 }
 
 impl Streak {
-    /// Whether the streak has enough calls to show what the dependency serves without a limit.
+    /// Whether the streak has enough calls to show what the dependency serves without a limit. In
+    /// less than a second, only the clients with failures have reported.
     pub(super) fn is_measured(&self) -> bool {
         self.incomplete_for <= 0.0
-            && self.calls.time >= REPORT_TIME
+            && self.calls.time >= SETTLING
             && self.calls.successes + self.calls.failures >= 4.0 * MEASURED
     }
 }

@@ -207,10 +207,6 @@ impl Traffic {
             return false;
         }
         let all = &calls.summary;
-        (self.ignored).add(
-            (all.ignored + more.invalid) as f64,
-            (all.ignored + all.successes + all.failures) as f64,
-        );
         let mut new = Calls::of(calls, more, clients);
         if new.picks == 0.0 && new.slow.count == 0.0 {
             return false;
@@ -262,6 +258,17 @@ impl Traffic {
             && (self.rise.is_some()
                 || new.slow.sum > 0.0
                 || self.last(0.0, LATENCY_SAMPLES, at).failures > 0.0)
+    }
+
+    /// Counts the calls of a report for [`Traffic::counted_share`].
+    pub(super) fn count_ignored(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls) {
+        let all = &calls.summary;
+        if !calls.is_late && !calls.is_suspended {
+            (self.ignored).add(
+                (all.ignored + more.invalid) as f64,
+                (all.ignored + all.successes + all.failures) as f64,
+            );
+        }
     }
 
     /// Counts a typical success.
