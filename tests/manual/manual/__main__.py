@@ -1,5 +1,6 @@
 """Follows the pages. A command that the page shows with its output is repeated until they agree."""
 
+import os
 import signal
 import tempfile
 import time
@@ -18,10 +19,10 @@ def readme(owner: ExitStack, home: Path) -> None:
     start, program, commands, sample = blocks("README.md", reserve_for_nodes(owner, 3), "Open a circuit")
     (home / "clients").symlink_to(PROJECT / "clients")
     (home / "checkout.py").write_text(program.text)
-    install, dev = start.text.splitlines()
-    assert (PROJECT / install.removeprefix("cargo install --locked --path ") / "Cargo.toml").exists()
+    (home / "target/debug").mkdir(parents=True)
+    (home / "target/debug/brama").symlink_to(os.environ["BRAMA_BIN"])
     cluster, terminal = Terminal(owner, home, home), Terminal(owner, home, home)
-    cluster.type(dev)
+    cluster.type(start.text)
     until(cluster.output, {"$has": "127.0.0.1"})
 
     def output() -> str:

@@ -24,10 +24,13 @@ def blocks(page: str, port: int, heading: str | None = None) -> list[Block]:
     text = (PROJECT / page).read_text("utf-8")
     if heading:
         text = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    text = re.sub(r"^brama (init|dev)$", rf"\g<0> --port {port}", text, flags=re.M)
+    text = re.sub(r"^(target/debug/)?brama (init|dev)$", rf"\g<0> --port {port}", text, flags=re.M)
     # The tutorial kills a leader.
     for command, elections in (("dev", False), ("serve", True)):
-        text = re.sub(rf"^ *brama {command}", " ".join([r"\g<0>", *timing(elections)]), text, flags=re.M)
+        with_timing = " ".join([r"\g<0>", *timing(elections)])
+        text = re.sub(rf"^ *(target/debug/)?brama {command}", with_timing, text, flags=re.M)
+    # The tests can have another build than that of the demo.
+    text = text.replace("PATH=$PWD/target/debug:$PATH ", "")
     text = re.sub(r"(?<=127\.0\.0\.1:)740[123]", lambda old: str(port + int(old[0]) - 7401), text)
     return [Block(*found) for found in re.findall(r"^```(\w+)\n(.*?)^```", text, flags=re.M | re.S)]
 
