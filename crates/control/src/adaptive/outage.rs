@@ -39,6 +39,9 @@ const VIEWS_PER_SECOND: f64 = 500.0;
 /// Calls that hang fail too late for pauses. Their trickle has at least `min(1, STEADY_TIME / age)`
 /// calls a second.
 const STEADY_TIME: f64 = 70.0;
+/// Each report of only ignored calls adds that least rate again until the next outcome, at most
+/// this many times. So the trickle finds a recovery while nine calls in ten are ignored.
+const MOST_IGNORED: f64 = 9.0;
 /// A trickle of calls that hang is at most this part of the capacity, or else of the demand, so
 /// that a queue drains.
 const DRAINING: f64 = 0.25;
@@ -55,7 +58,7 @@ pub(super) struct Outage {
     hangs: bool,
     /// The time of the last outcome of the trickle.
     ended_at: ClusterTime,
-    /// The ignored calls of the trickle since `ended_at`.
+    /// The reports of only ignored calls since `ended_at`, up to [`MOST_IGNORED`].
     ignored: f64,
     /// Whether the last outcome of the trickle was a success.
     pub(super) has_success: bool,
@@ -75,8 +78,10 @@ impl Outage {
     /// Returns whether the report can change the trickle.
     pub(super) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, at: ClusterTime) -> bool {
         if calls.is_late || calls.summary.successes + calls.summary.failures == 0 {
-            self.ignored += calls.summary.ignored as f64;
-            return self.hangs && calls.summary.ignored > 0;
+            // A report counts once, because the count of one client can be wrong.
+            let counts = calls.summary.ignored > 0 && self.ignored < MOST_IGNORED;
+            self.ignored += f64::from(counts);
+            return self.hangs && counts;
         }
         self.ignored = 0.0;
         // Not every program gives a timeout its class. But a quick refusal leaves no call running.

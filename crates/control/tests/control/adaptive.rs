@@ -1,11 +1,11 @@
 //! The phases of an adaptive circuit. `bench/outages` judges the limits that it finds.
 
 use brama_control::{Controller, Rule};
-use brama_core::Machine;
 use brama_core::circuit::StateName;
 use brama_core::policy::{ClassRule, Policy};
 use brama_core::report::Outcome;
 use brama_core::status::shedding::SheddingCause;
+use brama_core::{Machine, Summary};
 
 use crate::fleet::Fleet;
 
@@ -204,4 +204,25 @@ fn the_pauses_of_the_trickle_grow_to_under_five_seconds() {
         pauses.is_sorted() && pauses[0] < 100 && (4000..4500).contains(&pauses[79]),
         "{pauses:?}"
     );
+}
+
+#[test]
+fn a_wrong_count_of_ignored_calls_does_not_flood_a_dependency_that_hangs() {
+    let mut fleet = Fleet::established(40, adaptive());
+    fleet.class = Some("timeout");
+    fleet.run(10_000, |_| false);
+    let before = share(&fleet);
+    let mut gain_after = |reports, ignored| {
+        for _ in 0..reports {
+            let summary = Summary {
+                ignored,
+                ..Summary::default()
+            };
+            fleet.report(1, None, summary);
+        }
+        fleet.pass(1000);
+        share(&fleet) / before
+    };
+    let (one, many) = (gain_after(1, 30), gain_after(30, 1));
+    assert!(one < 2.5 && (2.5..11.0).contains(&many), "{one}, {many}");
 }

@@ -224,7 +224,7 @@ impl Fleet {
         self.report_with(client, None, Summary::of(outcome), Some(Box::new(details)));
     }
 
-    fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {
+    pub(crate) fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {
         let class = self.class.filter(|_| summary.failures > 0);
         let details = class.map(|class| ReportDetails {
             classes: [(class.into(), summary.failures)].into_iter().collect(),
