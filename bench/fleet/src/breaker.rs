@@ -1,4 +1,4 @@
-//! The three breakers. Each opens after five consecutive failures.
+//! The breakers. All but the adaptive one open after five consecutive failures.
 
 use std::time::Duration;
 
@@ -34,7 +34,10 @@ const REDIS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub(crate) enum Kind {
+    /// Brama with the built-in policy
     Brama,
+    /// Brama with the adaptive policy
+    Adaptive,
     Failsafe,
     Redis,
 }
@@ -42,10 +45,15 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) fn title(self) -> &'static str {
         match self {
-            Self::Brama => "Brama",
+            Self::Brama => "Brama built-in",
+            Self::Adaptive => "Brama adaptive",
             Self::Failsafe => "failsafe in each process",
             Self::Redis => "shared on Redis",
         }
+    }
+
+    pub(crate) fn is_brama(self) -> bool {
+        matches!(self, Self::Brama | Self::Adaptive)
     }
 }
 
@@ -65,7 +73,7 @@ impl Breaker {
     pub(crate) async fn connect(kind: Kind, endpoints: &[String], load: &Load) -> anyhow::Result<Self> {
         let dependencies = 0..usize::from(load.circuits);
         Ok(match kind {
-            Kind::Brama => {
+            Kind::Brama | Kind::Adaptive => {
                 let client = Client::builder().endpoints(endpoints).connect().await?;
                 let circuits = dependencies.map(|n| client.circuit(circuit_name(n))).collect();
                 Self::Brama(client, circuits)

@@ -1,4 +1,4 @@
-//! An ordinary day and an outage of a fleet, with three kinds of circuit breakers.
+//! An ordinary day and an outage of a fleet, with four kinds of circuit breakers.
 //!
 //! This process starts the servers and measures. The replicas run in [workers](worker).
 
@@ -20,7 +20,7 @@ use crate::breaker::Kind;
 #[derive(Parser)]
 struct Arguments {
     /// The breakers to measure
-    #[arg(long, value_delimiter = ',', default_value = "brama,failsafe,redis")]
+    #[arg(long, value_delimiter = ',', default_value = "brama,adaptive,failsafe,redis")]
     only: Vec<Kind>,
     #[command(flatten)]
     load: Load,
@@ -93,7 +93,7 @@ fn run() -> anyhow::Result<()> {
         output::draw(&results, &arguments.load, &path)?;
         println!("chart: {}", path.display());
     }
-    for brama in results.iter().filter(|figures| figures.kind == Kind::Brama) {
+    for brama in results.iter().filter(|figures| figures.kind.is_brama()) {
         anyhow::ensure!(
             brama.wrong_openings == 0,
             "Brama opened the circuit of a healthy dependency"

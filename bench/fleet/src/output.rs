@@ -7,7 +7,6 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use plotters::prelude::*;
 
 use crate::Load;
-use crate::breaker::Kind;
 use crate::measure::Figures;
 
 /// A title, the decimals, and the value if the run has one.
@@ -59,7 +58,7 @@ pub(crate) fn table(results: &[Figures]) -> Table {
 }
 
 pub(crate) fn draw(results: &[Figures], load: &Load, path: &Path) -> anyhow::Result<()> {
-    let root = SVGBackend::new(path, (880, 320)).into_drawing_area();
+    let root = SVGBackend::new(path, (880, 376)).into_drawing_area();
     root.fill(&WHITE)?;
     let title = format!(
         "{} replicas, {} calls a second each, {} % failing. Less is better.",
@@ -81,7 +80,7 @@ pub(crate) fn draw(results: &[Figures], load: &Load, path: &Path) -> anyhow::Res
         for (run, y) in results.iter().zip((44..).step_by(28)) {
             let value = value(run).unwrap_or(0.0);
             let end = 181 + (value / most * 180.0) as i32;
-            let colour = if run.kind == Kind::Brama {
+            let colour = if run.kind.is_brama() {
                 RGBColor(31, 119, 180)
             } else {
                 RGBColor(160, 160, 160)

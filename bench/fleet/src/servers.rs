@@ -35,7 +35,7 @@ impl Servers {
     pub(crate) fn start(kind: Kind, load: &Load) -> anyhow::Result<Self> {
         match kind {
             Kind::Failsafe => Ok(Self::None),
-            Kind::Brama => start_brama(load),
+            Kind::Brama | Kind::Adaptive => start_brama(kind, load),
             Kind::Redis => start_redis(load),
         }
     }
@@ -57,7 +57,7 @@ impl Servers {
     }
 }
 
-fn start_brama(load: &Load) -> anyhow::Result<Servers> {
+fn start_brama(kind: Kind, load: &Load) -> anyhow::Result<Servers> {
     let cluster = Cluster::start(&Options {
         binary: processes::find_binary()?,
         nodes: 3,
@@ -70,6 +70,7 @@ fn start_brama(load: &Load) -> anyhow::Result<Servers> {
         &cluster,
         ["configure", &expiry]
             .into_iter()
+            .chain((kind == Kind::Adaptive).then_some("--adaptive"))
             .chain(load.policy.iter().map(String::as_str)),
     )?;
     for dependency in 0..load.circuits {
