@@ -14,7 +14,7 @@ const (
 	maxRejectionLines = 20
 )
 
-// A rejectionLog says when this process begins and ends to reject the calls of a circuit.
+// A rejectionLog says when this process starts and stops rejecting the calls of a circuit.
 type rejectionLog struct {
 	client *Client
 

@@ -43,7 +43,7 @@ type Filter struct {
 	Circuits []*Circuit
 	Scopes   []string
 	// Types has types of events, or the group "state_change", which is the default. The group
-	// "condition_change" has the events with which the fleet begins and ends to reject calls, with
+	// "condition_change" has the events with which the fleet starts and stops rejecting calls, with
 	// any policy.
 	Types []string
 	// AllTypes takes the place of Types.

@@ -146,7 +146,7 @@ defmodule Brama do
   Sends `{:brama_event, event}` to the calling process, for each `t:Brama.EventDispatcher.event/0`
   that matches all of `:events`, `:connection`, `:scope` and the function `:filter`.
 
-  `events: [:condition_change]` selects the events with which the fleet begins and ends to reject
+  `events: [:condition_change]` selects the events with which the fleet starts and stops rejecting
   calls, with any policy.
 
   With `:connection` or `:scope`, this includes circuits that this VM has not registered.

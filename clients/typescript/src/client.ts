@@ -26,7 +26,7 @@ export interface SubscribeOptions {
   scope?: string | undefined;
   /**
    * The types of events, or `[]` for all. Default: `["state_change"]`. `condition_change` selects
-   * the events with which the fleet begins and ends to reject calls, with any policy.
+   * the events with which the fleet starts and stops rejecting calls, with any policy.
    */
   events?: readonly string[] | undefined;
   /** The cursor of an earlier event. Default: from now on. */

@@ -94,7 +94,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         registered.created
     );
 
-    // When the fleet begins and ends to reject calls, from now on.
+    // When the fleet starts and stops rejecting calls, from now on.
     let mut events = client
         .subscribe(
             Subscription::new()

@@ -1,6 +1,6 @@
 defmodule Brama.RejectionLog do
   @moduledoc false
-  # Logs when this VM begins and ends to reject the calls of a circuit, at a bounded rate.
+  # Logs when this VM starts and stops rejecting the calls of a circuit, at a bounded rate.
   #
   # `circuits` has those that reject calls, or have done so a moment ago, by their processes. `why`
   # is `nil` while a circuit admits all calls. `logged` is `:named` or `:counted` while the log says

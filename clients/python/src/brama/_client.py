@@ -194,7 +194,7 @@ class Client:
         """Calls `callback` in a thread of this process, for each event once and in order.
 
         Without `circuits` and `scope` it gets those of all circuits, and with `events=()` all
-        types. "condition_change" selects those with which the fleet begins and ends to reject
+        types. "condition_change" selects those with which the fleet starts and stops rejecting
         calls. `after` is the cursor of an earlier event. Waits for at most `timeout` for the
         cluster, and keeps trying after that. Raises `ClusterError` if the cluster refuses.
         """

@@ -1,4 +1,4 @@
-"""Logs when this process begins and ends to reject the calls of a circuit, at a bounded rate."""
+"""Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate."""
 
 import logging
 import threading

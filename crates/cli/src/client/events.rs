@@ -48,7 +48,7 @@ pub(crate) struct Events {
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
     /// Only events of this type, e.g. circuit_opened; may be repeated. condition_change selects
-    /// those with which a fleet begins and ends to reject calls, and they name the new condition
+    /// those with which a fleet starts and stops rejecting calls, and they name the new condition
     #[arg(long = "event", value_name = "EVENT", value_delimiter = ',')]
     events: Vec<String>,
     /// Only events for which this CEL expression is true, e.g. 'event.condition == "down"'

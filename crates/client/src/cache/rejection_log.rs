@@ -1,4 +1,4 @@
-//! Logs when this client begins and ends to reject the calls of a circuit, at a bounded rate.
+//! Logs when this client starts and stops rejecting the calls of a circuit, at a bounded rate.
 //!
 //! A circuit has at most one pair of lines in a [`PERIOD`]. A client has at most [`MAX_LINES`] in
 //! it, and then counts further circuits. Failures are not logged: they come from other programs.

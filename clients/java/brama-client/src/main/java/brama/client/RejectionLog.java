@@ -10,7 +10,7 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Logs when this process begins and ends to reject the calls of a circuit, at a bounded rate. The
+ * Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate. The
  * holder of a gate's lock can use it.
  */
 final class RejectionLog {
