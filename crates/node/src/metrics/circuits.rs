@@ -13,10 +13,10 @@ use super::encoder::{Encoder, Number, Scale};
 use crate::monitor::Conditions;
 
 pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica, conditions: &Conditions) -> fmt::Result {
-    let now = replica.now();
+    let (troubled, now) = (conditions.troubled(replica), replica.now());
     // One read, so that the values are consistent. It copies a few hundred bytes.
     let values = replica.read(|machine| Values {
-        conditions: conditions.counts(machine),
+        conditions: troubled.counts(machine),
         circuit_counts: machine.circuit_counts(),
         bulk_commands: machine.bulk_commands(),
         apply_counters: machine.apply_counters().clone(),

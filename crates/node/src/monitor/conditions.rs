@@ -12,7 +12,7 @@ use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 use brama_raft::Replica;
 
-use super::traffic::{CHUNK, Counts, Phase, RECENT_MS, Start, Traffic, minus, totals_of};
+use super::traffic::{CHUNK, Counts, Phase, RECENT_MS, Start, StartsVersion, Traffic, minus, totals_of};
 
 /// From this share of failed or slow calls on, a circuit is failing.
 const FAILING_SHARE: f64 = 0.01;
@@ -21,35 +21,62 @@ const FAILING_SHARE: f64 = 0.01;
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
     starts: HashMap<CircuitName, Start>,
-    /// The circuits that were failing, and those that only a ramp has limited.
+    version: StartsVersion,
+}
+
+/// The numbers of circuits in the conditions that the state machine does not count.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Troubled {
     failing: u64,
+    /// Those that only a ramp limits.
     ramps: u64,
 }
 
+impl Troubled {
+    /// The number of circuits in each condition.
+    pub(crate) fn counts(self, machine: &Machine) -> [(Condition, u64); 5] {
+        let counts = machine.circuit_counts();
+        let forced = counts.forced_open + counts.forced_closed + counts.metrics_only;
+        let others = machine
+            .circuit_count()
+            .saturating_sub(counts.down + counts.limited + forced);
+        let ramps = self.ramps.min(others);
+        let failing = self.failing.min(others - ramps);
+        [
+            (Condition::Down, counts.down),
+            (Condition::Limited, counts.limited + ramps),
+            (Condition::Failing, failing),
+            (Condition::Forced, forced),
+            (Condition::Healthy, others - ramps - failing),
+        ]
+    }
+}
+
 impl Conditions {
-    /// Blocks for some milliseconds.
-    pub(super) fn new(traffic: &Traffic, replica: &Replica) -> Self {
-        let now = replica.now();
-        let starts = traffic.starts(now).map(|(name, start)| (name.clone(), start));
-        let conditions = Self {
-            starts: starts.collect(),
-            ..Self::default()
-        };
-        let (mut names, mut failing, mut ramps) = (conditions.starts.keys().peekable(), 0, 0);
+    /// Their successor, or `None` if no start has changed. Blocks for some milliseconds.
+    pub(super) fn renewed(&self, traffic: &Traffic, now: ClusterTime) -> Option<Self> {
+        let version = traffic.starts_version(now);
+        (version != self.version).then(|| Self {
+            starts: (traffic.starts(now).map(|(name, start)| (name.clone(), start))).collect(),
+            version,
+        })
+    }
+
+    /// Counts among the circuits with recent calls. Blocks for some milliseconds.
+    pub(crate) fn troubled(&self, replica: &Replica) -> Troubled {
+        let (now, mut names) = (replica.now(), self.starts.keys().peekable());
+        let mut troubled = Troubled::default();
         while names.peek().is_some() {
             replica.read(|machine| {
                 for circuit in names.by_ref().take(CHUNK).filter_map(|name| machine.health(name)) {
-                    let condition = conditions.of(circuit, now);
-                    failing += u64::from(condition == Condition::Failing);
-                    ramps += u64::from(condition == Condition::Limited && circuit.shedding().is_none());
+                    let condition = self.of(circuit, now);
+                    troubled.failing += u64::from(condition == Condition::Failing);
+                    troubled.ramps +=
+                        u64::from(condition == Condition::Limited && circuit.shedding().is_none());
                 }
             });
         }
-        Self {
-            failing,
-            ramps,
-            ..conditions
-        }
+        troubled
     }
 
     /// The condition of a circuit.
@@ -92,24 +119,6 @@ impl Conditions {
             message.admitted_share = self.admitted_share(circuit, now);
         }
         message
-    }
-
-    /// The number of circuits in each condition. That of the failing ones is up to a second old.
-    pub(crate) fn counts(&self, machine: &Machine) -> [(Condition, u64); 5] {
-        let counts = machine.circuit_counts();
-        let forced = counts.forced_open + counts.forced_closed + counts.metrics_only;
-        let others = machine
-            .circuit_count()
-            .saturating_sub(counts.down + counts.limited + forced);
-        let ramps = self.ramps.min(others);
-        let failing = self.failing.min(others - ramps);
-        [
-            (Condition::Down, counts.down),
-            (Condition::Limited, counts.limited + ramps),
-            (Condition::Failing, failing),
-            (Condition::Forced, forced),
-            (Condition::Healthy, others - ramps - failing),
-        ]
     }
 
     /// All counts are 0 if the last sample lacks the circuit or its current phase.

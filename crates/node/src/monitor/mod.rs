@@ -76,9 +76,12 @@ impl Monitor {
             ticks.tick().await;
             let monitor = self.clone();
             let work = tokio::task::spawn_blocking(move || {
-                let new = monitor.with_traffic(|traffic| Conditions::new(traffic, &monitor.replica));
-                // The old ones are freed after the lock.
-                let _old = std::mem::replace(&mut *monitor.conditions.lock(), Arc::new(new));
+                // This keeps the old ones, so that they are not freed under the lock.
+                let old = monitor.conditions();
+                if let Some(new) = monitor.with_traffic(|traffic| old.renewed(traffic, monitor.replica.now()))
+                {
+                    *monitor.conditions.lock() = Arc::new(new);
+                }
                 monitor.incident_log.lock().follow(&monitor.replica);
                 if tick.is_multiple_of(SWEEP_TICKS) {
                     monitor.clients.sweep(monitor.replica.now());

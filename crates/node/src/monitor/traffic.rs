@@ -41,6 +41,8 @@ pub(crate) struct Traffic {
     lost_quorum_at: Option<Instant>,
     /// The last step in which a circuit had no room.
     full_in: Option<u64>,
+    /// Rises when a [`Start`] is added, or changes for another reason than a new step.
+    start_changes: u64,
 }
 
 struct Series {
@@ -87,6 +89,13 @@ pub(super) struct Start {
     pub(super) phase: Phase,
     pub(super) registered_at: ClusterTime,
     pub(super) totals: Counts,
+}
+
+/// While this stays the same, so does each [`Start`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct StartsVersion {
+    step: u64,
+    changes: u64,
 }
 
 pub(super) fn totals_of(circuit: CircuitHealth<'_>) -> Counts {
@@ -151,7 +160,9 @@ impl Traffic {
             while all.peek().is_some() {
                 replica.read(|machine| {
                     for (name, series) in all.by_ref().take(CHUNK) {
+                        let phase_start = series.phase_start;
                         let added = machine.health(name).map(|circuit| series.advance(circuit, now));
+                        self.start_changes += u64::from(is_late || series.phase_start != phase_start);
                         series.add(added.filter(|_| !is_late).unwrap_or_default(), step_of(now));
                     }
                 });
@@ -239,6 +250,7 @@ impl Traffic {
             steps: VecDeque::new(),
         };
         self.circuits.insert(circuit.name().clone(), series);
+        self.start_changes += 1;
     }
 
     /// Whether circuits with calls are missing.
@@ -251,6 +263,13 @@ impl Traffic {
         self.circuits
             .iter()
             .map(move |(name, series)| (name, series.rates(now)))
+    }
+
+    pub(super) fn starts_version(&self, now: ClusterTime) -> StartsVersion {
+        StartsVersion {
+            step: step_of(now),
+            changes: self.start_changes,
+        }
     }
 
     /// The start of the recent calls of each circuit.
