@@ -310,11 +310,6 @@ func (g *gate) refresh(now instant) {
 	} else if g.rejecting {
 		g.awaitRampEnd(now)
 	}
-	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
-	if state != g.state && (!v.missing() || g.decidesWithoutView(now) || b.state != StateClosed) {
-		g.client.announce(g, g.state, state, reason)
-		g.state = state
-	}
 
 	var fast *grant
 	if steady && v.slow == 0 {
@@ -325,6 +320,12 @@ func (g *gate) refresh(now instant) {
 	}
 	if g.fastRejection.Load() != nil {
 		g.fastRejection.Store(nil) // The next call sets it again.
+	}
+	// The fast paths change first, because a listener can make a call at once and without the lock.
+	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
+	if state != g.state && (!v.missing() || g.decidesWithoutView(now) || b.state != StateClosed) {
+		g.client.announce(g, g.state, state, reason)
+		g.state = state
 	}
 	if g.lastPause.Load() != g.settledPause {
 		g.lastPause.Store(g.settledPause)

@@ -5,6 +5,7 @@ import copy
 import inspect
 import pickle
 from collections.abc import Iterator
+from time import sleep
 from typing import Any
 
 import cloudpickle
@@ -103,6 +104,31 @@ def test_classes_and_events_work_alone(brama_client: Client) -> None:
         fail(circuit, KeyError())
         circuit.call(int)
     assert [event.new_state for event in events] == ["open", "half_open", "closed"]
+
+
+def test_a_callback_makes_its_calls_in_the_state_of_its_event(
+    brama_client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    circuit = brama_client.circuit("pay", Policy(max_attempts=1))
+    circuit.call(int)  # This opens the fast path.
+    results: list[str] = []
+
+    def call(_: Event) -> None:
+        try:
+            results.append(circuit.call(str, "admitted"))
+        except Rejected:
+            results.append("rejected")
+
+    with brama_client.subscribe(call, circuit) as subscription:
+        offer = subscription._offer
+
+        def offer_and_pause(*change: Any) -> None:
+            offer(*change)
+            sleep(0.1)  # The thread of the callback runs in the middle of the change.
+
+        monkeypatch.setattr(subscription, "_offer", offer_and_pause)
+        fail(circuit, OSError())
+    assert results == ["rejected"]
 
 
 @pytest.mark.parametrize("turn", [1, 2])

@@ -119,7 +119,10 @@ class Subscription:
         # With gevent, this loop also exists in the child of a fork.
         while self._shared.pid and (self._local or not (self._stopped.is_set() or self.error)):
             if self._local:
-                self._deliver(self._local.popleft())
+                # The lock waits for the end of the change, so that the callback's calls obey it.
+                with self._shared.lock:
+                    event = self._local.popleft()
+                self._deliver(event)
             elif self._connection and not self._connection.stopped:
                 try:
                     self._follow(self._connection)
