@@ -2,6 +2,7 @@
 
 import gc
 import weakref
+from collections import Counter
 from contextlib import suppress
 from random import Random
 
@@ -34,10 +35,10 @@ def unconnected() -> Shared:
     return shared
 
 
-def gate_with(shared: Shared, report: Json, name: str = "a") -> Gate:
+def gate_with(shared: Shared, report: Json, name: str = "a", hold_after: int = 9) -> Gate:
     gate = Gate(shared, {"identifier": name}, {})
     gate.watched = True
-    view = {"admit": "all", "generation": 1, "revision": 1, "hold_after": 9, "report": report}
+    view = {"admit": "all", "generation": 1, "revision": 1, "hold_after": hold_after, "report": report}
     with shared.lock:
         gate.on_view(view | {"classes": {"own": {"hold_after": 4}}}, True)
     return gate
@@ -79,6 +80,40 @@ def test_a_streak_changes_no_report(report: Json, monkeypatch: pytest.MonkeyPatc
     fast = [history(report, seed) for seed in range(2)]
     monkeypatch.setattr(Recorder, "begin_streak", lambda *_: None)
     assert fast == [history(report, seed) for seed in range(2)]
+
+
+@pytest.mark.parametrize("style", ["decorator", "with"])
+@pytest.mark.parametrize("failure_rate", [0.1, 0.9])
+def test_calls_are_picked_with_the_share_of_the_view(style: str, failure_rate: float) -> None:
+    circuit, random = Client(standalone=True).circuit("a"), Random(1)
+    shared = unconnected()
+    shared.random = random.random
+    circuit._runtime().shared = shared
+    gate = circuit._cached = gate_with(shared, {"share": 0.1, "failure_factor": 2}, hold_after=0)
+
+    def work() -> None:
+        if random.random() < failure_rate:
+            raise OSError
+
+    def block() -> None:
+        with circuit.guard():
+            work()
+
+    call = circuit(work) if style == "decorator" else block
+    calls, picked = Counter[str](), Counter[str]()
+    for _ in range(20):
+        for _ in range(1000):
+            with suppress(OSError):
+                call()
+        with shared.lock:
+            for _, item in gate.recorder.take(True, shared.now()):
+                for kind in ("successes", "failures"):
+                    calls[kind] += item["summary"].get(kind, 0)
+                    picked[kind] += item["consecutive"].get(kind, 0)
+            gate.refresh(shared.now())
+    assert calls.total() == 20_000
+    shares = {kind: picked[kind] / calls[kind] for kind in calls}
+    assert shares == pytest.approx({"successes": 0.1, "failures": 0.2}, rel=0.25)
 
 
 def test_many_failures_prepare_one_reason(brama_client: Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -239,12 +239,13 @@ class Attempt(Running):
         self.cancelled = True
         self.end(*self.rules.judge_abandoned(self.duration()))
 
-    def end(self, kind: Kind, failure: Failure | None = None) -> None:
+    def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
+        """`draw` is the random number with which a fast path has declined the call, if any."""
         if not self.ended:
             self.ended = True
             if self.cohort is not None:
                 self.gate.load.end(self.cohort, self.began, kind, failure)
-            self.gate.end(self, kind, failure, self.gate.shared.random())
+            self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
             self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
     def _finish(self, outcome: Outcome) -> None:

@@ -130,15 +130,18 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             result = function(*args, **kwargs)
         except BaseException as error:
             kind, failure = rules.judge(error, shared.now() - began, gate.recorder.succeeded_at > began)
-            if not (failure and gate.fail_quietly(ticket, began, failure)):
-                Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure)
+            draw = shared.random()
+            if not (failure and gate.fail_quietly(ticket, began, failure, draw)):
+                Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure, draw)
             raise
-        if type(result) in FINISHED:
-            returned, draw = object, shared.random()
-            with shared.lock:
-                if began >= shared.ticker.resumed_at and gate.recorder.count_quietly(ticket, draw):
-                    return result
-        return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result))
+        if type(result) not in FINISHED:
+            return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result))
+        returned, draw = object, shared.random()
+        with shared.lock:
+            if began >= shared.ticker.resumed_at and gate.recorder.count_quietly(ticket, draw):
+                return result
+        Attempt(circuit, runtime, gate, rules).resume(ticket, began).end("successes", None, draw)
+        return result
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:
         attempt = circuit._begin()

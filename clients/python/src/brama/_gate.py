@@ -190,10 +190,9 @@ class Gate:
                 return
         self.end(call, "successes", None, draw)
 
-    def fail_quietly(self, ticket: Ticket, began: float, failure: Failure) -> bool:
+    def fail_quietly(self, ticket: Ticket, began: float, failure: Failure, draw: float) -> bool:
         """Counts the failure of a call that is not timed, if it changes nothing."""
-        shared = self.shared
-        ticker, draw = shared.ticker, shared.random()
+        shared, ticker = self.shared, self.shared.ticker
         if shared.pid != os.getpid():
             return False
         with shared.lock:
@@ -209,13 +208,17 @@ class Gate:
             )
 
     def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:
-        """Counts the end of a call, unless it has counted. `draw` is random, and picks the call."""
+        """Counts the end of a call, unless it has counted.
+
+        `draw` is random, and picks the call. A call has one draw on all its paths: the fast paths
+        decline a picked call, so a second draw would pick it with the probability share * share.
+        """
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
         if failure and not (call.timed or call.counted):
             # Only the general path knows the waits of a call, and the stalls of its event loop.
             excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
-            if not excusable and self.fail_quietly(call.ticket, call.began, failure):
+            if not excusable and self.fail_quietly(call.ticket, call.began, failure, draw):
                 call.counted = kind
                 return
         with self.shared.lock:
