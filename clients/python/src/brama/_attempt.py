@@ -74,6 +74,8 @@ class Attempt(Running):
     ended = False
     # Whether it is a probe or has a place of its own. A shared place is not passed on.
     lends = False
+    # The mark of the recorder when it was admitted.
+    success_mark = 0
     _is_async = False
     _patience: Patience
 
@@ -87,10 +89,13 @@ class Attempt(Running):
         """Returns false if the call must wait."""
         gate = self.gate
         now = self.began = gate.shared.now()
+        self.success_mark = gate.recorder.success_mark
         if (ticket := gate.fast) and now < gate.shared.ticker.trusted_until and not self.timeout:
             self.ticket = ticket
             if gate.standing.report.load:
-                self.take_place()
+                if _outer.get():
+                    self._join_outer_calls()
+                self._count_as_running()
             if gate.standing.view.slow:
                 self._start_timers()
             return True
@@ -102,11 +107,14 @@ class Attempt(Running):
         self._patience = patience_of(gate, min(self.timeout or inf, visible_deadline()), now)
         return self._decide(first=True) is None
 
-    def take_place(self) -> "Attempt":
-        """For a call of an adaptive circuit that has needed no decision."""
-        self._join_outer_calls()
-        self._count_as_running()
-        return self
+    def enter_outermost(self, ticket: Ticket, began: float, success_mark: int) -> bool:
+        """Does `resume`, takes a place and does `enter`. Returns false inside another call."""
+        if _outer.get():
+            return False
+        self.ticket, self.began, self.success_mark = ticket, began, success_mark
+        self.cohort, self.lends = self.gate.load.begin(), True
+        _outer.set((self,))
+        return True
 
     def _join_outer_calls(self) -> bool:
         """Shares the place of a running call of its circuit. Returns whether that is a probe."""
@@ -117,9 +125,9 @@ class Attempt(Running):
                     return True
         return False
 
-    def resume(self, ticket: Ticket, began: float) -> "Attempt":
+    def resume(self, ticket: Ticket, began: float, success_mark: int) -> "Attempt":
         """Takes over a call that the fast path of a decorator has admitted."""
-        self.ticket, self.began = ticket, began
+        self.ticket, self.began, self.success_mark = ticket, began, success_mark
         return self
 
     def wait(self) -> None:
@@ -154,6 +162,7 @@ class Attempt(Running):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
         self.ticket, self.began, self.lends = answer, now, answer.probe
+        self.success_mark = gate.recorder.success_mark
         if gate.standing.report.load:
             self._count_as_running()
         if self.timeout or gate.standing.view.slow:
@@ -231,7 +240,7 @@ class Attempt(Running):
             with suppress(Exception):
                 self.cancelled = is_interruption(error)
                 self.rejected_inside = is_rejection_by(str(self.gate), error)
-        works = self.gate.recorder.succeeded_at > self.began
+        works = self.gate.recorder.success_mark > self.success_mark
         self.end(*self.rules.judge(error, self.duration(), works, in_block))
 
     def abandon(self) -> None:
@@ -242,11 +251,15 @@ class Attempt(Running):
     def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
         """`draw` is the random number with which a fast path has declined the call, if any."""
         if not self.ended:
-            self.ended = True
-            if self.cohort is not None:
-                self.gate.load.end(self.cohort, self.began, kind, failure)
+            self.release(kind, failure)
             self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
             self._finish(_OUTCOMES.get(self.counted, "ignored"))
+
+    def release(self, kind: Kind, failure: Failure | None = None) -> None:
+        """Ends the call and frees its place, but does not count its outcome."""
+        self.ended = True
+        if self.cohort is not None:
+            self.gate.load.end(self.cohort, self.began, kind, failure)
 
     def _finish(self, outcome: Outcome) -> None:
         if hook := self.rules.on_call:

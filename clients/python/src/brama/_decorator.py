@@ -123,24 +123,37 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             or runtime.needs_caller
         ):
             return admit_and_run(args, kwargs)
+        recorder, placed = gate.recorder, None
+        mark = recorder.success_mark
         if gate.standing.report.load:
-            attempt = Attempt(circuit, runtime, gate, rules).resume(ticket, began).take_place()
-            return noted(run(attempt, function, args, kwargs))
+            placed = Attempt(circuit, runtime, gate, rules)
+            if not placed.enter_outermost(ticket, began, mark):
+                return admit_and_run(args, kwargs)
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
-            kind, failure = rules.judge(error, shared.now() - began, gate.recorder.succeeded_at > began)
+            if placed:
+                placed.raised(error)
+                raise
+            kind, failure = rules.judge(error, shared.now() - began, recorder.success_mark > mark)
             draw = shared.random()
             if not (failure and gate.fail_quietly(ticket, began, failure, draw)):
-                Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure, draw)
+                Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).end(kind, failure, draw)
             raise
-        if type(result) not in FINISHED:
-            return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result))
-        returned, draw = object, shared.random()
-        with shared.lock:
-            if began >= shared.ticker.resumed_at and gate.recorder.count_quietly(ticket, draw):
-                return result
-        Attempt(circuit, runtime, gate, rules).resume(ticket, began).end("successes", None, draw)
+        finally:
+            if placed:
+                placed.leave()
+        if is_finished := type(result) in FINISHED:
+            returned, draw = object, shared.random()
+            with shared.lock:
+                if began >= shared.ticker.resumed_at and recorder.count_quietly(ticket, draw):
+                    if placed:
+                        placed.release("successes")
+                    return result
+        attempt = placed or Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark)
+        if not is_finished:
+            return noted(follow(attempt, result))
+        attempt.end("successes", None, draw)
         return result
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:

@@ -29,7 +29,9 @@ class Recorder:
         self.load = Load(shared)
         self.report_next_success = False
         self._shared, self._key, self._standing, self._registration = shared, key, standing, registration
-        self.succeeded_at = self._recovered_at = -inf
+        self._recovered_at = -inf
+        # Grows with each success, so that a call can tell whether another one has succeeded.
+        self.success_mark = 0
         # The calls of the current generation. If they reach the rate, a report is owed.
         self._window = Window()
         self._rate_report_at = -inf
@@ -43,7 +45,7 @@ class Recorder:
 
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
         """Counts a success if it changes nothing. It is picked if `draw` is below the share."""
-        self.succeeded_at = self._shared.now()
+        self.success_mark += 1
         if ticket is self._quiet and draw >= self._share and self._successes < self._room:
             self._successes += 1
             return True
@@ -143,7 +145,7 @@ class Recorder:
             if excused or standing.view.rule_of(failure.error_class) in standing.view.ignored:
                 kind = "ignored"
         elif kind == "successes":
-            self.succeeded_at = now
+            self.success_mark += 1
         call.counted = kind
         if kind == "ignored":
             if standing.breaker and standing.breaker.probe is call.ticket:
