@@ -68,32 +68,34 @@ func (c *Client) waitLimits(ctx context.Context, timeout time.Duration, now inst
 	return limits
 }
 
-// admit decides about a call. Its error is a *RejectedError, or that of ctx.
-func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error) {
+// admit decides about a call, and fills its empty ticket. Copies of that would slow each call.
+// The error is a *RejectedError, or that of ctx.
+func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) error {
 	now, stalls := clock(), &g.client.stalls
-	t := ticket{askedAt: now, admittedAt: now, stalled: stalls.before(now), successes: g.allSuccesses.Load()}
+	t.askedAt, t.admittedAt, t.stalled, t.successes = now, now, stalls.before(now), g.allSuccesses.Load()
 	if stalls.lastPause.Load() != g.lastPause.Load() {
 		g.update(func(instant) {})
 	}
 	if t.grant = g.fast.Load(); t.grant != nil {
 		if g.load.young.Load() != nil {
-			g.takePlace(ctx, &t, g.outerOf(ctx), timeout)
+			g.takePlace(ctx, t, g.outerOf(ctx), timeout)
 		}
-		return t, nil
+		return nil
 	}
 	outer := g.outerOf(ctx)
 	if outer != nil && outer.isProbe {
 		t.grant = nestedGrant
-		return t, nil
+		return nil
 	} else if rejection := g.fastRejection.Load(); rejection != nil && now < instant(g.fastRejectionUntil.Load()) {
 		g.rejections.Add(1)
-		return ticket{}, rejection
+		return rejection
 	}
 	call := caller{g.client.waitLimits(ctx, timeout, now), now, now.add(min(availableTime(ctx, timeout)/permitPart, probePatience)), outer}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
-		return g.start(ctx, t, g.quiet, outer, timeout), nil
+		g.start(ctx, t, g.quiet, outer, timeout)
+		return nil
 	}
 	for {
 		if g.client.nodes.unreachable.Load() {
@@ -101,20 +103,21 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 		}
 		granted, waitUntil := g.decide(now, &call)
 		if granted != nil {
-			return g.start(ctx, t, granted, outer, timeout), nil
+			g.start(ctx, t, granted, outer, timeout)
+			return nil
 		} else if waitUntil == 0 {
 			g.rejections.Add(1)
 			if cause := g.rejection.Cause; cause != CauseForced && cause != CauseRamp && cause != CauseShedding {
 				g.own.add(1, false, &g.view.offline, now)
 			}
-			return ticket{}, g.rejection
+			return g.rejection
 		}
 		changed := g.changes.channel()
 		g.mu.Unlock()
 		sleep(ctx, waitUntil.since(now), changed)
 		err := ctx.Err()
 		if g.mu.Lock(); err != nil {
-			return ticket{}, err
+			return err
 		}
 		if now = clock(); waitUntil == call.patientUntil {
 			// It is decided again, and can need a permit of its own.
@@ -125,9 +128,9 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 }
 
 // start needs the lock.
-func (g *gate) start(ctx context.Context, t ticket, granted *grant, outer *outerCall, timeout time.Duration) ticket {
+func (g *gate) start(ctx context.Context, t *ticket, granted *grant, outer *outerCall, timeout time.Duration) {
 	t.grant = granted
-	if g.takePlace(ctx, &t, outer, timeout); t.outer != nil {
+	if g.takePlace(ctx, t, outer, timeout); t.outer != nil {
 		t.outer.hasGoroutine = t.outer.isProbe || (g.view.shedding != nil && g.breaker == nil)
 	}
 	if g.view.slow != 0 {
@@ -135,7 +138,6 @@ func (g *gate) start(ctx context.Context, t ticket, granted *grant, outer *outer
 		g.checkSlowCallsAt(slowAt)
 		t.timer = g.timed.start(granted, slowAt.add(-t.stalled))
 	}
-	return t
 }
 
 // takePlace counts an admitted call as running, unless it shares the place of outer. A shared place

@@ -80,7 +80,7 @@ func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
 	if err = ctx.Err(); err != nil {
 		return err
 	}
-	if c.ticket, err = circuit.gate.admit(ctx, circuit.timeout); err != nil {
+	if err = circuit.gate.admit(ctx, &c.ticket, circuit.timeout); err != nil {
 		if _, isRejection := err.(*RejectedError); isRejection {
 			circuit.afterCall(rejected, 0)
 		}
