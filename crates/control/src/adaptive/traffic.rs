@@ -28,6 +28,9 @@ const USUAL_TIME: f64 = 20.0;
 const USUAL_CALLS: f64 = 10.0;
 /// The latency has risen if `latency > RISEN * usual_latency`. A smaller change can be noise.
 pub(super) const RISEN: f64 = 1.5;
+/// A latency of up to this many seconds has not risen, because a busy host adds as much to any
+/// call. Otherwise the outage of a quick dependency would look like the end of a queue.
+const JITTER: f64 = 0.002;
 /// After a silence, a success with `took > JUMP * latency` begins a new rise. A delay causes such a
 /// jump, and a queue does not.
 const JUMP: f64 = 1.8;
@@ -278,7 +281,7 @@ impl Traffic {
         self.rise.take_if(|_| took > JUMP * self.typical && was_silent);
         self.typical = smoothed(self.typical, took);
         let is_known = self.usual.latency.count > LATENCY_SAMPLES && self.usual.time > self.typical;
-        if !is_known || self.typical <= RISEN * self.usual_latency() {
+        if !is_known || self.typical <= (RISEN * self.usual_latency()).max(JITTER) {
             self.rise = None;
             return;
         }

@@ -51,10 +51,27 @@ fn a_wrong_time_does_not_keep_a_sick_client_calling() {
     let mut fleet = Fleet::established(12, adaptive());
     for _ in 0..12 {
         fleet.pass(250);
-        (2..=12).for_each(|client| fleet.report_timed(client, Outcome::Success, 20));
-        fleet.report_timed(1, Outcome::Failure, 300_000);
+        (2..=12).for_each(|client| fleet.report_timed(client, Outcome::Success, 20_000));
+        fleet.report_timed(1, Outcome::Failure, 300_000_000);
     }
     assert_eq!(fleet.suspended(), [1]);
+}
+
+#[test]
+fn failures_after_a_rise_of_microseconds_are_an_outage() {
+    for (usual_us, cause) in [(50, SheddingCause::Outage), (20_000, SheddingCause::Overload)] {
+        let mut fleet = Fleet::established(12, adaptive());
+        let mut play = |calls: u64, outcome, success_us| {
+            for call in 0..calls {
+                fleet.pass(25);
+                fleet.report_timed(u128::from(1 + call % 12), outcome, success_us);
+            }
+        };
+        play(400, Outcome::Success, usual_us);
+        (2..8).for_each(|factor| play(5, Outcome::Success, factor * usual_us));
+        play(40, Outcome::Failure, 7 * usual_us);
+        assert_eq!(fleet.status().shedding.unwrap().cause, cause, "{usual_us}");
+    }
 }
 
 #[test]

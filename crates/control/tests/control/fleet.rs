@@ -213,10 +213,10 @@ impl Fleet {
     }
 
     /// A call of a client that states how long its last success took.
-    pub(crate) fn report_timed(&mut self, client: u128, outcome: Outcome, ms: u64) {
+    pub(crate) fn report_timed(&mut self, client: u128, outcome: Outcome, success_us: u64) {
         let details = ReportDetails {
             load: Some(brama_core::report::Load {
-                success_us: 1000 * ms,
+                success_us,
                 ..Default::default()
             }),
             ..Default::default()
