@@ -24,8 +24,9 @@ use crate::rules::{Lasts, OptionName, Options, Rules};
 
 mod candidates;
 
-/// With more possible policies than this, the check gives no result.
-const MAX_COMBINATIONS: usize = 256;
+/// With more possible policies than this, the check gives no result. An opening depends on seven
+/// options, and concurrent configurations can leave three values for each: 3^7 = 2187.
+const MAX_COMBINATIONS: usize = 4096;
 
 /// A circuit, or the global options (`None`).
 type Target = Option<CircuitIndex>;
@@ -144,8 +145,11 @@ impl Policies {
                     all.push(rules);
                 }
             }
+            if all.len() > MAX_COMBINATIONS {
+                return None;
+            }
         }
-        (all.len() <= MAX_COMBINATIONS).then_some(all)
+        Some(all)
     }
 
     /// The options that the circuit has from profiles at this revision.

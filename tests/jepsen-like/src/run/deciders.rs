@@ -37,7 +37,7 @@ pub(super) struct Reported {
 /// Reports until `stop`, with one batch in flight.
 ///
 /// # Errors
-/// If a batch is not acknowledged for longer than any fault lasts.
+/// If the last batch is not acknowledged soon after `stop`.
 pub(super) async fn run(nodes: Nodes, seed: u64, stop: CancellationToken) -> anyhow::Result<Reported> {
     let mut rng = StdRng::seed_from_u64(seed ^ 0xdec1de);
     let ids: [[u8; 16]; CLIENTS] = rng.random();
@@ -57,7 +57,7 @@ pub(super) async fn run(nodes: Nodes, seed: u64, stop: CancellationToken) -> any
                     sequence,
                 };
                 let request = request(client, session, &vec![outcome.into(); calls]);
-                send(&nodes, &request, &mut rng).await?;
+                send(&nodes, &request, &mut rng, &stop).await?;
                 *total += calls as u64;
                 let pause = sleep(Duration::from_millis(rng.random_range(5..30)));
                 if stop.run_until_cancelled(pause).await.is_none() {
@@ -110,10 +110,19 @@ fn request(client: usize, session: v1::Session, outcomes: &[i32]) -> v1::SyncReq
     }
 }
 
-/// Repeats a batch on random nodes until one answers.
-async fn send(nodes: &Nodes, request: &v1::SyncRequest, rng: &mut StdRng) -> anyhow::Result<()> {
-    let deadline = Instant::now() + RETRY_TIMEOUT;
+/// Repeats a batch on random nodes until one answers. Its time begins only at `stop`, because
+/// faults in a row can leave the cluster without a majority for any time.
+async fn send(
+    nodes: &Nodes,
+    request: &v1::SyncRequest,
+    rng: &mut StdRng,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
+    let mut deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
+        if !stop.is_cancelled() {
+            deadline = Instant::now() + RETRY_TIMEOUT;
+        }
         let node = nodes.channels()[rng.random_range(0..nodes.len())].clone();
         match answer(
             ATTEMPT,

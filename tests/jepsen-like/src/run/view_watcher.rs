@@ -46,7 +46,7 @@ async fn follow(node: &Channel, circuits: &Circuits, views: &mut Vec<HeldView>) 
     let mut newest: Vec<_> = (views.len()..).take(circuits.len()).collect();
     views.extend((0..circuits.len()).map(|circuit| HeldView {
         circuit,
-        revisions: 0..=0,
+        revisions: vec![0],
         shown: None,
     }));
     while let Some(message) = timeout(SILENCE, stream.message()).await?? {
@@ -59,7 +59,7 @@ async fn follow(node: &Channel, circuits: &Circuits, views: &mut Vec<HeldView>) 
             newest[circuit] = views.len();
             views.push(HeldView {
                 circuit,
-                revisions: view.revision..=view.revision,
+                revisions: vec![view.revision],
                 shown: (view.admit() != v1::Admit::Missing)
                     .then(|| (view.admit(), view.state(), view.generation)),
             });
@@ -67,7 +67,9 @@ async fn follow(node: &Channel, circuits: &Circuits, views: &mut Vec<HeldView>) 
         if let Some(header) = message.header.filter(|_| message.has_quorum && !message.more) {
             for position in &newest {
                 let revisions = &mut views[*position].revisions;
-                *revisions = *revisions.start()..=header.revision.max(*revisions.end());
+                if revisions.last() < Some(&header.revision) {
+                    revisions.push(header.revision);
+                }
             }
         }
     }

@@ -68,6 +68,9 @@ pub(super) async fn run(
     let room = i64::try_from(subscribers + SLOW_READERS + 10)?;
     let setup = Setup::default()
         .set("limits", "max_subscribers", room)
+        // The history of thousands of new circuits needs more memory than slow readers may take.
+        // `scripts/bench size memory` limits that.
+        .set("history", "keep", "off")
         // As in production. Other scenarios use a shorter one with far fewer subscribers.
         .set("events", "progress_interval", "3s");
     let cluster = setup.stable_leader().start_nodes().await?;
