@@ -102,13 +102,18 @@ impl Judge<'_> {
         ranked.sort_by_key(|(rank, ..)| *rank);
         let of_period = (self.circuit.period_ms).map_or(0, |ms| ms.min(expiry_ms.saturating_sub(ms)));
         let longest_ms = of_period.max((tuning.head_start * expiry_ms as f64) as u64);
+        let assumed_rate = self.table.sample_rate();
         let (mut order, mut rate, mut delay_ms) = (ProbeOrder::default(), 0.0, 0);
         for group in ranked.chunk_by(|a, b| a.0 == b.0) {
             order
                 .delays_ms
                 .extend(group.iter().map(|(_, id, _)| (*id, delay_ms)));
             for (.., client) in group.iter().filter(|(.., client)| self.asks_for_permits(client)) {
-                rate += client.rate();
+                rate += if client.rate() > 0.0 {
+                    client.rate()
+                } else {
+                    assumed_rate
+                };
                 // Even a client whose rate is not known yet makes the probes of worse ones spare.
                 delay_ms = delay_ms.max(1);
             }
@@ -134,7 +139,7 @@ impl Judge<'_> {
         (
             self.is_suspended(id),
             client.met_rule().is_some(),
-            client.successes == 0,
+            !self.table.has_succeeded(id, client),
             failures,
         )
     }

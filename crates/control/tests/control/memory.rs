@@ -63,8 +63,9 @@ fn rows_are_bounded_and_end_with_their_sessions() {
     assert_eq!(fleet.controller.bytes(), 0);
 }
 
-/// The suspended clients and the open periods of a fleet whose clients report in turn.
-fn decisions_for(clients: u128) -> (Vec<u128>, Vec<u64>) {
+/// For a fleet whose clients report in turn: the suspended clients, the open periods, and how many
+/// clients may probe at once after the first probe has failed.
+fn decisions_for(clients: u128) -> (Vec<u128>, Vec<u64>, usize) {
     let mut fleet = Fleet::new(clients, Policy::new());
     // Each client calls once in a second. Three are sick, and call in each tenth of it.
     let sick = [7, clients / 2, clients - 3];
@@ -109,7 +110,13 @@ fn decisions_for(clients: u128) -> (Vec<u128>, Vec<u64>) {
         fleet.pass(100);
         fleet.call(clients * 4 / 5 + call, false);
     }
-    (suspended, fleet.periods())
+    let mut orders = fleet.actions.iter().filter_map(|action| match action {
+        Action::OrderProbes(order) => Some(order),
+        _ => None,
+    });
+    let delays_ms = orders.nth(1).unwrap().delays_ms.values();
+    let first = delays_ms.filter(|delay_ms| **delay_ms == 0).count();
+    (suspended, fleet.periods(), first)
 }
 
 #[test]
@@ -117,6 +124,10 @@ fn a_fleet_with_more_clients_than_rows_gets_the_decisions_of_a_small_one() {
     let expected = decisions_for(1000);
     assert_eq!(expected.0, [0, 1, 2, 11, 12, 13, 14, 15, 16]);
     assert_eq!(expected.1[..4], [1000, 1250, 1562, 1952]);
+    assert_eq!(
+        expected.2, 6,
+        "each client that has failed once may have a stale connection"
+    );
     assert_eq!(decisions_for(size(10_000, 100_000)), expected);
 }
 
