@@ -19,7 +19,8 @@ class Operator:
     def __init__(self, owner: ExitStack, site: Site, choices: random.Random, newest: str) -> None:
         """`newest` is the program that the next upgrade or disaster installs."""
         self._site, self._choices, self._newest = site, choices, newest
-        self._backups: list[Path] = []
+        # Each backup with the ids of its members.
+        self._backups: dict[Path, set[int]] = {}
         self._start_all()
         self.promises = Promises(owner, site, choices)
         self.back_up()
@@ -43,7 +44,7 @@ class Operator:
         if site.program == self._newest:
             # An easy mistake, which would begin a second cluster.
             site.insist("list")
-            refused = site.attempt("restore", self._backups[-1], "--config", node.config)
+            refused = site.attempt("restore", list(self._backups)[-1], "--config", node.config)
             assert refused.returncode != 0, "a restore has succeeded while a majority serves"
             assert "majority" in refused.stderr, refused.stderr
         self._remove(node)
@@ -64,7 +65,7 @@ class Operator:
     def back_up(self) -> None:
         path = self._site.backups / f"manual-{len(self._backups)}.backup"
         self._site.insist("backup", path, *self._choices.choice([[], ["--history"]]))
-        self._backups.append(path)
+        self._backups[path] = {node.id for node in self._site.nodes}
 
     def lose_all_disks_but_one_and_recover(self) -> None:
         site = self._site
@@ -78,11 +79,13 @@ class Operator:
 
     def lose_a_majority_and_restore(self) -> None:
         site = self._site
+        if not self._usable_backups():
+            self.back_up()
         site.lose_disks(self._choices.sample(site.nodes, len(site.nodes) // 2 + 1))
         for node in site.nodes:
             site.stop(node)
         site.lose_disks(site.nodes)  # The others are moved away.
-        backup, node = self._choices.choice(self._backups), self._choices.choice(site.nodes)
+        backup, node = self._choices.choice(self._usable_backups()), self._choices.choice(site.nodes)
         self._begin_again(node, "restored", "restore", backup)
 
     def lose_all_disks_and_restore_from_the_folder(self) -> None:
@@ -111,6 +114,11 @@ class Operator:
         lose_a_majority_and_restore,
         lose_all_disks_and_restore_from_the_folder,
     )
+
+    def _usable_backups(self) -> list[Path]:
+        """Those with a member that still exists. Any other needs a new `cluster.members`."""
+        ids = {node.id for node in self._site.nodes}
+        return [path for path, members in self._backups.items() if members & ids]
 
     def _begin_again(self, first: Node, verb: str, *command: object) -> None:
         site = self._site
