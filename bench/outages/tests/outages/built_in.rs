@@ -121,8 +121,14 @@ fn no_scenario_is_worse_than_without_the_rules_for_fleets() {
         ..Parameters::default()
     };
     for scenario in Scenario::all(&parameters) {
+        // With few calls, the time of one probe changes the result of a run by over 8 points.
+        let seeds = if scenario.name == "quiet" {
+            size(5, 30)
+        } else {
+            crate::seeds()
+        };
         let [before, now] = [FeatureLevel::SEVENTH, FeatureLevel::NEWEST]
-            .map(|level| compare_at(level, crate::seeds(), &scenario).brama);
+            .map(|level| compare_at(level, seeds, &scenario).brama);
         // Where the circuit opens by chance, single runs differ by that much.
         assert!(
             now.good >= before.good - 8.0,
