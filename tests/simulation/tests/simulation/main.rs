@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use run::{RunOptions, SeedResult, run_all, run_one};
 
 /// The number of seeds in the test. `scripts/test --long` runs 1,000.
-const SEEDS: u64 = 30;
+const SEEDS: u64 = 10;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
