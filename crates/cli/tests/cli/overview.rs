@@ -15,23 +15,23 @@ fn cells<'a>(shown: &'a str, name: &str) -> Option<Vec<&'a str>> {
 #[test]
 fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
     let cluster = DevCluster::start(&["--demo"]);
+    // A circuit can have its condition before it has a rate, so the wait covers both.
     let shown = eventually(|| {
         let shown = cluster.run(&["top"]).expect(0).out;
-        let parts = [" failing\n", "503", "no route to host"];
-        parts.iter().all(|part| shown.contains(part)).then_some(shown)
+        println!("{shown}");
+        let is = |name, condition| cells(&shown, name).is_some_and(|cells| cells[1] == condition);
+        let has_calls = |name| {
+            let rate = cells(&shown, name).and_then(|cells| cells[3].parse::<f64>().ok());
+            rate.is_some_and(|rate| rate > 0.0)
+        };
+        let is_complete = is("shop / payment_api", "down")
+            && is("shop / search", "failing")
+            && has_calls("shop / search")
+            && has_calls("shop / postgres");
+        is_complete.then_some(shown)
     });
     let search = cells(&shown, "shop / search").expect("a line");
-    assert_eq!(
-        [search[1], search[5]],
-        ["failing", "503 Service Unavailable"],
-        "{shown}"
-    );
-    assert!(search[3].parse::<f64>().expect("a rate") > 0.0, "{shown}");
-
-    let shown = eventually(|| {
-        let shown = cluster.run(&["top"]).expect(0).out;
-        (shown.contains("1 circuit down") && shown.contains("postgres")).then_some(shown)
-    });
+    assert_eq!(search[5], "503 Service Unavailable", "{shown}");
     let position = |name| shown.find(name).expect("a line");
     assert!(
         ["payment_api", "search", "postgres"].map(position).is_sorted(),
@@ -50,6 +50,8 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
             shown.contains(part).then_some(())
         });
     };
+    shows("top", "1 circuit down");
+    shows("top", "no route to host");
     shows("top", "suspended: checkout-3, storefront-3");
     // On a busy machine, the demo makes too few calls to overload this dependency.
     if size(false, true) {
