@@ -82,7 +82,8 @@ impl Table {
         self.proven.bytes() > 0
     }
 
-    /// Whether this client has had a success, even if it has lost its row since then.
+    /// Whether this client has had a success. The Bloom filter remembers a proven client after its
+    /// row is removed.
     pub(crate) fn has_succeeded(&self, id: u128, client: &Client) -> bool {
         client.successes > 0 || self.proven.contains(id)
     }
@@ -90,9 +91,12 @@ impl Table {
     /// The rate to assume for a client that has lost its row: the median of the known rates, which
     /// a few busy clients do not change. It is 0 if the table is no sample. O(n).
     pub(crate) fn sample_rate(&self) -> f64 {
+        if !self.is_sample() {
+            return 0.0;
+        }
         let rates = self.clients.values().map(|client| client.rate());
         let mut known: Vec<_> = rates.filter(|rate| *rate > 0.0).collect();
-        if known.is_empty() || !self.is_sample() {
+        if known.is_empty() {
             return 0.0;
         }
         let middle = known.len() / 2;
