@@ -34,6 +34,7 @@ use crate::policy::{GlobalOptions, Policy};
 use crate::tables::bulk_queue::BulkQueue;
 use crate::tables::circuit_table::Circuits;
 use crate::tables::cluster_state::{ClusterState, Sweeps};
+use crate::tables::name_index::NameIndex;
 use crate::tables::policy_interner::PolicyInterner;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session::Session;
@@ -256,6 +257,7 @@ impl Frozen {
         }
         let mut circuits = Circuits::restore(head.next_circuit, head.generation_floor);
         let mut policies = PolicyInterner::default();
+        let mut index = NameIndex::default();
         let mut last_mode = None;
         for _ in 0..head.circuits {
             let (id, mut circuit): (CircuitId, Circuit) = read_record(&mut input, level)?;
@@ -263,6 +265,7 @@ impl Frozen {
                 .overrides()
                 .and_then(|overrides| policies.intern(overrides));
             circuit.share_mode(&mut last_mode);
+            index.insert(&circuit.name, id);
             if !circuits.restore_circuit(id, circuit) {
                 return Err(SnapshotError::Damaged("a circuit is not unique".into()));
             }
@@ -280,7 +283,7 @@ impl Frozen {
         for (count, events) in [(head.older_changes.0, &mut older), (head.events, &mut events)] {
             for _ in 0..count {
                 let mut event = read_record::<Event>(&mut input, level)?;
-                circuits.share_texts(&mut event);
+                circuits.share_texts(&index, &mut event);
                 events.push(event);
             }
         }

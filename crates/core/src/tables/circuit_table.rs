@@ -112,15 +112,14 @@ impl Circuits {
 
     /// Lets an event from a snapshot share the name and the metadata of its circuit, as events do
     /// that were applied. So a restored state takes no more memory than the original.
-    pub(crate) fn share_texts(&self, event: &mut Event) {
-        let name = event.name.as_ref();
-        let Some((name, id)) = name.and_then(|name| self.by_name.get_key_value(name)) else {
+    /// `index` has the names of these circuits.
+    pub(crate) fn share_texts(&self, index: &NameIndex, event: &mut Event) {
+        let id = event.name.as_ref().and_then(|name| index.get(name, &self.by_id));
+        let Some(circuit) = id.and_then(|id| self.get(id)) else {
             return;
         };
-        event.name = Some(name.clone());
-        if let Some(circuit) = self.by_id.get(id)
-            && circuit.metadata == event.metadata
-        {
+        event.name = Some(circuit.name.clone());
+        if circuit.metadata == event.metadata {
             event.metadata = circuit.metadata.clone();
         }
     }

@@ -99,7 +99,8 @@ impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for Metadata {
             .iter()
             .map(|(key, value)| (key.as_ref(), value.as_ref()))
             .collect();
-        let mut text = String::new();
+        let size = |(key, value): (&&str, &&str)| stored_bytes(key) + stored_bytes(value);
+        let mut text = String::with_capacity(sorted.iter().map(size).sum());
         for (key, value) in sorted {
             put(&mut text, key);
             put(&mut text, value);
@@ -157,6 +158,12 @@ impl<'de> Deserialize<'de> for Metadata {
     }
 }
 
+/// The number of bytes that [`put`] appends.
+fn stored_bytes(part: &str) -> usize {
+    let digits = part.len().checked_ilog10().unwrap_or(0) as usize + 1;
+    digits + 1 + part.len()
+}
+
 /// Appends a key or a value.
 fn put(text: &mut String, part: &str) {
     text.push_str(&part.len().to_string());
@@ -166,10 +173,17 @@ fn put(text: &mut String, part: &str) {
 
 /// Removes the first key or value from the text and returns it. `None` at the end.
 fn take<'a>(text: &mut &'a str) -> Option<&'a str> {
-    let (length, rest) = text.split_once(':')?;
-    let (part, rest) = rest.split_at_checked(length.parse().ok()?)?;
-    *text = rest;
-    Some(part)
+    // A length has few digits, so this loop is faster than `split_once` and `parse`.
+    let mut length = 0;
+    for (position, byte) in text.bytes().enumerate() {
+        if byte == b':' {
+            let (part, rest) = text.get(position + 1..)?.split_at_checked(length)?;
+            *text = rest;
+            return Some(part);
+        }
+        length = 10 * length + usize::from(byte - b'0');
+    }
+    None
 }
 
 #[cfg(test)]
@@ -211,6 +225,16 @@ mod tests {
             let mut expected = map;
             expected.extend(over);
             prop_assert_eq!(overlaid, expected.into_iter().collect::<Metadata>());
+        }
+    }
+
+    #[test]
+    fn parts_of_any_length_can_look_like_lengths() {
+        for length in [0, 1, 9, 10, 99, 100, 1234] {
+            let part: String = "1:".chars().cycle().take(length).collect();
+            let metadata = Metadata::from([(&part, &part)]);
+            assert!(metadata.iter().eq([(&*part, &*part)]), "{metadata:?}");
+            assert_eq!(metadata.bytes(), 2 * stored_bytes(&part));
         }
     }
 
