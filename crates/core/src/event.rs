@@ -292,8 +292,8 @@ impl Event {
         matches!((self.previous_state, self.new_state), (Some(before), Some(after)) if before != after)
     }
 
-    /// The condition of the circuit after an event with which its fleet begins or ends to reject
-    /// calls, or with which a mode begins or ends. `None`: it is another event.
+    /// The condition of the circuit after an event with which its fleet starts or stops
+    /// rejecting calls, or with which a mode begins or ends. `None`: it is another event.
     ///
     /// Events do not follow the recent calls or a ramp, so the end is always
     /// [`Condition::Healthy`]. The events between open and half-open have no condition.

@@ -215,16 +215,12 @@ impl Policy {
     /// The options of the first release that are set, in the order of [`PolicyOption`]. See also
     /// [`Policy::added_options`].
     pub fn options(&self) -> Vec<PolicyOption> {
-        let set = OptionSet::of(self);
-        let options = PolicyOption::ALL.into_iter().take(FIRST_OPTIONS);
-        options.filter(|option| set.contains(*option as usize)).collect()
+        OptionSet::of(self).options()
     }
 
     /// The other options that are set, in the order of [`AddedOption`].
     pub fn added_options(&self) -> Vec<AddedOption> {
-        let set = OptionSet::of(self);
-        let options = AddedOption::ALL.into_iter();
-        options.filter(|option| set.contains(option.row())).collect()
+        OptionSet::of(self).added_options()
     }
 
     /// The options that are set, each with the lowest feature level that has its value.

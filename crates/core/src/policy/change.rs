@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{GlobalOptions, Policy};
+use super::table::FIRST_OPTIONS;
+use super::{AddedOption, GlobalOptions, Policy, PolicyOption};
 
 /// The options that a command has changed. An option that only one side has is inherited on the
 /// other.
@@ -68,6 +69,18 @@ impl OptionSet {
 
     pub(crate) fn contains(self, row: usize) -> bool {
         self.0 >> row & 1 == 1
+    }
+
+    /// Those of the options that are a [`PolicyOption`], in its order.
+    pub(crate) fn options(self) -> Vec<PolicyOption> {
+        let options = PolicyOption::ALL.into_iter().take(FIRST_OPTIONS);
+        options.filter(|option| self.contains(*option as usize)).collect()
+    }
+
+    /// Those of the options that are an [`AddedOption`], in its order.
+    pub(crate) fn added_options(self) -> Vec<AddedOption> {
+        let options = AddedOption::ALL.into_iter();
+        options.filter(|option| self.contains(option.row())).collect()
     }
 
     pub(crate) fn is_empty(self) -> bool {

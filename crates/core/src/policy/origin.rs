@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::change::OptionSet;
 use super::{AddedOption, EffectivePolicy, Policy, PolicyOption};
 use crate::types::ids::Name;
 
@@ -60,19 +61,16 @@ pub(crate) fn inherited_options<'a>(
     own: &Policy,
     layers: impl IntoIterator<Item = (Origin, &'a Policy)>,
 ) -> Vec<InheritedOptions> {
-    let (mut known, mut known_added) = (own.options(), own.added_options());
+    let mut known = OptionSet::of(own);
     let mut found = Vec::new();
     for (origin, policy) in layers {
-        let (mut options, mut added) = (policy.options(), policy.added_options());
-        options.retain(|option| !known.contains(option));
-        added.retain(|option| !known_added.contains(option));
-        known.extend(&options);
-        known_added.extend(&added);
-        if !options.is_empty() || !added.is_empty() {
+        let inherited = OptionSet::of(policy).without(known);
+        known = known.union(inherited);
+        if !inherited.is_empty() {
             found.push(InheritedOptions {
                 origin,
-                options,
-                added,
+                options: inherited.options(),
+                added: inherited.added_options(),
             });
         }
     }
