@@ -41,10 +41,11 @@ const LOST_ANSWERS: Trial = trial(&[
     "--seed",
     "1",
 ]);
-/// Slow disks leave more acknowledged data unwritten.
+/// Slow disks leave more acknowledged data unwritten. A write must take longer than a response
+/// needs to reach its client, also on a busy machine.
 const KILL_ALL_SLOW: Trial = Trial {
     scenario: KILL_ALL.scenario,
-    failpoints: "write.before=1+->sleep(30)",
+    failpoints: "write.before=1+->sleep(150)",
 };
 
 const fn mutant(name: &'static str, trial: Trial, breaks: &'static [&'static str]) -> Mutant {
