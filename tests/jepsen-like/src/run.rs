@@ -252,11 +252,18 @@ impl Run {
         };
         let mut breaks = JoinSet::new();
         breaks.spawn(nemesis.run(breaking.clone()));
+        let chosen = ChosenFaults {
+            families: &self.resources.families,
+            nodes: self.cluster.nodes().len(),
+            run: Duration::from_secs(options.seconds),
+        };
         let is_over = async {
-            tokio::time::sleep(Duration::from_secs(options.seconds)).await;
-            // A slow machine needs longer. If none has an effect, `coverage` reports that.
-            let has_effect = async || faults.records().iter().any(|fault| fault.proof.is_some());
-            let _ = wait("a fault has an effect", has_effect).await;
+            tokio::time::sleep(chosen.run).await;
+            // A slow machine needs longer. If faults are still missing then, `coverage` says so.
+            let deadline = Instant::now() + chosen.max_extension();
+            while !chosen.are_covered_by(&faults.records()) && Instant::now() < deadline {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
         };
         tokio::select! {
             () = is_over => {}
@@ -342,14 +349,7 @@ impl Run {
         self.write(&evidence)?;
         findings.merge(figures::figures(&evidence));
         findings.merge(self.resources.judge());
-        findings.merge(coverage::check(
-            &evidence,
-            &ChosenFaults {
-                families: &self.resources.families,
-                nodes: self.cluster.nodes().len(),
-                run: Duration::from_secs(options.seconds),
-            },
-        ));
+        findings.merge(coverage::check(&evidence, &chosen));
         findings.merge(availability::judge(&evidence));
         findings.figure(
             "time from a start to the first answer",

@@ -21,8 +21,10 @@ const RULES: [RuleKind; 6] = [
     RuleKind::FailureRate,
     RuleKind::SlowCallRate,
 ];
-/// A run of at least this length has time for every fault, and for every rule.
+/// A run of at least this length must have every fault, and every rule.
 const EVERY_FAULT: Duration = Duration::from_secs(480);
+/// How much longer a shorter run may take until one fault has had an effect.
+const FIRST_FAULT: Duration = Duration::from_secs(60);
 /// A run of at least this length has time for a fault that lasts longer than `LASTS`, the longest
 /// gap between writes.
 const LASTING: Duration = Duration::from_secs(60);
@@ -35,6 +37,32 @@ pub(super) struct ChosenFaults<'a> {
     pub(super) run: Duration,
 }
 
+impl ChosenFaults<'_> {
+    /// Whether these faults are enough for a run of this length.
+    pub(super) fn are_covered_by(&self, faults: &[FaultRecord]) -> bool {
+        proven(faults).next().is_some() && (self.run < EVERY_FAULT || self.missing(faults).is_empty())
+    }
+
+    /// How long the run may continue after its time until its faults are enough.
+    pub(super) fn max_extension(&self) -> Duration {
+        if self.run < EVERY_FAULT {
+            FIRST_FAULT
+        } else {
+            EVERY_FAULT
+        }
+    }
+
+    /// The chosen faults that have had no visible effect.
+    fn missing(&self, faults: &[FaultRecord]) -> Vec<Fault> {
+        let seen: BTreeSet<Fault> = proven(faults).map(|fault| fault.fault).collect();
+        let chosen = self
+            .families
+            .iter()
+            .flat_map(|family| Fault::of(*family, self.nodes));
+        chosen.filter(|fault| !seen.contains(fault)).collect()
+    }
+}
+
 /// Reports faults that did not happen.
 pub(super) fn check(evidence: &Evidence, chosen: &ChosenFaults<'_>) -> Findings {
     let mut findings = Findings::default();
@@ -43,16 +71,10 @@ pub(super) fn check(evidence: &Evidence, chosen: &ChosenFaults<'_>) -> Findings 
     for family in chosen.families {
         check_family(*family, evidence, &mut findings);
     }
-    let seen: BTreeSet<Fault> = proven(&evidence.faults).map(|fault| fault.fault).collect();
-    if seen.is_empty() {
+    if proven(&evidence.faults).next().is_none() {
         findings.inconclusive("no fault had a visible effect");
     }
-    let missing: Vec<Fault> = chosen
-        .families
-        .iter()
-        .flat_map(|family| Fault::of(*family, chosen.nodes))
-        .filter(|fault| !seen.contains(fault))
-        .collect();
+    let missing = chosen.missing(&evidence.faults);
     if !missing.is_empty() {
         findings.figure("faults that never happened", format!("{missing:?}"));
     }
@@ -214,6 +236,23 @@ mod tests {
             Verdict::Unknown
         );
         assert_eq!(verdict(Vec::new(), Some((12, 13))), Verdict::Unknown);
+    }
+
+    #[test]
+    fn a_short_run_needs_one_fault_with_an_effect_and_a_long_run_needs_all() {
+        let chosen = |run| ChosenFaults {
+            families: &[Family::Kill],
+            nodes: 3,
+            run,
+        };
+        let (short, long) = (chosen(LASTING), chosen(EVERY_FAULT));
+        let all = Fault::of(Family::Kill, 3).into_iter();
+        let mut all: Vec<_> = all.map(|each| fault(each, Some("reaped"))).collect();
+        assert!(long.are_covered_by(&all));
+        all[0].proof = None;
+        assert!(!long.are_covered_by(&all));
+        assert!(short.are_covered_by(&all));
+        assert!(!short.are_covered_by(&all[..1]));
     }
 
     #[test]
