@@ -1,8 +1,8 @@
 //! Notices when a report or a guarded call becomes more work, without timing anything.
 //!
 //! Each test runs itself again under Valgrind, which counts instructions: once with the repeated
-//! work and once without. The counts are those of the debug build, so they show added work, but not
-//! a lost optimization. `scripts/bench against` measures the effect on a release.
+//! work and once without. The counts are those of the debug build, which optimizes little. So they
+//! show added work, and `scripts/bench against` measures its effect on a release.
 
 use std::hint::black_box;
 
@@ -15,8 +15,8 @@ use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Machine};
 
 /// The recorded counts on x86-64. Lower them after an improvement. Raise them only with a reason:
 /// a feature that is worth its cost, or a new compiler.
-const OF_ENTRY: u64 = 3_350_000;
-const OF_CLOSED_CALL: u64 = 736;
+const OF_ENTRY: u64 = 1_013_000;
+const OF_CLOSED_CALL: u64 = 635;
 /// The allowed growth, in percent.
 const TOLERANCE: u64 = 10;
 /// Tells a test under Valgrind how often to repeat its work.
