@@ -49,14 +49,24 @@ pub enum ElectionTimeout {
 impl ElectionTimeout {
     /// The keys of the section `raft`, with their values.
     pub fn settings(self) -> &'static [(&'static str, &'static str)] {
+        // Default heartbeats would be more than a third of the work of an idle cluster.
+        const HEARTBEAT: (&str, &str) = ("heartbeat_interval", "300ms");
         match self {
-            Self::Long => &[("election_timeout_min", "45s"), ("election_timeout_max", "60s")],
-            Self::Short => &[("election_timeout_min", "1500ms"), ("election_timeout_max", "2s")],
+            Self::Long => &[
+                ("election_timeout_min", "45s"),
+                ("election_timeout_max", "60s"),
+                HEARTBEAT,
+            ],
+            Self::Short => &[
+                ("election_timeout_min", "1500ms"),
+                ("election_timeout_max", "2s"),
+                HEARTBEAT,
+            ],
             Self::Production => &[],
         }
     }
 
-    /// Sets these timeouts in a configuration.
+    /// Sets these keys in a configuration.
     pub fn apply(self, file: &mut Table) {
         for (key, value) in self.settings() {
             set(file, "raft", key, *value);
