@@ -25,5 +25,5 @@ if (!existsSync("node_modules/typescript")) {
 }
 rmSync("dist", { recursive: true, force: true });
 compile("--outDir", "dist/node", "--declaration");
-compile("--outDir", "dist/module", "--module", "es2022", "--moduleResolution", "bundler");
+compile("--outDir", "dist/module", "--module", "es2022", "--moduleResolution", "bundler", "--noCheck");
 writeFileSync("dist/module/package.json", '{ "type": "module", "sideEffects": false }\n');
