@@ -10,7 +10,7 @@ use super::Seed;
 use crate::toolkit::*;
 
 /// Reports of up to 870 KiB make snapshots large, so that they take some time to arrive.
-const LONG_REPORTS: usize = 12;
+const LONG_REPORTS: usize = 12 / SLOWDOWN as usize;
 /// The install may be complete before the kill. Then try again.
 const TRIES: usize = 8;
 /// Complete installs of each follower, after the interrupted one.

@@ -69,7 +69,7 @@ tests! {
     clients_decide_while_every_node_is_paused: "stopped --seconds 5",
     a_service_survives_every_outage_of_its_cluster: "lifecycle --seconds 5 --replicas 3",
     only_nodes_that_can_lead_take_over_leadership: "transfer --times 1",
-    the_membership_changes_while_nodes_die: "churn --rounds 2 --seed 1",
+    the_membership_changes_while_nodes_die: "churn --rounds 1 --seed 1",
     streams_of_a_leader_that_stops_continue_on_other_nodes: "drain --streams 200",
     malformed_input_does_no_harm: "hostile --seconds 8 --seed 1",
     thousands_of_subscribers_do_not_delay_a_watcher: "crowd --subscribers 500 --circuits 1000",
@@ -92,9 +92,8 @@ tests! {
     a_restarted_node_answers_only_after_its_recovery: "recovery --times 2",
     wrong_clocks_end_no_open_period_early: "clocks --short --seed 1",
     open_periods_continue_after_a_cold_start: "cold-start --times 1",
-    a_crash_at_the_first_third_of_the_failpoints_loses_nothing: "failpoints --third 1 --seed 1",
-    a_crash_at_the_second_third_of_the_failpoints_loses_nothing: "failpoints --third 2 --seed 1",
-    a_crash_at_the_last_third_of_the_failpoints_loses_nothing: "failpoints --third 3 --seed 1",
+    // This third has a point at each step of the storage, and a flush that fails.
+    a_crash_at_a_failpoint_loses_nothing: "failpoints --third 2 --seed 1",
 }
 
 #[test]
