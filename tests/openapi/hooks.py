@@ -42,6 +42,9 @@ def before_load_schema(
 def before_call(
     context: schemathesis.HookContext, case: schemathesis.Case, kwargs: dict[str, Any]
 ) -> None:
+    # Random bytes must be invalid, and the node takes white space for an empty body.
+    if isinstance(case.body, bytes) and not case.body.strip():
+        case.body += b"?"
     meta = case.meta
     if meta is None or meta.generation.mode is not GenerationMode.POSITIVE:
         return
