@@ -32,12 +32,13 @@ const STALE_READS: Trial = trial(&["stale-reads", "--times", "3"]);
 const RECOVERY: Trial = trial(&["recovery", "--times", "2"]);
 const REVOCATION: Trial = trial(&["revocation", "--times", "1"]);
 const HALF_ALIVE: Trial = trial(&["half-alive", "--short", "--case", "full-followers"]);
+/// Most requests are safe to repeat, so it takes many crashes to lose the answer of another one.
 const LOST_ANSWERS: Trial = trial(&[
     "failpoints",
     "--point",
     "forwarded.after",
     "--times",
-    "8",
+    "24",
     "--seed",
     "1",
 ]);
