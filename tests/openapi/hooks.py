@@ -53,6 +53,10 @@ def before_call(
     query.pop("page_token", None)
     if str(query.get("consistency", "")).startswith("at_least"):
         del query["consistency"]
+    # The limit of a key is in bytes, but a schema counts characters.
+    for name in list(query):
+        if len(name.partition("[")[2].removesuffix("]").encode()) > 64:
+            del query[name]
     if isinstance(body, dict):
         body.pop("page_token", None)
         body.pop("consistency", None)
