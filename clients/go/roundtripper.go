@@ -3,6 +3,7 @@ package brama
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"strconv"
@@ -65,7 +66,7 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	sent, isOwnFault := t.prepare(call.ctx, request)
 	response, err := t.base().RoundTrip(sent)
 	if err != nil {
-		if isOwnFault(call.sawSuccess()) {
+		if isOwnFault(err, call.sawSuccess()) {
 			call.Ignore()
 		}
 		call.Done(err)
@@ -79,24 +80,28 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 }
 
 // prepare copies the request. isOwnFault reports whether its error comes from this process.
-func (t *Transport) prepare(ctx context.Context, request *http.Request) (_ *http.Request, isOwnFault func(sawSuccess bool) bool) {
-	var uploadFailed, queued atomic.Bool
-	if base, ok := t.base().(*http.Transport); ok && base.MaxConnsPerHost > 0 {
-		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			GetConn:      func(string) { queued.Store(true) },
-			DNSStart:     func(httptrace.DNSStartInfo) { queued.Store(false) },
-			ConnectStart: func(string, string) { queued.Store(false) },
-			GotConn:      func(httptrace.GotConnInfo) { queued.Store(false) },
-		})
+func (t *Transport) prepare(ctx context.Context, request *http.Request) (_ *http.Request, isOwnFault func(err error, sawSuccess bool) bool) {
+	var uploadFailed, invalid, queued atomic.Bool
+	trace := &httptrace.ClientTrace{
+		WroteRequest: func(wrote httptrace.WroteRequestInfo) { invalid.Store(inspect(wrote.Err).mistake) },
 	}
-	sent := request.WithContext(ctx)
+	if base, ok := t.base().(*http.Transport); ok && base.MaxConnsPerHost > 0 {
+		trace.GetConn = func(string) { queued.Store(true) }
+		trace.DNSStart = func(httptrace.DNSStartInfo) { queued.Store(false) }
+		trace.ConnectStart = func(string, string) { queued.Store(false) }
+		trace.GotConn = func(httptrace.GotConnInfo) { queued.Store(false) }
+	}
+	sent := request.WithContext(httptrace.WithClientTrace(ctx, trace))
 	if canFail(sent) {
 		watchUpload(sent, &uploadFailed)
 	}
-	return sent, func(sawSuccess bool) bool {
+	return sent, func(err error, sawSuccess bool) bool {
+		// net/http finds some mistakes while it writes, and closes the connection. It then returns
+		// the error of its writer or that of its reader, whichever it sees first.
+		hidesMistake := invalid.Load() && errors.Is(err, net.ErrClosed)
 		deadline, hasDeadline := ctx.Deadline()
 		hasEnded := ctx.Err() != nil || (hasDeadline && time.Until(deadline) <= 0)
-		return uploadFailed.Load() || (queued.Load() && hasEnded && sawSuccess)
+		return uploadFailed.Load() || hidesMistake || (queued.Load() && hasEnded && sawSuccess)
 	}
 }
 

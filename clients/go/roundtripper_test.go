@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httptrace"
@@ -73,6 +74,29 @@ func TestTheTimeoutOfAnHTTPClientIsAFailure(t *testing.T) {
 	equal(t, circuit.State(), StateOpen)
 }
 
+// closedFirst forces a race of net/http: a failed write closes the connection, and the caller gets
+// the error of the goroutine that reads from it.
+type closedFirst struct{}
+
+func (closedFirst) RoundTrip(request *http.Request) (*http.Response, error) {
+	isConnected := false
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected = true }}
+	response, err := http.DefaultTransport.RoundTrip(request.WithContext(httptrace.WithClientTrace(request.Context(), trace)))
+	if err != nil && isConnected {
+		err = &net.OpError{Op: "read", Net: "tcp", Err: net.ErrClosed}
+	}
+	return response, err
+}
+
+func TestAClosedConnectionOfAValidRequestIsAFailure(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer server.Close()
+	circuit := standalone(t, Settings{})
+	_, err := (&http.Client{Transport: &Transport{Circuit: circuit, Base: closedFirst{}}}).Get(server.URL)
+	matches(t, err, net.ErrClosed)
+	equal(t, status(t, circuit).Totals, Totals{Failures: 1})
+}
+
 func TestMistakesOfTheCallerAreIgnored(t *testing.T) {
 	url, circuit := dependency(t, func() {}), standalone(t, Settings{})
 	mistakes := []func(*http.Request){
@@ -92,16 +116,27 @@ func TestMistakesOfTheCallerAreIgnored(t *testing.T) {
 		mistake(request)
 		return request
 	}
-	for index, mistake := range append(mistakes, func(r *http.Request) { r.Body = io.NopCloser(iotest.ErrReader(errBoom)) }) {
-		_, err := (&Transport{Circuit: circuit}).RoundTrip(newRequest(mistake))
-		if found := status(t, circuit).Totals; found != (Totals{Ignored: uint64(index) + 1}) {
+	var calls uint64
+	isIgnored := func(_ *http.Response, err error) {
+		t.Helper()
+		calls++
+		if found := status(t, circuit).Totals; found != (Totals{Ignored: calls}) {
 			t.Fatal(found, err)
 		}
 	}
-	for _, mistake := range mistakes {
-		Execute(background, circuit, func(context.Context) (*http.Response, error) { return http.DefaultClient.Do(newRequest(mistake)) })
+	for _, mistake := range append(mistakes, func(r *http.Request) { r.Body = io.NopCloser(iotest.ErrReader(errBoom)) }) {
+		isIgnored((&Transport{Circuit: circuit}).RoundTrip(newRequest(mistake)))
+		isIgnored((&Transport{Circuit: circuit, Base: closedFirst{}}).RoundTrip(newRequest(mistake)))
 	}
-	equal(t, status(t, circuit).Totals, Totals{Ignored: uint64(2*len(mistakes) + 1)})
+	for _, mistake := range mistakes {
+		// Execute sees only the error, and that of the race in closedFirst proves no mistake.
+		var err error
+		eventually(t, "the error of the mistake", func() bool {
+			_, err = http.DefaultClient.Do(newRequest(mistake))
+			return !errors.Is(err, net.ErrClosed)
+		})
+		isIgnored(Execute(background, circuit, func(context.Context) (*http.Response, error) { return nil, err }))
+	}
 }
 
 func TestATimeoutInTheLocalPoolIsIgnoredOnlyBesideASuccess(t *testing.T) {
