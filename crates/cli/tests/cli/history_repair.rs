@@ -246,14 +246,24 @@ fn a_node_without_history_answers_from_others_and_says_why_it_has_none() {
     cluster.wait_for_log(2, "the disk is almost full: history is not recorded");
     assert!(!cluster.node(1).data_dir().join("history").exists());
     for endpoint in &endpoints {
-        let history = json(&["history", "a"], endpoint);
+        // History is as new as the state of the node. This read lets a follower catch up.
+        json(&["status", "a"], endpoint);
+        // The recorder has a low priority. While it is behind, the answer has a gap.
+        let history = eventually(|| {
+            let history = json(&["history", "a"], endpoint);
+            let is_complete = history["gaps"].as_array().expect("gaps").is_empty();
+            is_complete.then_some(history)
+        });
         let types = history["events"].as_array().expect("events").iter();
         let types: Vec<_> = types.map(|event| text(&event["type"])).collect();
         assert_eq!(types, ["registration", "circuit_opened"], "{endpoint}");
         assert_eq!(history["periods"][0]["failures"], 2, "{endpoint}");
     }
     json(&["reset", "a"], &endpoints[0]);
-    json(&["audit"], &endpoints[0]);
+    eventually(|| {
+        let audit = run(&endpoints[..1], &["audit", "--json"]).json_lines();
+        (audit.first()?["type"] == "circuit_reset").then_some(())
+    });
     // This node has the reset after this read.
     json(&["status", "a"], &endpoints[1]);
     assert_eq!(json(&["audit"], &endpoints[1])["type"], "circuit_reset");
