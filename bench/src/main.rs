@@ -48,6 +48,7 @@ use crate::system::{Kind, System};
 use crate::workload::Workload;
 
 /// The same allocator as in the `brama` binary.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
