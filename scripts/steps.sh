@@ -1,101 +1,197 @@
-# Runs the steps of scripts/test, and lists durations, failures and skips at the end. For `source`,
-# after scripts/common.sh and without `set -e`: a step runs although an earlier one failed.
+# Selects and runs the steps of scripts/test. For `source`, after scripts/common.sh and without
+# `set -e`: a step runs although an earlier one has failed.
 
-new_tmpdir
-export BRAMA_SKIPPED=$TMPDIR/skipped
-touch "$BRAMA_SKIPPED" "$TMPDIR"/{steps,failed}
+source scripts/results.sh
 
-clean_up() {
-  local code=$? job
-  for job in $(jobs -rp); do kill -- "-$job"; done
-  if [ "$code" = 1 ]; then echo "what the tests left is in $TMPDIR"; else rm -rf --one-file-system "$TMPDIR"; fi
-}
-trap clean_up EXIT
-trap 'exit 130' INT TERM
+steps=()
+declare -A step_lane step_command step_needs step_after step_ignores planned
 
-# `step NAME COMMAND..`: if it fails, the summary has the commands that COMMAND has written to the
-# file $BRAMA_FAILED, or else COMMAND itself.
+# `[OPTION=WORDS..] step LANE NAME COMMAND..`: declares a step. A lane runs its steps in this order.
+#
+#   needs    the builds that must pass first. They are declared earlier, and run only if needed
+#   after    steps of another lane that must end first, if they run at all
+#   ignores  paths that cannot change the result. Only a step with this option is ever reused
 step() {
-  local began=$SECONDS code result=ok used
-  local -x BRAMA_FAILED
-  used=$(mktemp) BRAMA_FAILED=$(mktemp)
-  printf '\n== %s\n' "$1"
-  (
-    trap 'count_processor_time; echo "$processor_seconds" > "$used"' EXIT
-    (set -e; "${@:2}")
-  )
-  code=$?
-  if [ "$code" != 0 ]; then
-    result=FAILED
-    [ -s "$BRAMA_FAILED" ] || command_line "${@:2}" > "$BRAMA_FAILED"
-    cat "$BRAMA_FAILED" >> "$TMPDIR/failed"
-  fi
-  printf '%-6s %5d s  processor %6s s  %s\n' "$result" $((SECONDS - began)) "$(< "$used")" "$1" >> "$TMPDIR/steps"
-  return "$code"
+  local word line=
+  for word in "${@:3}"; do
+    if [[ $word =~ ^[[:alnum:]_./=-]+$ ]]; then line+="$word "; else line+="${word@Q} "; fi
+  done
+  steps+=("$2")
+  step_lane[$2]=$1 step_command[$2]=${line% } step_needs[$2]=${needs:-} step_after[$2]=${after:-}
+  if [ -n "${ignores+set}" ]; then step_ignores[$2]=$ignores; fi
 }
 
-# Sets `processor_seconds`: the processor time of all children of this shell that have ended.
-count_processor_time() {
-  local file
-  file=$(mktemp)
-  times > "$file"
-  processor_seconds=$(LC_ALL=C awk -F '[ms ]' 'END { printf "%.1f", ($1 + $4) * 60 + $2 + $5 }' "$file")
-  rm "$file"
+# `begin LOG`: starts a run, which writes all output of its steps to that file.
+begin() {
+  log=$1
+  new_tmpdir
+  # Each step has the files NAME.output, .skipped, .repeat and .result here.
+  state=$TMPDIR/steps
+  mkdir -p "$state" "$(dirname "$log")"
+  : > "$log"
+  trap clean_up EXIT
+  trap 'exit 130' HUP INT TERM
+  note_inputs "$state"
+  say "all output goes to ${log#"$PWD"/}"
 }
 
-# `command_line COMMAND..`: prints it as a user can type it. It may be a function of common.sh.
-command_line() {
-  local line
-  printf -v line ' %q' "$@"
-  if [ "$(type -t "$1")" = function ]; then echo "bash -c '. scripts/common.sh;$line'"; else echo "${line# }"; fi
-}
-
-# `after NAME`: waits for the end of a step that runs in the background.
-after() {
-  until grep -q " s  $1\$" "$TMPDIR/steps"; do sleep 1; done
-}
-
-# `in_background COMMAND..`: await_background prints its output.
-in_background() {
-  set -m # its own process group, which ends with this script
-  "$@" < /dev/null &> "$(mktemp "$TMPDIR/background.XXXXXX")" &
-  set +m
-}
-
-# `with_low_priority COMMAND..`, for the background: it gets the processor time that others leave.
-with_low_priority() {
-  renice -n 19 -p "$BASHPID" > /dev/null
-  "$@"
-}
-
-# Waits for the steps in the background, and prints their output.
-await_background() {
-  local log
-  wait
-  for log in "$TMPDIR"/background.*; do
-    if [ -e "$log" ]; then cat "$log" && rm "$log"; fi
+# `plan reuse|fresh NAME..`: chooses these steps and their builds.
+plan() {
+  local name need passed_at
+  for name in "${@:2}"; do
+    if [ "$1" = reuse ] && passed_at=$(earlier_pass "$name"); then
+      report "$name" reused "passed with the same inputs at $passed_at"
+    else
+      for need in ${step_needs[$name]} "$name"; do planned[$need]=yes; done
+    fi
   done
 }
 
-only_expected_skips() {
-  echo "CI=true scripts/test ${size:-}" > "$BRAMA_FAILED"
-  ! grep -vE -f <(grep '^[^#]' .ci/expected-skips) "$BRAMA_SKIPPED"
+# `run_lanes LANE..`: runs their planned steps, with the lanes side by side. The lane `computing`
+# gets only the processor time that the others leave.
+run_lanes() {
+  local lane name pid lanes=()
+  set -m # each lane is a process group, which ends with this script
+  for lane in "$@"; do
+    [ -n "$(remaining "$lane")" ] || continue
+    (
+      [ "$lane" != computing ] || renice -n 19 -p "$BASHPID" > /dev/null
+      for name in $(remaining "$lane"); do run_step "$name"; done
+    ) < /dev/null &
+    lanes[$!]=$lane
+  done
+  set +m
+  while [ ${#lanes[@]} != 0 ]; do
+    [ ! -t 1 ] || show_progress
+    sleep 0.5
+    for pid in "${!lanes[@]}"; do
+      kill -0 "$pid" 2> /dev/null && continue
+      for name in $(remaining "${lanes[$pid]}"); do report "$name" FAILED "its lane was killed"; done
+      unset "lanes[$pid]"
+    done
+  done
+  wait
 }
 
-# Prints the summary, and ends the script: with 1 if a step failed.
+# `remaining LANE`: prints its planned steps that have no result.
+remaining() {
+  local name
+  for name in "${steps[@]}"; do
+    if [[ ${step_lane[$name]} == "$1" && -n ${planned[$name]:-} && ! -e $state/$name.result ]]; then echo "$name"; fi
+  done
+}
+
+# Prints the summary, and ends the script: with 1 if a step has failed.
 finish() {
-  await_background
-  sort -u -o "$BRAMA_SKIPPED" "$BRAMA_SKIPPED"
-  if [ -n "${CI:-}" ]; then step "no skips but .ci/expected-skips" only_expected_skips; fi
-  printf '\n== summary\n'
-  cat "$TMPDIR/steps"
-  sed 's/^/skipped: /; s/\t/: /' "$BRAMA_SKIPPED"
-  if [ -s "$TMPDIR/failed" ]; then
-    echo "these commands repeat the failures:"
-    sed 's/^/  /' "$TMPDIR/failed"
+  local skips repeats
+  skips=$(cat "$state"/*.skipped 2> /dev/null | sort -u)
+  if [ -n "$skips" ]; then
+    say "$(sed 's/^/skipped: /; s/\t/: /' <<< "$skips")"
+    if [ -n "${CI:-}" ] && grep -qvE -f <(grep '^[^#]' .ci/expected-skips) <<< "$skips"; then
+      report skips FAILED "CI accepts only the skips in .ci/expected-skips"
+    fi
   fi
-  local failed
-  failed=$(grep -c ^FAILED "$TMPDIR/steps")
-  echo "$failed failed steps, $(wc -l < "$BRAMA_SKIPPED") skipped tests, $((SECONDS / 60)) min $((SECONDS % 60)) s"
-  exit $((failed > 0))
+  repeats=$(sed 's/^/  /' "$state"/*.repeat 2> /dev/null)
+  [ -z "$repeats" ] || say "these commands repeat the failures:" "$repeats"
+  say "$((SECONDS / 60)) min $((SECONDS % 60)) s, $(count reused) results reused"
+  say "steps: $(count 'ok|reused') passed, $(count 'FAILED|blocked') failed, $(count skipped) skipped"
+  exit $(($(count 'FAILED|blocked') > 0))
+}
+
+# The command can write commands that repeat its failures to the file $BRAMA_FAILED.
+run_step() {
+  local name=$1 other is_whole=yes code result=ok times
+  local -x BRAMA_SKIPPED=$state/$name.skipped BRAMA_FAILED=$state/$name.repeat
+  for other in ${step_needs[$name]} ${step_after[$name]}; do
+    while [ -n "${planned[$other]:-}" ] && [ ! -s "$state/$other.result" ]; do sleep 1; exit_if_orphaned; done
+  done
+  for other in ${step_needs[$name]}; do
+    case $(< "$state/$other.result") in
+      ok) ;;
+      skipped) is_whole=no ;;
+      *) report "$name" blocked "it needs $other"; return ;;
+    esac
+  done
+
+  forget_pass "$name"
+  local TIMEFORMAT='%0R %0U %0S'
+  { time { (set -e; eval "${step_command[$name]}") &> "$state/$name.output"; }; } 2> "$state/$name.time"
+  code=$?
+  exit_if_orphaned
+  keep_output "$name"
+  if [ "$code" != 0 ]; then
+    result=FAILED
+    echo "scripts/test $name" >> "$BRAMA_FAILED"
+    clear_progress
+    echo "== $name"
+    grep -avE '^(test .* \.\.\. ok|ok  |\s*✔ |\s+(Compiling|Downloaded) )' "$state/$name.output" | tail -n 400
+  elif [ -s "$BRAMA_SKIPPED" ]; then
+    result=skipped
+  elif [ "$is_whole" = yes ]; then
+    record_pass "$name"
+  fi
+  times=$(awk 'END { printf "%4d s, processor %4d s", $1, $2 + $3 }' "$state/$name.time")
+  if [ "$result" = skipped ]; then times+=", without $(wc -l < "$BRAMA_SKIPPED") of its checks"; fi
+  report "$name" "$result" "$times"
+}
+
+# A script that gets SIGKILL cannot stop its lanes.
+exit_if_orphaned() {
+  kill -0 $$ 2> /dev/null || exit
+}
+
+# `report NAME RESULT TEXT`
+report() {
+  say "$(printf '%-8s%-22s%s' "$2" "$1" "$3")"
+  echo "$2" > "$state/$1.result"
+}
+
+# `count PATTERN`: prints the number of steps with such a result.
+count() {
+  cat "$state"/*.result | grep -cxE "$1"
+}
+
+# `say LINE..`: prints the lines, and adds them to the log.
+say() {
+  clear_progress
+  printf '%s\n' "$@" | tee -a "$log"
+}
+
+keep_output() {
+  printf '\n== %s: %s\n' "$1" "${step_command[$1]}" | cat - "$state/$1.output" >> "$log"
+}
+
+# Sets `running` to the steps that have begun and not ended.
+find_running() {
+  local name
+  running=()
+  for name in "${steps[@]}"; do
+    if [ -e "$state/$name.output" ] && [ ! -e "$state/$name.result" ]; then running+=("$name"); fi
+  done
+}
+
+# One line with the time, the running steps and their newest output. It does not wrap.
+show_progress() {
+  local newest
+  find_running
+  [ ${#running[@]} != 0 ] || return
+  read -r newest < <(tail -n 1 "$state/${running[-1]}.output")
+  printf '\r\e[K\e[?7l%d:%02d %s: %.200s\e[?7h' \
+    $((SECONDS / 60)) $((SECONDS % 60)) "${running[*]}" "${newest//[^[:print:]]/ }"
+}
+
+clear_progress() {
+  [ ! -t 1 ] || printf '\r\e[K'
+}
+
+clean_up() {
+  local code=$? job name
+  for job in $(jobs -rp); do kill -- "-$job"; done
+  wait 2> /dev/null
+  find_running
+  for name in "${running[@]}"; do
+    keep_output "$name"
+    say "interrupted: $name"
+  done
+  if [ "$code" = 1 ]; then echo "what the tests left is in $TMPDIR"; else rm -rf --one-file-system "$TMPDIR"; fi
 }

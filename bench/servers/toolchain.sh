@@ -9,8 +9,5 @@ server_packages="gunicorn haproxy libnginx-mod-http-echo nginx pgbouncer postgre
 
 # Whether the servers are there. Installs them if it can.
 have_servers() {
-  have gunicorn haproxy nginx pgbouncer || return
-  # These two put no program of their name on the PATH.
-  [ -e /usr/lib/nginx/modules/ngx_http_echo_module.so ] || have libnginx-mod-http-echo || return
-  compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || have postgresql
+  have $server_packages
 }

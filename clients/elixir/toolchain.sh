@@ -1,7 +1,9 @@
-# The environment of `check` and of the conformance driver. For `source`, from the project's folder.
+# The environment of `check` and of the conformance driver. For `source`, after scripts/common.sh.
 
-elixir_target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/elixir
-export PATH=$elixir_target/toolchain/bin:$PATH
+elixir_target=$target/elixir
+elixir_packages=(elixir=1.19.5 erlang=28.5)
+# The Elixir that `check` has installed, if any.
+BRAMA_INSTALL=no have_conda "${elixir_packages[@]}" || true
 export MIX_BUILD_ROOT=$elixir_target/build MIX_ENV=test LC_ALL=C.UTF-8
 # Idle schedulers would spin, and take the processor from the nodes.
 export ERL_FLAGS="+sbwt none +sbwtdcpu none +sbwtdio none"

@@ -11,6 +11,8 @@
 #![allow(clippy::needless_update, reason = "a later release may have more fields")]
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "released_api/added_by_0_10.rs"]
+mod added_by_0_10;
 #[path = "released_api/added_by_0_6.rs"]
 mod added_by_0_6;
 #[path = "released_api/added_by_0_7.rs"]

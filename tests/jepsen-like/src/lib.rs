@@ -40,7 +40,6 @@ pub mod mutants;
 pub mod nemesis;
 pub mod progress;
 pub mod recorded;
-pub mod releases;
 pub mod report;
 pub mod rules;
 pub mod run;

@@ -1,7 +1,7 @@
 //! `brama-faults`: the command line of the fault tests.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
@@ -12,7 +12,6 @@ use brama_faults::mutants::mutants;
 use brama_faults::nemesis::Family;
 use brama_faults::progress;
 use brama_faults::recorded;
-use brama_faults::releases::previous_release;
 use brama_faults::report::Folder;
 use brama_faults::run::{RunOptions, run};
 use brama_faults::scenario::{self, Scenario, Seed};
@@ -62,13 +61,6 @@ enum Internal {
     /// Fail with the reason if this machine cannot run a scenario
     #[command(hide = true)]
     CanRun { scenario: String },
-    /// Print the commit that `upgrade` starts from, according to the table in
-    /// tests/released/README.md
-    #[command(hide = true)]
-    PreviousRelease {
-        /// Path of tests/released/README.md
-        page: PathBuf,
-    },
     /// Run a program with its temporary files (TMPDIR) on a lossy disk; needs root and /dev/fuse
     #[command(hide = true)]
     OnLossyDisk {
@@ -313,14 +305,6 @@ impl Internal {
                 let checked = named.try_for_each(|(_, requirement)| requirement.check());
                 (checked.map(|()| ExitCode::SUCCESS), ExitCode::FAILURE)
             }
-            Self::PreviousRelease { page } => {
-                let commit = read_previous_release(&page);
-                let printed = commit.map(|commit| {
-                    println!("{commit}");
-                    ExitCode::SUCCESS
-                });
-                (printed, Verdict::Unknown.into())
-            }
             Self::OnLossyDisk { mib, program } => {
                 (on_lossy_disk(mib, &program).await, Verdict::Unknown.into())
             }
@@ -342,11 +326,6 @@ impl Internal {
             on_error
         })
     }
-}
-
-fn read_previous_release(page: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(page).with_context(|| format!("cannot read {}", page.display()))?;
-    previous_release(&text).with_context(|| page.display().to_string())
 }
 
 /// Returns the exit code of the program, if it has one.

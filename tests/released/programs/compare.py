@@ -8,7 +8,8 @@ compare.py check LANGUAGE      reads lines of the form `VERSION | PROGRAM | RESU
 import sys
 from pathlib import Path
 
-COMMITS = {"0.7.0": "0e911e4", "0.8.0": "9cdf7ae3", "0.9.0": "e740d7ee"}
+ROWS = (Path(__file__).parent.parent / "releases.txt").read_text().splitlines()
+COMMITS = {version: commit for version, commit, _ in (row.split() for row in ROWS if row[:1].isdigit())}
 FIRST_RELEASES = {"python": "0.7.0", "java": "0.8.0"}
 # The result for each program and version.
 Results = dict[tuple[str, str], str]

@@ -1,12 +1,12 @@
 //! Scripts and dashboards written for an earlier release work with this build: commands, flags,
 //! exit codes, JSON, configuration keys, health checks and metrics.
 //!
-//! Each folder of `tests/released` is a release. Its `transcript.txt` contains commands and HTTP
+//! Each release has a folder in `tests/released`. Its `transcript.txt` contains commands and HTTP
 //! requests with the responses of the release, and its `*.toml` files are valid configurations. New
 //! fields, flags, keys and metrics are allowed; missing or changed ones are errors.
 //!
-//! Each run writes the responses of this build to `target/tmp/COMMIT.txt`. The newest becomes the
-//! transcript of the next release.
+//! Each run writes the responses to `target/tmp/COMMIT.txt`. `scripts/release` records a new
+//! transcript that way, for the folder that it names in `BRAMA_RECORDED_RELEASE`.
 //!
 //! The transcripts cover the exit codes 0 to 5, 9 and 12. The tests in `commands.rs` cover 6 to 8,
 //! and those in `security` cover 10 and 11.
@@ -41,30 +41,35 @@ const OF_NODES: [&str; 6] = [
     "brama incidents",
 ];
 
-/// Defines a test for the transcript of each release.
-macro_rules! transcripts {
-    ($($test:ident: $commit:literal,)*) => {
-        const COMMITS: &[&str] = &[$($commit),*];
-        $(#[test]
-        fn $test() {
-            check_transcript(&all_releases().join($commit));
-        })*
-    };
-}
-
-transcripts! {
-    commands_and_http_requests_respond_as_in_0_1_0: "a0856c1",
-    commands_and_http_requests_respond_as_in_0_6_0: "8f19f66",
-    commands_and_http_requests_respond_as_in_0_7_0: "0e911e4",
-    commands_and_http_requests_respond_as_in_0_8_0: "9cdf7ae3",
-    commands_and_http_requests_respond_as_in_0_9_0: "e740d7ee",
+#[test]
+fn commands_and_http_requests_respond_as_in_the_last_release() {
+    let recorded = std::env::var_os("BRAMA_RECORDED_RELEASE");
+    check_transcript(&recorded.map_or_else(|| releases().remove(0), PathBuf::from));
 }
 
 #[test]
-fn each_transcript_has_a_test() {
-    for release in releases() {
-        let has_test = COMMITS.iter().any(|commit| release.ends_with(commit));
-        assert!(has_test, "add {} to `transcripts!`", release.display());
+fn commands_and_http_requests_respond_as_in_the_release_before() {
+    check_transcript(&releases()[1]);
+}
+
+#[test]
+fn commands_and_http_requests_respond_as_in_older_releases() {
+    for release in &releases()[2..] {
+        check_transcript(release);
+    }
+}
+
+#[test]
+fn each_transcript_is_in_the_table_of_releases() {
+    for entry in fs::read_dir(all_releases()).expect("readable") {
+        let folder = entry.expect("an entry").path();
+        let has_transcript = folder.join("transcript.txt").exists();
+        assert_eq!(
+            has_transcript,
+            releases().contains(&folder),
+            "{}",
+            folder.display()
+        );
     }
 }
 
@@ -282,13 +287,17 @@ impl Session {
         vec![format!("status {status}"), body.to_string()]
     }
 
-    /// Empties what differs between runs: temporary paths, and the secrets of webhooks.
+    /// Empties what differs between runs: temporary paths, and the secrets of webhooks. Removes
+    /// `stale`, which depends on the load of the machine.
     fn remove_local_texts(&self, value: &mut Value) {
         match value {
             Value::Array(values) => values.iter_mut().for_each(|value| self.remove_local_texts(value)),
-            Value::Object(fields) => fields
-                .values_mut()
-                .for_each(|value| self.remove_local_texts(value)),
+            Value::Object(fields) => {
+                fields.remove("stale");
+                fields
+                    .values_mut()
+                    .for_each(|value| self.remove_local_texts(value));
+            }
             Value::String(text) if text.starts_with("whsec_") => text.truncate("whsec_".len()),
             Value::String(text) if Path::new(text).starts_with(self.files.path()) => text.clear(),
             _ => {}
@@ -407,7 +416,10 @@ fn missing_parts(expected: &str, line: &str) -> Vec<String> {
 /// Whether a script that reads the old value can read the new one. Texts without digits, such as
 /// `half_open`, must be equal. Times, addresses and ids contain digits, and may differ in these.
 fn has_same_format(old: &Value, new: &Value) -> bool {
+    // A node measures which of these two conditions a circuit has, so they depend on the time.
+    let is_measured = |value: &Value| value == "healthy" || value == "failing";
     match (old, new) {
+        _ if is_measured(old) => is_measured(new),
         (Value::String(old), Value::String(new)) => text_format(old) == text_format(new),
         (Value::Number(old), Value::Number(new)) => old.is_f64() == new.is_f64(),
         _ => old == new,
@@ -509,14 +521,13 @@ fn all_releases() -> PathBuf {
     all.canonicalize().expect("the folder of releases")
 }
 
+/// The folders of the releases, newest first.
 fn releases() -> Vec<PathBuf> {
-    let entries = fs::read_dir(all_releases())
-        .expect("readable")
-        .map(|entry| entry.expect("an entry").path());
-    let mut releases: Vec<_> = entries
-        .filter(|path| path.is_dir() && !path.ends_with("programs"))
-        .collect();
-    releases.sort();
-    assert!(!releases.is_empty(), "there is a release");
-    releases
+    let table = fs::read_to_string(all_releases().join("releases.txt")).expect("the table");
+    let rows = table
+        .lines()
+        .rev()
+        .filter(|row| row.starts_with(|c: char| c.is_ascii_digit()));
+    rows.map(|row| all_releases().join(row.split_whitespace().nth(1).expect("a commit")))
+        .collect()
 }

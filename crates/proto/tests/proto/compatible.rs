@@ -1,9 +1,8 @@
 //! Checks that clients of all releases can use the protocol of this build.
 //!
 //! `tests/released/*/brama.v1.binpb` are the compiled descriptors of releases, as
-//! `FileDescriptorSet`. A run of this test writes those of this build to
-//! `target/tmp/brama.v1.binpb`. `protoc --include_imports --descriptor_set_out` creates equal ones
-//! from the `.proto` files.
+//! `FileDescriptorSet`. `protoc --include_imports --descriptor_set_out` creates equal ones from the
+//! `.proto` files.
 //!
 //! The test converts each descriptor set to a list of facts, for example "field
 //! brama.v1.Totals.failures: 2, uint64". All facts of a release must still be true. New facts are
@@ -27,8 +26,6 @@ fn the_protocols_of_all_releases_are_supported() {
     let files = entries.map(|entry| entry.unwrap().path().join("brama.v1.binpb"));
     let releases: Vec<_> = files.filter(|file| file.exists()).collect();
     assert!(!releases.is_empty(), "no release found");
-    let next = Path::new(env!("CARGO_TARGET_TMPDIR")).join("brama.v1.binpb");
-    fs::write(next, brama_proto::DESCRIPTORS).unwrap();
     let today = facts(&today());
     for release in releases {
         let then = FileDescriptorSet::decode(fs::read(&release).unwrap().as_slice()).unwrap();

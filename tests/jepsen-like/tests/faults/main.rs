@@ -5,5 +5,4 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod lossy;
-mod releases;
 mod scenarios;

@@ -98,7 +98,7 @@ tests! {
 
 #[test]
 fn each_scenario_has_a_test() {
-    // `upgrade` needs the last release, which `scripts/test` builds for a step of its own.
+    // `upgrade` needs an earlier release, which `scripts/test` builds for a step of its own.
     let tested = TESTED.iter().filter_map(|line| line.split(' ').next());
     let tested: Vec<_> = tested.chain(["upgrade"]).collect();
     for (name, _) in Scenario::all() {

@@ -18,8 +18,10 @@ use brama_harness::spec::ElectionTimeout;
 use tokio::runtime::Runtime;
 
 /// The binary `brama`, without the `BRAMA_` variables of the test's environment.
+/// `scripts/release` names that of a release in `BRAMA_RECORDED_BIN`.
 pub(crate) fn brama() -> Command {
-    command(Path::new(env!("CARGO_BIN_EXE_brama")))
+    let binary = std::env::var_os("BRAMA_RECORDED_BIN").unwrap_or(env!("CARGO_BIN_EXE_brama").into());
+    command(Path::new(&binary))
 }
 
 /// The value of `BRAMA_TIMEOUT`. The default of the product is too short for a busy machine.

@@ -1,0 +1,29 @@
+//! A program that was written against 0.10.0, 627a9683, and uses the public items that 0.9.0 did
+//! not have. Nothing here is changed to fit a newer client.
+
+use brama_client::{CircuitStatus, Condition, Event, EventDetails, RejectionCause, Shedding};
+
+#[test]
+fn conditions() {
+    let _: fn(CircuitStatus) -> Option<Condition> = |status| status.condition;
+    let _: fn(EventDetails) -> Option<Condition> = |details| details.condition;
+    let _: fn(&Event) -> Option<Condition> = Event::condition;
+    let _: fn(&Shedding) -> bool = Shedding::seems_stopped;
+    let worst_first = [
+        (Condition::Down, "down"),
+        (Condition::Limited, "limited"),
+        (Condition::Failing, "failing"),
+        (Condition::Forced, "forced"),
+        (Condition::Healthy, "healthy"),
+    ];
+    assert!(worst_first.is_sorted());
+    for (condition, name) in worst_first {
+        assert_eq!(condition.name(), name);
+        assert_eq!(Condition::named(name), Some(condition));
+    }
+}
+
+#[test]
+fn names_of_causes() {
+    assert_eq!(RejectionCause::HalfOpen.name(), "half_open");
+}
