@@ -8,6 +8,7 @@
 //! the nodes start at the time of the last event. Without it, the test skips the comparisons that
 //! depend on time, and prints a note.
 
+mod format_10;
 mod format_7;
 mod format_8;
 mod format_9;
@@ -55,6 +56,7 @@ archives! {
     a_cluster_continues_with_the_data_of_0_7_0: "format-7.tar.zst",
     a_cluster_continues_with_the_data_of_0_8_0: "format-8.tar.zst",
     a_cluster_continues_with_the_data_of_0_9_0: "format-9.tar.zst",
+    a_cluster_continues_with_the_data_of_0_10_0: "format-10.tar.zst",
 }
 
 #[test]

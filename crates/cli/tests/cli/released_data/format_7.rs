@@ -63,6 +63,9 @@ impl Cluster {
         if self.format() >= 9 {
             self.check_probes(RESTORED);
         }
+        if self.format() >= 10 {
+            self.check_runs_and_rollouts(RESTORED);
+        }
         self.stop();
     }
 

@@ -46,6 +46,9 @@ pub(super) fn check_on_slow_clocks(archive: &str) {
         cluster.compare_circuits(node);
         cluster.compare_replies(node, "suspensions");
         cluster.compare_incidents(node);
+        if cluster.format() >= 10 {
+            cluster.check_exemption(node);
+        }
     }
     cluster.kill();
     cluster.restore();
@@ -122,7 +125,11 @@ impl Pager {
     /// `None`: the data has no alerts.
     pub(super) fn start(name: &str, expected: &Value) -> Option<Self> {
         expected.get("alerts")?;
-        let listener = listen(name, port(expected, "client_base") + 8);
+        Some(Self::at_port(name, port(expected, "client_base") + 8))
+    }
+
+    pub(super) fn at_port(name: &str, port: u16) -> Self {
+        let listener = listen(name, port);
         let mut pager = Self {
             address: listener.local_addr().expect("an address"),
             messages: Arc::default(),
@@ -139,12 +146,21 @@ impl Pager {
                 }
             }
         }));
-        Some(pager)
+        pager
     }
 
     /// The bodies of all requests so far, also of webhooks with other formats.
-    pub(super) fn messages(&self) -> Vec<Value> {
+    fn messages(&self) -> Vec<Value> {
         self.messages.lock().unwrap().clone()
+    }
+
+    /// The changes in the messages of webhooks with Brama's own format.
+    pub(super) fn changes(&self) -> Vec<Value> {
+        let messages = self.messages();
+        let changes = messages
+            .iter()
+            .filter_map(|body| body["data"]["changes"].as_array());
+        changes.flatten().cloned().collect()
     }
 
     fn pages(&self) -> BTreeSet<Page> {

@@ -74,14 +74,10 @@ impl Cluster {
             self.run_on(1, "open", &old["name"]);
             self.run_on(1, "unregister", &old["name"]);
             let first = eventually(|| {
-                let messages = pager.messages();
-                let changes = messages
-                    .iter()
-                    .filter_map(|body| body["data"]["changes"].as_array());
-                changes
-                    .flatten()
+                pager
+                    .changes()
+                    .into_iter()
                     .find(|change| change["name"] == old["name"])
-                    .cloned()
             });
             let ended = json!({ "type": "incident_ended", "incident": old["incident"] });
             self.compare(1, "an outage", &ended, &first);
@@ -96,7 +92,7 @@ impl Cluster {
     }
 
     /// Runs a command for the circuit with this name, and returns its first line.
-    fn run_on(&self, node: u64, command: &str, name: &Value) -> Value {
+    pub(crate) fn run_on(&self, node: u64, command: &str, name: &Value) -> Value {
         let [identifier, scope] = ["identifier", "scope"].map(|part| name[part].as_str().expect(part));
         self.run(node, &[command, identifier, "--scope", scope]).remove(0)
     }

@@ -50,6 +50,10 @@ impl Cluster {
             self.check_outages();
             self.compare_replies(1, "older_processes");
         }
+        if self.format() >= 10 {
+            self.check_runs_and_rollouts(2);
+            self.check_crowds();
+        }
         self.stop();
         if self.format() >= 7 {
             self.check_backup();
