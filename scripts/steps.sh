@@ -83,7 +83,7 @@ remaining() {
 
 # Prints the summary, and ends the script: with 1 if a step has failed.
 finish() {
-  local skips repeats
+  local skips repeats failed
   skips=$(cat "$state"/*.skipped 2> /dev/null | sort -u)
   if [ -n "$skips" ]; then
     say "$(sed 's/^/skipped: /; s/\t/: /' <<< "$skips")"
@@ -94,8 +94,10 @@ finish() {
   repeats=$(sed 's/^/  /' "$state"/*.repeat 2> /dev/null)
   [ -z "$repeats" ] || say "these commands repeat the failures:" "$repeats"
   say "$((SECONDS / 60)) min $((SECONDS % 60)) s, $(count reused) results reused"
-  say "steps: $(count 'ok|reused') passed, $(count 'FAILED|blocked') failed, $(count skipped) skipped"
-  exit $(($(count 'FAILED|blocked') > 0))
+  # On a full disk, a result can be empty.
+  failed=$(grep -LxE 'ok|reused|skipped' "$state"/*.result | wc -l)
+  say "steps: $(count 'ok|reused') passed, $failed failed, $(count skipped) skipped"
+  exit $((failed > 0))
 }
 
 # The command can write commands that repeat its failures to the file $BRAMA_FAILED.

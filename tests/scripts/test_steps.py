@@ -130,6 +130,12 @@ def test_a_killed_lane_fails_the_run(checkout: Checkout) -> None:
     assert ran(checkout, "scripts/test --extended", 1) == ["build-it"]
 
 
+def test_a_result_that_a_full_disk_has_lost_fails_the_run(checkout: Checkout) -> None:
+    checkout.write("../unit.sh", "false")
+    checkout.write("../audit.sh", ': > "$state/unit.result"')
+    assert "steps: 1 passed, 1 failed" in checkout.run("scripts/test unit audit", 1)
+
+
 def test_failures_are_printed_and_the_log_has_each_test(checkout: Checkout) -> None:
     checkout.write("../unit.sh", "echo 'test a ... ok'; echo 'test b ... FAILED'; false")
     checkout.write("../audit.sh", "echo details; sleep 1")
