@@ -15,10 +15,11 @@ from .expect import Json
 _DEFAULTS = {"running": 1000.0, "rate": 0.0, "share": 1.0, "max_call_ms": 600_000}
 # A client that obeys this share or this ramp in place of the limit admits nothing.
 _SHARE, _RAMP_MS, _REASON = 1e-9, 10**12, "limited"
-# The numbers of fleet.proto: in SyncResponse, in CircuitView, and in Reporting.
+# The numbers of fleet.proto: in SyncResponse, in CircuitView, in Reporting, and in ViewRejection.
 _HAS_QUORUM, _VIEWS = 2, 4
 _ADMIT, _RAMP, _REPORT, _SHEDDING, _LIMIT, _REJECTION = 4, 10, 15, 20, 21, 22
 _LOAD = 12
+_ADVICE = {"down": 1, "retry_after_ms": 2, "spacing_ms": 4, "max_backlog_ms": 5}
 _VARINT, _DOUBLE, _BYTES = 0, 1, 2
 
 
@@ -94,8 +95,8 @@ def _limited_view(view: bytes, limit: Json) -> bytes:
     shedding = _doubles(share) + _field(2, _BYTES, b"overload") + _field(3, _BYTES, _REASON.encode())
     view += _field(_SHEDDING, _BYTES, shedding)
     if rejection := limit.get("rejection"):
-        retry = _field(2, _VARINT, _varint(rejection["retry_after_ms"]))
-        view += _field(_REJECTION, _BYTES, retry + _field(3, _BYTES, rejection["reason"].encode()))
+        advice = b"".join(_field(n, _VARINT, _varint(rejection.get(name, 0))) for name, n in _ADVICE.items())
+        view += _field(_REJECTION, _BYTES, advice + _field(3, _BYTES, rejection["reason"].encode()))
     numbers = _doubles(limit["running"], limit["rate"], limit["share"])
     numbers += _field(4, _VARINT, _varint(limit["max_call_ms"]))
     return view if "only_shedding" in limit else view + _field(_LIMIT, _BYTES, numbers)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
+from threading import Timer
 from urllib.parse import quote
 from uuid import uuid4
 
@@ -94,7 +95,7 @@ class Run:
             until(answer, no_error | expected, patience)
 
     def _ask(self, op: str, **fields: object) -> Json:
-        if op in ("register", "calls", "fork", "begin", "status", "subscribe"):
+        if op in ("register", "calls", "fan_out", "fork", "begin", "status", "subscribe"):
             fields.setdefault("name", self._name)
         answer = self.drivers[self._client].ask(op, **fields)
         if op in ("calls", "fork") and "admitted" in answer:
@@ -251,6 +252,11 @@ class Run:
             path = f"/v1/circuits/{self._id}/{path}".rstrip("/")
             path += f"?scope={quote(self._name['scope'], safe='')}" if "scope" in self._name else ""
         return self._cluster.request(method, path, None if method in ("GET", "DELETE") else body or {})
+
+    def do_reset_later(self, ms: int) -> None:
+        timer = Timer(ms / 1000, self.do_node, [f"/v1/circuits/{self._id}/reset"])
+        self._owner.callback(timer.cancel)
+        timer.start()
 
     def do_circuit(self) -> Json:
         answer = self.do_node(method="GET")
