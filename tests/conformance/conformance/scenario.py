@@ -253,8 +253,16 @@ class Run:
             path += f"?scope={quote(self._name['scope'], safe='')}" if "scope" in self._name else ""
         return self._cluster.request(method, path, None if method in ("GET", "DELETE") else body or {})
 
-    def do_reset_later(self, ms: int) -> None:
-        timer = Timer(ms / 1000, self.do_node, [f"/v1/circuits/{self._id}/reset"])
+    def do_raise_generation(self, after_ms: int) -> None:
+        proxy = self._proxies[self._client]
+
+        def open_and_close() -> None:
+            proxy.set("hold")
+            for command in ("open", "close"):
+                self.do_node(f"/v1/circuits/{self._id}/{command}")
+            proxy.set("pass")
+
+        timer = Timer(after_ms / 1000, open_and_close)
         self._owner.callback(timer.cancel)
         timer.start()
 
