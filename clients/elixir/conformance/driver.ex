@@ -82,7 +82,9 @@ defmodule Brama.ConformanceDriver do
   defp handle(op, command, state), do: {run(op, command), state}
 
   defp run("features", _),
-    do: %{features: [:http, :standalone, :never_fails, :ages_outcomes, :causes]}
+    do: %{
+      features: [:http, :standalone, :never_fails, :ages_outcomes, :causes, :fan_out, :inside]
+    }
 
   defp run("health", _), do: Brama.health()
 
@@ -128,9 +130,42 @@ defmodule Brama.ConformanceDriver do
 
   defp run("calls", command) do
     counts = :counters.new(2, [])
-    for <<letter <- command["outcomes"]>>, do: call(command, letter, command["nested"], counts)
+
+    calls = fn ->
+      {:ok,
+       for(<<letter <- command["outcomes"]>>,
+         do: call(command, letter, command["nested"], counts)
+       )}
+    end
+
+    if command["inside"],
+      do: guard(Map.delete(command, "timeout_ms"), calls, counts),
+      else: calls.()
+
     message = Process.delete(:message) || ""
     %{admitted: :counters.get(counts, 1), rejected: :counters.get(counts, 2), message: message}
+  end
+
+  # A stream that is halted kills its tasks.
+  defp run("fan_out", %{"count" => count} = command) do
+    counts = :counters.new(2, [])
+    opts = [timeout: command["timeout_ms"]] ++ scope(command)
+
+    work = fn ->
+      :counters.add(counts, 1, 1)
+      Process.sleep(command["takes_ms"])
+    end
+
+    call = fn _ ->
+      with :ok <- Brama.call(identifier(command), work, opts), do: :counters.add(counts, 2, 1)
+    end
+
+    _ =
+      1..count
+      |> Task.async_stream(call, max_concurrency: count, ordered: false, timeout: :infinity)
+      |> Enum.find(&(&1 != {:ok, :ok}))
+
+    %{admitted: :counters.get(counts, 1), succeeded: :counters.get(counts, 2)}
   end
 
   defp call(command, letter, nested?, counts) do
@@ -144,6 +179,10 @@ defmodule Brama.ConformanceDriver do
       end
     end
 
+    guard(command, work, counts)
+  end
+
+  defp guard(command, work, counts) do
     fallback = fn status ->
       Process.put(:message, Brama.Status.message(status))
       :rejected

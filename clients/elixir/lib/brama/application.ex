@@ -14,6 +14,7 @@ defmodule Brama.Application do
     Brama.Log.create_table()
     Cluster.create_table()
     Callers.create_table()
+    Brama.Lender.create_table()
     Circuit.Gate.create_table()
     Circuit.Agenda.create_tables()
     Circuit.Backup.create_table()

@@ -4,7 +4,7 @@ defmodule Brama.Call do
   # rejections of an open one need only the gate. All else asks the circuit's process.
 
   alias Brama.{CallOptions, Callers, Circuit, Clock, ConnectionManager, Deadline, Decorator}
-  alias Brama.{EventDispatcher, Name, Outcome, Permit, Stalls, Status, Telemetry}
+  alias Brama.{EventDispatcher, Lender, Name, Outcome, Permit, Stalls, Status, Telemetry, Unseen}
   alias Brama.Circuit.{Gate, Load}
 
   @typedoc "The function of `Brama` that asks for admission."
@@ -39,7 +39,7 @@ defmodule Brama.Call do
     try do
       case Deadline.run(fun, permit.options[:timeout]) do
         {:ok, result} ->
-          {result, Outcome.new(judge(result, error_handler, permit), permit.options)}
+          {result, outcome(judge(result, error_handler, permit), permit)}
 
         :timeout ->
           {{:error, :timeout}, Outcome.new({:failure, :timeout, class: :timeout})}
@@ -53,6 +53,7 @@ defmodule Brama.Call do
       {result, outcome} ->
         Callers.leave(outer)
         finish(permit, outcome)
+        Unseen.check(result, permit.gate.status)
         result
     end
   end
@@ -63,7 +64,8 @@ defmodule Brama.Call do
     verdict = handler.(result)
 
     if verdict == :ignore and permit.expires != nil and
-         handler == (&Decorator.default_error_handler/1) and not error?(result),
+         handler in [&Decorator.default_error_handler/1, &Brama.HTTP.error_handler/1] and
+         not error?(result),
        do: :success,
        else: verdict
   end
@@ -135,7 +137,13 @@ defmodule Brama.Call do
   defp renew(permit, _gate), do: permit
 
   @spec release(Permit.t(), Outcome.verdict()) :: :ok
-  def release(permit, verdict), do: finish(permit, Outcome.new(verdict, permit.options))
+  def release(permit, verdict), do: finish(permit, outcome(verdict, permit))
+
+  # `Brama.HTTP` does not know the circuit. Only an adaptive one has places.
+  defp outcome({:failure, _, [response: :forbidden]}, %{gate: %{place: nil}}),
+    do: Outcome.new(:success)
+
+  defp outcome(verdict, permit), do: Outcome.new(verdict, permit.options)
 
   defp finish(%Permit{gate: gate} = permit, outcome) do
     if permit.monitor == nil, do: Load.finish(permit, outcome)
@@ -190,7 +198,7 @@ defmodule Brama.Call do
       epoch: gate.epoch,
       asked_at: now,
       started: asked,
-      place: if(gate.place && Callers.inside_call?(gate.pid), do: :shared),
+      lender: gate.place && Lender.find(gate, Callers.lineage()),
       slow_at: gate.slow_ms && now + gate.slow_ms,
       options: CallOptions.merge(gate.options, opts)
     }
@@ -238,7 +246,7 @@ defmodule Brama.Call do
   end
 
   defp request(permit, via) do
-    lineage = [self() | Process.get(:"$callers", [])]
+    lineage = Callers.lineage()
     %{via: via, permit: %{permit | gate: nil}, lineage: lineage, starter: Callers.starter()}
   end
 end

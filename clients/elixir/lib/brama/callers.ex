@@ -49,22 +49,15 @@ defmodule Brama.Callers do
     put(server, starter, outer)
   end
 
-  @doc """
-  Whether this process, or one for which it is a task, runs a call of the circuit with a place of
-  its own. A shared place is not passed on, so that it ends with the call that owns it.
-  """
-  @spec inside_call?(pid()) :: boolean()
-  def inside_call?(circuit) do
-    {_, _, own} = Process.get(__MODULE__, {nil, nil, []})
+  @doc "This process, and those for which it is a task."
+  @spec lineage() :: [pid()]
+  def lineage, do: [self() | Process.get(:"$callers", [])]
 
-    lends?(own, circuit) or
-      Enum.any?(Process.get(:"$callers", []), &lends?(calls_of(&1), circuit))
-  end
+  @doc "The running calls of a process, the innermost first."
+  @spec calls_of(pid()) :: [running()]
+  def calls_of(pid) when pid == self(), do: elem(Process.get(__MODULE__, {nil, nil, []}), 2)
 
-  defp lends?(calls, circuit),
-    do: Enum.any?(calls, fn {pid, permit} -> pid == circuit and Load.own_place?(permit) end)
-
-  defp calls_of(pid) do
+  def calls_of(pid) do
     for {_, _, calls} <- :ets.lookup(__MODULE__, pid), call <- calls, do: call
   rescue
     # The application has stopped.
@@ -125,6 +118,7 @@ defmodule Brama.Callers do
         {circuit, %{monitor: nil} = permit} <- calls,
         do: send(circuit, {:abandoned, permit, Brama.Failure.of_exit(reason, pid, starter)})
 
+    Brama.Lender.forget(pid)
     {:noreply, nil}
   end
 end

@@ -1,6 +1,6 @@
 defmodule Brama.Log do
   @moduledoc false
-  # Warnings that can repeat. An equal text is logged once a minute.
+  # The lines of the client in the log. An equal warning is logged once a minute.
 
   require Logger
 
@@ -11,14 +11,26 @@ defmodule Brama.Log do
 
   @doc "For texts of which there are few."
   @spec warning_once(String.t()) :: :ok
-  def warning_once(text),
-    do: if(:ets.insert_new(__MODULE__, {text}), do: Logger.warning("Brama: " <> text), else: :ok)
+  def warning_once(text), do: if(first?(text), do: write(:warning, text), else: :ok)
+
+  @doc "True once for each subject. There must be few of them."
+  @spec first?(String.t() | tuple()) :: boolean()
+  def first?(subject) do
+    not :ets.member(__MODULE__, subject) and :ets.insert_new(__MODULE__, {subject})
+  rescue
+    # The application has stopped during the call.
+    ArgumentError -> false
+  end
+
+  @doc "Logs one line. The text can have names that the program's users have chosen."
+  @spec write(:info | :warning, String.t()) :: :ok
+  def write(level, text), do: Logger.log(level, "Brama: " <> Brama.Text.escaped(text))
 
   @spec warning(String.t()) :: :ok
   def warning(text) do
     slot = :erlang.phash2(text, @slots)
     entry = {slot, text, div(System.os_time(:second), 60)}
-    if :ets.lookup(__MODULE__, slot) != [entry], do: Logger.warning("Brama: " <> text)
+    if :ets.lookup(__MODULE__, slot) != [entry], do: write(:warning, text)
     :ets.insert(__MODULE__, entry)
     :ok
   end

@@ -1,7 +1,7 @@
 defmodule Brama.Outcome do
   @moduledoc "How a call has ended."
 
-  alias Brama.{CallOptions, Failure, Log, Reason, Settings, Text}
+  alias Brama.{CallOptions, Facts, Failure, Log, Reason, Settings, Text}
 
   @typedoc """
   The options are those of `Brama.success/2` and `Brama.failure/2`.
@@ -27,9 +27,11 @@ defmodule Brama.Outcome do
   # class or range that has its count. `picked` calls count as consecutive. `was_slow` marks the
   # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or
   # else that of `reason`. The term is `hidden` from rejected callers if the program has chosen.
-  # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Failure`.
+  # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Failure`, and `facts` those of
+  # `Brama.Facts`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
+                facts: nil,
                 count: 1,
                 picked: 0,
                 was_slow: false,
@@ -126,8 +128,16 @@ defmodule Brama.Outcome do
     end
   end
 
-  defp with_findings(outcome, error),
-    do: %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
+  defp with_findings(outcome, error) do
+    facts = if not Settings.get().standalone, do: Facts.of(error, outcome.class)
+
+    %{
+      outcome
+      | names: Failure.names(error),
+        pool_timeout: Failure.pool_timeout?(error),
+        facts: facts
+    }
+  end
 
   defp ignored(error), do: %__MODULE__{kind: :ignored, rejected_by: Failure.rejected_by(error)}
 
@@ -145,8 +155,15 @@ defmodule Brama.Outcome do
 
   defp choose(_options, _key, _error), do: nil
 
-  defp option({:retry_after, ms}, outcome) when is_number(ms) and ms > 0,
-    do: put_in(outcome.details[:retry_after_ms], min(ceil(ms), @max_retry_after))
+  defp option({:retry_after, ms}, outcome) when is_number(ms) and ms > 0 do
+    ms = min(ceil(ms), @max_retry_after)
+    facts = outcome.facts && Map.put_new(outcome.facts, :retry_after_ms, ms)
+    %{outcome | facts: facts, details: Map.put(outcome.details, :retry_after_ms, ms)}
+  end
+
+  # Of `Brama.HTTP`. Rejected callers must not get the response to another caller.
+  defp option({:response, kind}, outcome) when kind in [:failed, :forbidden],
+    do: %{outcome | hidden: true}
 
   defp option({:metadata, %{} = metadata}, outcome) do
     texts = Text.metadata(metadata)

@@ -7,9 +7,7 @@ defmodule Brama.RejectionLog do
   # that it rejects calls. `begun` and `ended` count the changes of this period without a line.
   use GenServer
 
-  require Logger
-
-  alias Brama.Clock
+  alias Brama.{Clock, Log}
 
   # A circuit has one pair of lines in this time, and the VM has `@max_lines`.
   @period 10_000
@@ -52,8 +50,8 @@ defmodule Brama.RejectionLog do
   def handle_info({:DOWN, _, :process, pid, _}, log), do: {:noreply, admit(log, pid)}
 
   def handle_info(:period, log) do
-    if log.begun > 0, do: Logger.warning("Brama: #{log.begun} more circuits reject calls")
-    if log.ended > 0, do: Logger.info("Brama: #{log.ended} more circuits admit calls again")
+    if log.begun > 0, do: Log.write(:warning, "#{log.begun} more circuits reject calls")
+    if log.ended > 0, do: Log.write(:info, "#{log.ended} more circuits admit calls again")
     {:noreply, Enum.reduce(log.circuits, %__MODULE__{}, &update/2)}
   end
 
@@ -88,7 +86,7 @@ defmodule Brama.RejectionLog do
         {circuit, log}
 
       log.room > 0 ->
-        Logger.warning("Brama: the circuit #{circuit.name} rejects calls #{why}")
+        Log.write(:warning, "the circuit #{circuit.name} rejects calls #{why}")
         {%{next | logged: :named}, %{log | room: log.room - 1}}
 
       true ->
@@ -98,7 +96,7 @@ defmodule Brama.RejectionLog do
 
   # The end of a named circuit waits for room, so that its last line comes to be true.
   defp write(%{why: nil, logged: :named} = circuit, %{room: room} = log) when room > 0 do
-    Logger.info("Brama: the circuit #{circuit.name} admits calls again")
+    Log.write(:info, "the circuit #{circuit.name} admits calls again")
     {%{circuit | logged: nil}, begin_period(%{log | room: room - 1})}
   end
 

@@ -34,6 +34,7 @@ defmodule Brama.Settings do
     settings = %{
       standalone: addresses == [],
       stream: flag(:stream, true),
+      warn_unseen: flag(:warn_unseen, true),
       reasons: reasons(setting(:reasons)),
       call_options: call_options(),
       timeout: duration(:timeout, setting(:timeout) || 5_000),

@@ -56,7 +56,8 @@ defmodule Brama.Status do
   def message(%{cause: cause} = status) do
     shedding = Map.get(status, :explanation, status[:reason])
     why = if cause not in [:open, :half_open], do: explanation(cause, shedding)
-    "the circuit #{label(status)} (#{cause}) rejected the call#{if why, do: ": #{why}"}"
+    name = Brama.Text.escaped(label(status))
+    "the circuit #{name} (#{cause}) rejected the call#{if why, do: ": #{why}"}"
   end
 
   @doc false

@@ -77,6 +77,18 @@ defmodule Brama.Text do
       term |> inspect(whole) |> then(&(Brama.Secrets.remove(&1) == &1))
   end
 
+  @doc "Escapes what can break a line, control a terminal or change the direction of the text."
+  @spec escaped(binary()) :: String.t()
+  def escaped(text), do: Enum.map_join(String.codepoints(text), &escape/1)
+
+  defp escape(<<char::utf8>>)
+       when char < 0x20 or char in 0x7F..0x9F or char in [0x61C, 0x200E, 0x200F] or
+              char in 0x2028..0x202E or char in 0x2066..0x2069,
+       do: "\\u" <> Base.encode16(<<char::16>>)
+
+  defp escape(<<_::utf8>> = char), do: char
+  defp escape(invalid), do: "\\x" <> Base.encode16(invalid)
+
   defp skip_blanks(<<byte, rest::binary>>) when byte in ~c" \t\r\n", do: skip_blanks(rest)
   defp skip_blanks(text), do: text
 

@@ -2,7 +2,7 @@ defmodule Brama.Circuit.Admission do
   @moduledoc false
   # Decides about the calls that the gate cannot: those that wait, probes, and calls inside a probe.
 
-  alias Brama.{Call, Clock, Cluster, Outcome, Permit, Settings}
+  alias Brama.{Call, Clock, Cluster, Lender, Outcome, Permit, Settings}
   alias Brama.Circuit.{Gate, Load, Reports, Running, State, View}
 
   # `waiting` has the callers by their order. `asking` is the request for a permit that is in
@@ -12,29 +12,34 @@ defmodule Brama.Circuit.Admission do
   # At `unanswered_at`, the circuit goes offline because its requests get no answer. A call from
   # `ask_at` on then causes another request.
   #
+  # At `backlog_end`, all shed calls are back if they follow their `retry_after`.
+  #
   # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. `crowded` has the
   # monitors of the probes of which one was rejected. Such a probe was cancelled in the epoch
-  # `patient_in`. Since then, `siblings` wait until the outcome `ended` of a probe is answered.
+  # `patient_in`. Since then, `siblings` wait until the outcome `ended` of a probe is answered. The
+  # local breaker has a mark of its own, because each of its pauses begins another epoch.
   defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended] ++
-              [:asked_at, :unanswered_at, :ask_at, crowded: [], siblings: %{}]
+              [:asked_at, :unanswered_at, :ask_at, :backlog_end, crowded: [], siblings: %{}]
 
   @type t :: %__MODULE__{}
 
   @retry_soon 100
   @unanswered_pause 1_000
-  @totals_only {nil, 0, :none}
+  @beside_probe [epoch: {nil, 0, :none}, nested: true, slow_at: nil]
   @sibling_window 100
   @sibling_wait 30_000
+  @overdue_wait 120_000
+  @max_overdue 8
 
   @spec new() :: t()
-  def new, do: %__MODULE__{waiting: :gb_trees.empty()}
+  def new, do: %__MODULE__{waiting: :gb_trees.empty(), backlog_end: Clock.now()}
 
   @spec enqueue(State.t(), GenServer.from(), Call.request()) :: State.t()
   def enqueue(circuit, from, request) do
     caller = Map.merge(request, %{from: from, since: request.permit.asked_at})
 
     if Running.inside_probe?(circuit, request.lineage),
-      do: admit(circuit, caller, epoch: @totals_only, nested: true, slow_at: nil),
+      do: admit(circuit, caller, @beside_probe),
       else: wait(circuit, System.unique_integer([:monotonic]), caller)
   end
 
@@ -54,8 +59,11 @@ defmodule Brama.Circuit.Admission do
       decision not in [:ask, :hold, :missing, :stale] ->
         nil
 
-      decision == :ask or permit.sibling ->
-        patience(permit, since - permit.asked_at + longest)
+      permit.sibling ->
+        min(since + longest, caller.gives_up_at)
+
+      decision == :ask ->
+        patience(permit, longest)
 
       timeout ->
         since + min(longest, div(timeout, 10))
@@ -78,11 +86,21 @@ defmodule Brama.Circuit.Admission do
   @doc "Decides about a caller without the cluster, if it has waited long enough."
   @spec waited(State.t(), integer()) :: State.t()
   def waited(%{admission: %{siblings: siblings}} = circuit, key) when is_map_key(siblings, key) do
-    if Clock.passed?(patience(siblings[key].permit, @sibling_wait)) do
-      {caller, circuit} = pop_in(circuit.admission.siblings[key])
-      reject(circuit, caller, @retry_soon)
-    else
-      circuit
+    {caller, without} = pop_in(circuit.admission.siblings[key])
+    probe = Enum.find(probes_beside(circuit, caller), &(length(&1.passed) < @max_overdue))
+
+    cond do
+      probe && Clock.passed?(patience(caller.permit, @sibling_wait)) ->
+        monitor = if caller.via != :available, do: Process.monitor(hd(caller.lineage))
+
+        put_in(without.running.calls[probe.permit.monitor].passed, [monitor | probe.passed])
+        |> admit(caller, [monitor: monitor] ++ @beside_probe)
+
+      Clock.passed?(caller.gives_up_at) ->
+        reject(without, caller, @retry_soon)
+
+      true ->
+        circuit
     end
   end
 
@@ -94,9 +112,16 @@ defmodule Brama.Circuit.Admission do
       if Clock.passed?(limit) do
         circuit = Reports.publish(put_in(circuit.admission.waiting, rest))
 
-        if decision in [:missing, :stale] and State.admits_alone?(circuit),
-          do: admit(circuit, caller, []),
-          else: reject(circuit, caller, @retry_soon)
+        cond do
+          decision in [:missing, :stale] and State.admits_alone?(circuit) ->
+            admit(circuit, caller, [])
+
+          decision == :ask ->
+            refuse(circuit, key, caller, @retry_soon)
+
+          true ->
+            reject(circuit, caller, @retry_soon)
+        end
       else
         tap(circuit, fn _ -> remind(key, limit) end)
       end
@@ -123,6 +148,9 @@ defmodule Brama.Circuit.Admission do
 
       true ->
         {key, caller, rest} = :gb_trees.take_smallest(waiting)
+        # The view can have changed since the caller has read the gate.
+        caller =
+          update_in(caller.permit.lender, &(&1 && Lender.find(circuit.gate, caller.lineage)))
 
         case decide(put_in(circuit.admission.waiting, rest), circuit.gate.admit, caller) do
           :wait ->
@@ -156,8 +184,9 @@ defmodule Brama.Circuit.Admission do
   defp decide(circuit, :none, caller),
     do: reject(circuit, caller, Clock.left(circuit.gate.retry_at))
 
-  defp decide(%{view: %{shedding: %{}}} = circuit, :share, %{permit: %{place: :shared}} = caller),
-    do: admit(circuit, caller, [])
+  defp decide(%{view: %{shedding: %{}}} = circuit, :share, caller)
+       when caller.permit.lender != nil,
+       do: admit(circuit, caller, [])
 
   defp decide(%{view: view} = circuit, :share, caller) do
     {passes?, circuit} =
@@ -198,7 +227,7 @@ defmodule Brama.Circuit.Admission do
         {:refuse, Clock.left(until)}
 
       Clock.passed?(limit(caller, :ask)) and admission.asking != nil ->
-        reject(circuit, caller, @retry_soon)
+        {:refuse, @retry_soon}
 
       admission.asking ->
         :wait
@@ -208,26 +237,39 @@ defmodule Brama.Circuit.Admission do
     end
   end
 
-  # There is no place for another probe. The caller that holds one would wait for itself.
-  defp refuse(%{admission: admission} = circuit, key, %{permit: permit} = caller, retry_after) do
-    probes =
-      for %{permit: probe, request: %{lineage: [pid | _]}} <- Running.probes(circuit),
-          permit.asked_at < Permit.admitted_at(probe) + @sibling_window,
-          probe.epoch == circuit.gate.epoch and pid != hd(caller.lineage),
-          do: probe.monitor
+  # There is no place for another probe.
+  defp refuse(circuit, key, %{permit: permit} = caller, retry_after) do
+    probes = for probe <- probes_beside(circuit, caller), do: probe.permit
 
-    if admission.patient_in == circuit.gate.epoch and probes != [] do
+    if patient?(circuit) and probes != [] do
+      caller = Map.put_new(caller, :gives_up_at, gives_up_at(permit, hd(probes)))
       remind(key, patience(permit, @sibling_wait))
+      remind(key, caller.gives_up_at)
       put_in(circuit.admission.siblings[key], put_in(caller.permit.sibling, true))
     else
-      crowded = Enum.uniq(probes ++ admission.crowded)
+      crowded = Enum.uniq(Enum.map(probes, & &1.monitor) ++ circuit.admission.crowded)
       reject(put_in(circuit.admission.crowded, crowded), caller, retry_after)
     end
   end
 
+  # The probes whose sibling the caller is. One that holds a probe would wait for itself.
+  defp probes_beside(circuit, caller) do
+    for %{permit: probe, request: %{lineage: [pid | _]}} = call <- Running.probes(circuit),
+        caller.permit.asked_at < Permit.admitted_at(probe) + @sibling_window,
+        probe.epoch == circuit.gate.epoch and pid != hd(caller.lineage),
+        do: call
+  end
+
+  # A timeout begins at the admission. A probe must reach its own before a rejection cancels it.
+  defp gives_up_at(permit, probe),
+    do: Permit.admitted_at(probe) + @sibling_window + (permit.options[:timeout] || @overdue_wait)
+
+  defp patient?(%{breaker: nil} = circuit), do: circuit.admission.patient_in == circuit.gate.epoch
+  defp patient?(circuit), do: circuit.breaker.patient
+
   defp siblings_due?(%{admission: %{siblings: siblings, ended: ended}} = circuit) do
     siblings != %{} and
-      (circuit.admission.patient_in != circuit.gate.epoch or circuit.gate.admit in [:all, :none] or
+      (not patient?(circuit) or circuit.gate.admit in [:all, :none] or
          (ended != nil and (circuit.breaker != nil or circuit.reports.answered >= ended)))
   end
 
@@ -242,9 +284,11 @@ defmodule Brama.Circuit.Admission do
   @doc "The process of a call has exited. A task is often killed because its sibling was rejected."
   @spec cancel(State.t(), reference() | nil) :: State.t()
   def cancel(circuit, monitor) do
-    if monitor in circuit.admission.crowded,
-      do: put_in(circuit.admission.patient_in, circuit.running.calls[monitor].permit.epoch),
-      else: circuit
+    cond do
+      monitor not in circuit.admission.crowded -> circuit
+      circuit.breaker -> put_in(circuit.breaker.patient, circuit.breaker.state != :closed)
+      true -> put_in(circuit.admission.patient_in, circuit.running.calls[monitor].permit.epoch)
+    end
   end
 
   @doc "A probe has ended, and its outcome is recorded. Refusals from before are out of date."
@@ -348,8 +392,21 @@ defmodule Brama.Circuit.Admission do
 
   defp shed(circuit, caller, %{reason: reason} = shedding) do
     changes = %{reason: reason, reason_text: reason || "", explanation: shedding.explanation}
-    reject(circuit, caller, shedding.retry_after || @retry_soon, changes)
+    {retry_after, circuit} = spread(circuit, caller, shedding.retry_after || @retry_soon)
+    reject(circuit, caller, retry_after, changes)
   end
+
+  # "Spread the time" in docs/internals/protocol.md.
+  defp spread(%{view: %{shedding: shedding}} = circuit, caller, retry_after)
+       when shedding.spacing != nil and caller.via != :available do
+    backlog = Clock.left(circuit.admission.backlog_end)
+    backlog = if backlog > shedding.max_backlog, do: 0, else: backlog
+
+    {backlog + ceil(retry_after * (0.5 + :rand.uniform())),
+     put_in(circuit.admission.backlog_end, Clock.deadline(backlog + shedding.spacing))}
+  end
+
+  defp spread(circuit, _caller, retry_after), do: {retry_after, circuit}
 
   defp reject(circuit, caller, retry_after, changes \\ %{}) do
     gate = %{circuit.gate | status: State.public_status(circuit, :none)}
@@ -359,7 +416,8 @@ defmodule Brama.Circuit.Admission do
   end
 
   defp admit(%{gate: gate} = circuit, %{from: {pid, _}} = caller, fields) do
-    monitor = if fields[:expires] || Gate.tracks?(gate, caller.via), do: Process.monitor(pid)
+    tracked? = fields[:expires] || Gate.tracks?(gate, caller.via)
+    monitor = fields[:monitor] || if(tracked?, do: Process.monitor(pid))
     times = [started: System.monotonic_time(), slow_at: Clock.deadline(gate.slow_ms)]
 
     %Permit{} =

@@ -5,11 +5,12 @@ defmodule Brama.Circuit.Breaker do
   # `rules` are an effective policy. Offline, they also have `rate`, `min_calls`, `window`,
   # and in `classes` the limits of the classes that have counts of their own. These are in `runs`.
   # It is `inherited` if a view, a hold or a suspension has opened it, and it has not closed since.
+  # It is `patient` if the siblings of its probes wait, which also lasts until it closes.
 
   alias Brama.{Clock, Outcome}
   alias Brama.Circuit.Window
 
-  defstruct [:rules, :generation, :since, :expiry, :probe_until] ++
+  defstruct [:rules, :generation, :since, :expiry, :probe_until, patient: false] ++
               [state: :closed, failures: 0, openings: 0, runs: %{}, window: %{}, inherited: false]
 
   @type t :: %__MODULE__{}
@@ -28,7 +29,8 @@ defmodule Brama.Circuit.Breaker do
   end
 
   @spec close(t()) :: t()
-  def close(breaker), do: enter(%{breaker | openings: 0, inherited: false}, :closed)
+  def close(breaker),
+    do: enter(%{breaker | openings: 0, inherited: false, patient: false}, :closed)
 
   @spec reset(t()) :: t()
   def reset(breaker), do: close(%{breaker | failures: 0})

@@ -3,9 +3,7 @@ defmodule Brama.Circuit.Declaration do
   # What this VM has told the cluster about the policy of a circuit, and what it has logged of the
   # answers: "Register" in docs/internals/protocol.md.
 
-  require Logger
-
-  alias Brama.{Name, Policy}
+  alias Brama.{Log, Name, Policy}
   alias Brama.Circuit.State
 
   # `answered` says that the cluster has answered a registration since the circuit was missing.
@@ -53,7 +51,7 @@ defmodule Brama.Circuit.Declaration do
     if kind in noted do
       circuit
     else
-      Logger.log(if(kind == "newer_process", do: :info, else: :warning), "Brama: " <> text)
+      Log.write(if(kind == "newer_process", do: :info, else: :warning), text)
       put_in(circuit.declaration.noted, [kind | noted])
     end
   end

@@ -8,7 +8,8 @@ defmodule Brama.Circuit.Gate do
   # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
   # call copies the gate, so it holds an error term only while it rejects all.
   #
-  # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker.
+  # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker. `down`
+  # says that the fleet is stopped.
   #
   # The first rejected call tells the circuit, which tells the log. `@rejecting` follows that.
   #
@@ -18,7 +19,8 @@ defmodule Brama.Circuit.Gate do
   alias Brama.Circuit.Agenda
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, :place, :cause, :counts_at, probing: false, follows: false, options: %{}]
+              [:pause, :place, :cause, :counts_at, :down] ++
+              [probing: false, follows: false, options: %{}]
 
   @type t :: %__MODULE__{}
 

@@ -5,8 +5,8 @@ defmodule Brama.Circuit.Load do
   # `young` and `old` count the calls that began in this turn and in the last one. Older ones are
   # forgotten. Callers change these atomics and `last` themselves, through a place.
   #
-  # A call inside another one asks with the place `:shared`. It gets a place without a counter, so
-  # it is timed, but does not count as running.
+  # A call with a lender gets a place without a counter, so it is timed, but does not count as
+  # running.
 
   alias Brama.{Clock, Outcome, Permit}
 
@@ -50,7 +50,7 @@ defmodule Brama.Circuit.Load do
   @spec begin(Permit.t(), place()) :: Permit.t()
   def begin(permit, nil), do: permit
 
-  def begin(%{place: :shared} = permit, {running, last}) when running != nil,
+  def begin(%{lender: {_, _, _}} = permit, {running, last}) when running != nil,
     do: begin(permit, {nil, last})
 
   def begin(permit, {running, last} = place) do
@@ -63,7 +63,7 @@ defmodule Brama.Circuit.Load do
   def own_place?(permit), do: match?({running, _} when running != nil, permit.place)
 
   @spec finish(Permit.t(), Outcome.t() | nil) :: :ok
-  def finish(%{place: place}, _outcome) when place in [nil, :shared], do: :ok
+  def finish(%{place: nil}, _outcome), do: :ok
 
   def finish(%{place: {running, last}, started: started}, outcome) do
     if running, do: :atomics.add(last, @slots.ends, 1)

@@ -6,7 +6,7 @@ defmodule Brama.Circuit.Outbox do
   # Items that began before `cutoff` count in the totals only, so they get no newer outcomes.
   #
   # The reason of an item can be a `Brama.Reason`, which holds an error of any size. Only the newest
-  # items keep theirs.
+  # items keep theirs. The `facts` of an item are entries of the protocol by their keys, newest first.
 
   alias Brama.{Clock, Outcome, Reason}
   alias Brama.Circuit.View
@@ -20,6 +20,7 @@ defmodule Brama.Circuit.Outbox do
   @crowded 64
   @max_errors 8
   @max_classes 16
+  @max_facts 16
   @max_count 1_000_000_000
 
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
@@ -84,7 +85,9 @@ defmodule Brama.Circuit.Outbox do
 
   defp continues?(item, outcome, view) do
     ended? = view.report["retry_after"] && item.details[:retry_after_ms]
-    !ended? and (outcome.kind != :failures or item.rule in [:any, outcome.rule])
+
+    !ended? and (outcome.kind != :failures or item.rule in [:any, outcome.rule]) and
+      facts_fit?(item, outcome)
   end
 
   defp add_to_period(outbox, %{generation: same} = outcome, %{generation: same} = view, cutoff)
@@ -109,10 +112,32 @@ defmodule Brama.Circuit.Outbox do
     [:summary, :classes, :results, :result_classes, :consecutive, :details]
     |> Map.from_keys(%{})
     |> Map.merge(%{generation: generation, permit_id: id, began: Clock.stamp()})
-    |> Map.merge(%{rule: :any, slow: false, period: nil, count: 0})
+    |> Map.merge(%{rule: :any, slow: false, period: nil, count: 0, facts: []})
   end
 
-  defp append(item, outcome), do: put(%{item | count: item.count + outcome.count}, outcome)
+  defp append(item, outcome),
+    do: %{item | count: item.count + outcome.count} |> put(outcome) |> put_facts(outcome)
+
+  defp put_facts(item, %{kind: :failures, facts: %{} = facts, class: class} = outcome) do
+    if facts_fit?(item, outcome) do
+      key = facts_key(outcome)
+      {{_, old}, others} = List.keytake(item.facts, key, 0) || {{key, %{failures: 0}}, item.facts}
+      class = if is_map_key(item.result_classes, class), do: class, else: ""
+      entry = Map.merge(facts, %{class: class, failures: old.failures + outcome.count})
+      %{item | facts: [{key, entry} | others]}
+    else
+      item
+    end
+  end
+
+  defp put_facts(item, _outcome), do: item
+
+  defp facts_fit?(item, %{kind: :failures, facts: %{}} = outcome),
+    do: length(item.facts) < @max_facts or List.keymember?(item.facts, facts_key(outcome), 0)
+
+  defp facts_fit?(_item, _outcome), do: true
+
+  defp facts_key(outcome), do: {outcome.class, Map.replace(outcome.facts, :retry_after_ms, :any)}
 
   defp put(item, %{kind: kind} = outcome) when kind in [:successes, :failures] do
     in_time = if outcome.was_slow, do: 0, else: outcome.count
@@ -157,9 +182,11 @@ defmodule Brama.Circuit.Outbox do
   defp to_wire(item, report) do
     sample = &if(report["rates"], do: sample(item.period[&1]))
     results = %{summary: item.results, classes: item.result_classes, sample: sample.(:results)}
+    facts = for {_key, entry} <- Enum.reverse(item.facts), do: entry
 
     item
     |> Map.take([:generation, :permit_id, :summary, :classes])
+    |> Map.put(:facts, if(facts != [], do: facts))
     |> Map.put(:sample, sample.(:summary))
     |> Map.put(:results, if(item.slow || item.period[:slow], do: results))
     |> Map.put(

@@ -25,7 +25,7 @@ defmodule Brama.Circuit.Repeats do
   defp ordinary?(
          %{gate: %{admit: :all, epoch: epoch} = gate, parked: [], registering_until: nil} =
            circuit,
-         %{epoch: epoch, monitor: nil, slow_at: nil, nested: false} = permit,
+         %{epoch: epoch, monitor: nil, slow_at: nil, nested: false, lender: nil} = permit,
          %{kind: :failures, class: class, details: details, pool_timeout: false} = outcome
        )
        when map_size(details) == 0 do
@@ -43,14 +43,14 @@ defmodule Brama.Circuit.Repeats do
   # The run shows that the last outcome was a failure, which has asked for the next success.
   defp add(
          %{breaker: nil, view: %{report: report} = view, status: status} = circuit,
-         %{class: class} = outcome
+         %{class: class, facts: facts} = outcome
        )
        when not is_map_key(report, "share") and not is_map_key(report, "every_calls") and
               view.offline.rate == nil do
     with %{runs: %{nil => {run, since, 0}} = runs, outbox: %{items: [_ | _]}} = reports <-
            circuit.reports,
          true <- reports.due == :urgent or !report["failures"],
-         %{class: ^class, count: count} <- reports.repeats || %{class: class, count: 0} do
+         %{class: ^class, facts: ^facts, count: count} <- reports.repeats || %{outcome | count: 0} do
       repeats = %{outcome | count: count + 1, picked: count + 1, generation: view.generation}
 
       %{

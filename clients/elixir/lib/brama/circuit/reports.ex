@@ -90,6 +90,7 @@ defmodule Brama.Circuit.Reports do
           cause: State.cause(circuit, admit),
           pause: circuit.pause,
           place: Load.place(circuit.reports.load),
+          down: view.shedding[:down],
           probing: Running.probing?(circuit),
           options: circuit.options,
           follows: circuit.follows,

@@ -2,18 +2,19 @@ defmodule Brama.Circuit.Running do
   @moduledoc false
   # The calls that a circuit monitors, and what the end of each call counts as.
 
-  alias Brama.{Call, Clock, Failure, Outcome, Permit, Telemetry}
+  alias Brama.{Call, Clock, Failure, Lender, Outcome, Permit, Telemetry}
   alias Brama.Circuit.{Admission, Gate, Load, Reports, State}
 
   # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
   # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
+  # A probe has in `passed` the monitors of the overdue siblings that it has let pass.
   defstruct [:nests_in, calls: %{}, probes: []]
 
   @type t :: %__MODULE__{}
 
   @spec track(State.t(), Permit.t(), Call.request()) :: State.t()
   def track(circuit, permit, request) do
-    call = %{permit: permit, request: request, timer: time(permit), slow: false}
+    call = %{permit: permit, request: request, timer: time(permit), slow: false, passed: []}
     circuit = put_in(circuit.running.calls[permit.monitor], call)
 
     if permit.expires,
@@ -33,17 +34,20 @@ defmodule Brama.Circuit.Running do
   def adopt(circuit, _monitor, _request), do: circuit
 
   @doc """
-  Whether one of these processes is making a probe. A late one counts until its epoch ends.
+  Whether one of these processes is making a probe. A late one counts until its epoch ends. So do
+  the siblings that have passed beside it, because a rejection inside them would cancel it.
 
   A `GenServer` that a probe calls has no such lineage. Once the rejection of such a call has ended
   a probe, all calls count as inside the next ones.
   """
   @spec inside_probe?(State.t(), [pid()]) :: boolean()
   def inside_probe?(%{running: running, gate: %{epoch: epoch}} = circuit, lineage) do
-    Enum.any?(probes(circuit), fn %{permit: permit, request: %{via: via, lineage: [pid | _]}} ->
+    Enum.any?(probes(circuit), fn %{permit: permit} = probe ->
+      calls = [probe | Map.values(Map.take(running.calls, probe.passed))]
+      inside? = Enum.any?(calls, &(&1.request.via == :call and hd(&1.request.lineage) in lineage))
       {current?, in_time?} = {permit.epoch == epoch, not Clock.passed?(permit.expires)}
 
-      (via == :call and pid in lineage and (current? or in_time?)) or
+      (inside? and (current? or in_time?)) or
         (running.nests_in == epoch and current? and in_time?)
     end)
   end
@@ -124,6 +128,10 @@ defmodule Brama.Circuit.Running do
     ignored? = excused? or (paused? and permit.expires != nil)
     outcome = if ignored?, do: %{outcome | kind: :ignored}, else: outcome
     epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch
+
+    if permit.lender && State.classify(circuit, outcome).kind == :failures,
+      do: Lender.count_failure(permit.lender)
+
     Reports.finish(circuit, outcome, epoch || State.epoch(circuit), permit.started)
   end
 

@@ -61,7 +61,10 @@ defmodule Brama.Circuit.View do
       share: wire["share"] || 0,
       explanation: wire["reason"],
       reason: rejection["reason"] || wire["reason"],
-      retry_after: rejection["retry_after_ms"]
+      retry_after: rejection["retry_after_ms"],
+      down: rejection["down"] == true,
+      spacing: positive(rejection["spacing_ms"]),
+      max_backlog: rejection["max_backlog_ms"] || 0
     }
   end
 

@@ -1,0 +1,153 @@
+defmodule Brama.AdmissionTest do
+  # Lent places, the times of rejections, and the siblings of a probe. Most tests give the circuit
+  # a view themselves, because a node sends these only to a fleet in trouble.
+  use ExUnit.Case
+
+  import Brama.TestNode
+
+  @shedding %{"shedding" => %{"share" => 0}}
+
+  setup %{line: line} do
+    {:ok, _} = restart_client(:cluster)
+    id = "admission-#{line}-#{System.unique_integer([:positive])}"
+    {:ok, _} = Brama.register(id, probe_timeout: 600_000)
+    %{id: id}
+  end
+
+  test "an outer call lends its place until inner calls fail, or its generation ends", %{id: id} do
+    disconnect()
+
+    for {fields, result, passing} <- [
+          {%{}, :ok, 10},
+          {%{}, {:error, :down}, 3},
+          {%{"classes" => %{"down" => %{"ignored" => true}}}, {:error, :down}, 10},
+          {%{"rejection" => %{"down" => true}}, {:error, :down}, 1},
+          {%{"generation" => 10}, :ok, 0}
+        ],
+        timeout <- [:infinity, 600_000] do
+      show(id, %{})
+
+      outer = fn ->
+        show(id, Map.merge(@shedding, fields))
+        Enum.count(1..10, fn _ -> Brama.call(id, fn -> result end) == result end)
+      end
+
+      assert Brama.call(id, outer, timeout: timeout) == passing
+    end
+
+    eventually(fn -> :ets.info(Brama.Lender, :size) == 1 end)
+  end
+
+  test "a call inside one that lends no more lends its own place", %{id: id} do
+    disconnect()
+    show(id, %{})
+    middle = fn -> show(id, @shedding) && Brama.call(id, fn -> :ok end) end
+
+    Brama.call(id, fn ->
+      for _ <- 1..3, do: Brama.call(id, fn -> {:error, :down} end)
+      assert Brama.call(id, middle) == :ok
+    end)
+  end
+
+  test "rejections are spread only with a spacing, and questions move nothing", %{id: id} do
+    disconnect()
+    rejection = %{"retry_after_ms" => 100, "max_backlog_ms" => 2_500_000}
+    advice = fn -> Brama.call(id, &flunk/0, fallback: & &1.retry_after) end
+    show(id, Map.put(@shedding, "rejection", rejection))
+    assert {advice.(), advice.()} == {100, 100}
+
+    for turn <- [0, 1, 2, 0, 1] do
+      show(id, Map.put(@shedding, "rejection", Map.put(rejection, "spacing_ms", 1_000_000)))
+      refute Brama.available?(id)
+      assert advice.() in max(turn * 900_000, 50)..(turn * 1_000_000 + 150)
+    end
+  end
+
+  for count <- [4, 30] do
+    test "a group of #{count} long calls closes the circuit", %{id: id} do
+      Brama.TestHelpers.set_state(id, :half_open)
+      cancel_probe(id)
+      finish_group(id, unquote(count))
+      assert {:ok, %{state: :closed}} = Brama.status(id)
+    end
+  end
+
+  test "siblings still wait after a new pause of a suspension", %{id: id} do
+    sessions = Brama.Cluster.get(:sessions)
+    disconnect()
+    suspension = &%{"revision" => &1, "sessions" => sessions, "remaining_ms" => 0}
+    show(id, %{"suspension" => suspension.(1)})
+    cancel_probe(id)
+    show(id, %{"suspension" => suspension.(2)})
+    finish_group(id, 12)
+    assert state(id).breaker == nil
+  end
+
+  test "offline, only 8 siblings pass beside a hanging probe, and no later call", %{id: id} do
+    Brama.TestHelpers.set_state(id, :half_open)
+    Brama.close(30_000)
+    cancel_probe(id)
+    ask = fn -> Brama.acquire(id, timeout: 2_000) end
+    [_probe | siblings] = together(id, [fn -> hang(id) end | List.duplicate(ask, 20)])
+    Process.sleep(150)
+    assert {:error, %{cause: :offline}} = Brama.call(id, &flunk/0)
+    results = Task.await_many(siblings, :infinity)
+    assert Enum.frequencies_by(results, &elem(&1, 0)) == %{ok: 8, error: 12}
+  end
+
+  defp cancel_probe(id) do
+    [probe, sibling] = together(id, List.duplicate(fn -> hang(id) end, 2))
+    assert {:error, _} = Task.await(sibling, :infinity)
+    Task.shutdown(probe)
+    eventually(fn -> state(id).running.probes == [] end)
+  end
+
+  # The probe lasts until the overdue siblings have passed. Each makes an inner call.
+  defp finish_group(id, count) do
+    test = self()
+    work = fn -> send(test, Brama.call(id, fn -> :ok end)) end
+    sibling = fn -> Brama.call(id, work, timeout: 6_000) end
+    [probe | _] = tasks = together(id, [fn -> hang(id) end | List.duplicate(sibling, count - 1)])
+    for _ <- 1..min(count - 1, 8), do: assert_receive(:ok)
+    assert map_size(state(id).admission.siblings) == max(count - 9, 0)
+    send(probe.pid, :ok)
+    assert Enum.uniq(Task.await_many(tasks, :infinity)) == [:ok]
+  end
+
+  defp hang(id), do: Brama.call(id, fn -> receive do: (result -> result) end)
+
+  # All calls have begun, in order, before the circuit decides about the first.
+  defp together(id, calls) do
+    :sys.suspend(circuit(id))
+    tasks = for call <- calls, do: tap(Task.async(call), &await_request(id, &1.pid))
+    :sys.resume(circuit(id))
+    eventually(fn -> state(id).running.probes != [] end)
+    tasks
+  end
+
+  defp await_request(id, pid) do
+    :erlang.yield()
+    {:messages, messages} = Process.info(circuit(id), :messages)
+    Enum.any?(messages, &match?({:"$gen_call", {^pid, _}, _}, &1)) or await_request(id, pid)
+  end
+
+  defp disconnect do
+    Brama.close(30_000)
+    Brama.Cluster.set_offline(false)
+  end
+
+  defp show(id, fields) do
+    view = %{
+      "admit" => "all",
+      "generation" => 9,
+      "revision" => 2 ** 40,
+      "report" => %{"load" => true}
+    }
+
+    send(circuit(id), {:view, Brama.Cluster.get(:id), Map.merge(view, fields), :watch})
+    state(id)
+  end
+
+  defp circuit(id), do: Brama.ConnectionManager.whereis({nil, id})
+  defp state(id), do: :sys.get_state(circuit(id), :infinity)
+end

@@ -1,0 +1,219 @@
+defmodule Brama.FactsTest do
+  # The errors of packages from Hex are terms of their shapes here. tests/sdks runs `:httpc`.
+  use ExUnit.Case
+
+  import Brama.TestNode
+
+  alias Brama.Circuit.{Outbox, View}
+  alias Brama.{Clock, HTTP, Outcome}
+
+  setup %{line: line} do
+    {:ok, _} = restart_client(:cluster)
+    %{id: "facts-#{line}"}
+  end
+
+  test "the errors of SDKs have facts" do
+    card = %{http_status: 402, raw_error: %{"type" => "card_error", "code" => "expired_card"}}
+    xml = %{status_code: 503, headers: [], body: "<Error><Code>SlowDown</Code></Error>"}
+    google = ~s({"error": {"code": 400, "status": "A", "details": [{"reason": "B"}]}})
+    aws = [{"X-Amzn-ErrorType", "Throttling:http://internal/"}]
+
+    for {error, expected} <- [
+          {stripe(:card_error, card), %{status: 402, codes: ~w(expired_card card_error)}},
+          {stripe(:network_error, %{hackney_reason: :timeout}),
+           %{timeout: true, codes: ["network_error"]}},
+          {{"ThrottlingException", "Rate exceeded"}, %{codes: ["ThrottlingException"]}},
+          {{:http_error, 503, xml}, %{status: 503, codes: ["SlowDown"]}},
+          {{:unexpected_response, %{status_code: 400, headers: aws}},
+           %{status: 400, codes: ["Throttling"]}},
+          {%{status: 400, body: google}, %{status: 400, codes: ~w(B A)}},
+          {exception(Anthropix.APIError, status: 529, type: "overloaded_error"),
+           %{status: 529, codes: ~w(overloaded_error APIError)}},
+          {exception(OpenaiEx.Error, kind: :api_timeout_error), %{timeout: true}},
+          {%{"ok" => false, "error" => "ratelimited"}, %{codes: ["ratelimited"]}},
+          {%{"kind" => "Status", "code" => 409}, %{status: 409}},
+          {{:load, exception(GRPC.RPCError, status: 5)}, %{codes: ["NOT_FOUND"]}},
+          {%MatchError{term: {:ok, %{status: 404}}}, %{status: 404}}
+        ],
+        do: assert(facts(error) == expected)
+  end
+
+  test "the innermost answer counts, and so does an error of the network" do
+    own = &%{status: 404, code: :not_found, cause: &1}
+    assert facts(own.(%{status: 503})) == %{status: 503}
+    assert facts(own.([%{status: 400}, %{status: 503}, %{status: 404}])) == %{status: 503}
+    assert facts(own.(exception(GRPC.RPCError, status: 14))) == %{codes: ["UNAVAILABLE"]}
+    assert %{timeout: true} = facts(own.({:timeout, {GenServer, :call, []}}))
+    {:error, refused} = :httpc.request(~c"http://127.0.0.1:#{refusing_port()}")
+    assert %{network: true} = facts(own.(refused))
+  end
+
+  test "other numbers, messages, arguments and the class itself are no facts" do
+    for error <- [
+          {:exit_status, 404},
+          {:failed, %{status: 137}},
+          %{code: 404, reason: "no such user"},
+          {:bad_options, [timeout: 5]},
+          {:noproc, {GenServer, :call, [:server, %{status: 404}]}},
+          %{status: 503, headers: [], body: %{"error" => "try later"}},
+          %{reason: :timeout},
+          %{reason: :econnrefused},
+          exception(GRPC.RPCError, status: 5)
+        ],
+        do: assert(facts(error) == nil)
+  end
+
+  test "the time to retry comes from a header in any form, or from a field" do
+    for {fields, ms} <- [
+          {[headers: %{"retry-after" => ["2"], "retry-after-ms" => ["250"]}], 250},
+          {[headers: [{~c"Retry-After", ~c"2"}], retry_after: 9], 2_000},
+          {[headers: [{"retry-after", "Sun, 06 Nov 2994 08:49:37 GMT"}]], 30 * 86_400_000},
+          {[headers: [{"retry-after", "-1"}]], nil},
+          {[retry_after: 1.5], 1_500}
+        ] do
+      outcome = Outcome.new({:failure, Map.new([status: 429] ++ fields)})
+      assert {outcome.facts[:retry_after_ms], outcome.details} == {ms, %{}}
+    end
+  end
+
+  test "a class of the program leaves no facts, and `reasons: :type` no codes" do
+    error = stripe(:card_error, %{http_status: 402})
+    assert Outcome.new({:failure, error, class: :own}).facts == nil
+    assert Outcome.new({:failure, error}, %{classify: fn _ -> :own end}).facts == nil
+    restart_client(:cluster, reasons: :type)
+    assert facts(error) == %{status: 402}
+  end
+
+  test "no term breaks the search, or makes it long" do
+    for _ <- 1..3_000, term = any_term(4) do
+      JSON.encode!(Brama.Facts.of(term, nil))
+      HTTP.error_handler({:ok, %{status: 403, headers: term}})
+    end
+
+    wide = Enum.reduce(1..40, %{}, fn _, inner -> %{errors: [inner, inner], error: inner} end)
+    assert Brama.Facts.of(wide, nil) == nil
+  end
+
+  test "equal facts share an entry, and an item has 16" do
+    timed = &%{status: 429, retry_after_ms: &1}
+
+    assert [%{facts: [%{status: 404}, %{failures: 2, retry_after_ms: 7, class: "a"}]}] =
+             items([timed.(5), %{status: 404}, timed.(7)])
+
+    items = items(for number <- 1..1_100, do: %{codes: ["code#{number}"]})
+    assert Enum.map(items, &length(&1.facts)) == List.duplicate(16, 64)
+    assert Outbox.outcomes(items) == 1_100
+  end
+
+  test "quick failures of one class keep their own facts", %{id: id} do
+    Brama.register(id, max_attempts: 2_000)
+    :sys.suspend(Brama.Cluster.Reporter)
+    for _ <- 1..100, status <- [404, 404, 503], do: Brama.failure(id, reason: {:http, status})
+    part = GenServer.call(Brama.ConnectionManager.whereis({nil, id}), {:take, true}, :infinity)
+    :sys.resume(Brama.Cluster.Reporter)
+
+    statuses =
+      for {_, item} <- part.items, entry <- item.facts, _ <- 1..entry.failures, do: entry.status
+
+    assert Enum.frequencies(statuses) == %{404 => 200, 503 => 100}
+  end
+
+  test "the node learns the meaning on each path", %{id: id} do
+    error = stripe(:card_error, %{http_status: 402})
+    crash = fn -> spawn_link(fn -> exit(error) end) && Process.sleep(:infinity) end
+
+    for {path, fail} <- [
+          result: &Brama.call(&1, fn -> {:error, error} end),
+          exit: &catch_exit(Brama.call(&1, fn -> exit(error) end)),
+          permit: &Brama.release(elem(Brama.acquire(&1), 1), {:failure, error}),
+          crash:
+            &spawn(fn -> Brama.call(&1, fn -> :sys.get_state(Brama.Callers) && crash.() end) end)
+        ] do
+      Brama.register("#{id}-#{path}", adaptive: true)
+      fail.("#{id}-#{path}")
+      assert eventually(fn -> stored("#{id}-#{path}")["last_meaning"] end) == "wrong_request"
+    end
+  end
+
+  test "the handler judges the responses of each library, and the default does not" do
+    headers = [{"Retry-After", "2"}]
+
+    for result <- [
+          &{:ok, {{~c"HTTP/1.1", &1, ~c""}, [{~c"retry-after", ~c"2"}], ~c"IBAN"}},
+          &{:ok, %{__struct__: Finch.Response, status: &1, headers: headers, body: "IBAN"}},
+          &{:ok, %{__struct__: HTTPoison.Response, status_code: &1, headers: headers}},
+          &%{__struct__: Req.Response, status: &1, headers: %{"retry-after" => ["2"]}},
+          &{:ok, &1, headers, make_ref()},
+          &{:ok, &1, headers}
+        ] do
+      for status <- [200, 401, 404], do: assert(HTTP.error_handler(result.(status)) == :success)
+      assert Brama.Decorator.default_error_handler(result.(503)) in [:success, :ignore]
+
+      for status <- [429, 503] do
+        outcome = Outcome.prepare(Outcome.new(HTTP.error_handler(result.(status))))
+        assert {outcome.class, outcome.details.retry_after_ms} == {"#{status}", 2_000}
+        assert outcome.hidden and String.ends_with?(outcome.details.reason, "HTTP #{status}")
+      end
+    end
+
+    assert HTTP.error_handler({:error, :closed}) == {:failure, :closed}
+    assert HTTP.error_handler({:ok, %{status: 503}}) == :success
+  end
+
+  test "a 403 fails only with Retry-After in an adaptive circuit", %{id: id} do
+    for {adaptive, failures} <- [true: 1, false: 0], id = "#{id}-#{adaptive}" do
+      Brama.register(id, adaptive: adaptive)
+
+      for headers <- [[], [{"retry-after", "1"}]] do
+        result = {:ok, %{status: 403, headers: headers}}
+        assert Brama.call(id, fn -> result end, error_handler: &HTTP.error_handler/1) == result
+        assert Outcome.new(HTTP.error_handler(result)).details == %{}
+      end
+
+      assert stored(id)["totals"]["failures"] == failures
+    end
+  end
+
+  defp facts(error), do: Outcome.new({:failure, error}).facts
+  defp stripe(code, extra), do: %{__struct__: Stripe.Error, code: code, extra: extra}
+  defp exception(module, fields), do: Map.new([__struct__: module, __exception__: true] ++ fields)
+
+  defp items(all_facts) do
+    cutoff = {Clock.now() - 600_000, 0}
+    add = &Outbox.add(&2, %Outcome{kind: :failures, class: "a", facts: &1}, %View{}, cutoff)
+    {items, _} = all_facts |> Enum.reduce(%Outbox{}, add) |> Outbox.take(%View{}, true, cutoff)
+    Enum.map(items, &elem(&1, 1))
+  end
+
+  defp stored(id) do
+    :ok = Brama.flush(30_000)
+    JSON.decode!(elem(brama(["status", id, "--json"]), 0))["circuit"]
+  end
+
+  @keys ~w(__struct__ status code headers body response error errors reason retry_after)a
+  @leaves [
+            nil,
+            5,
+            404,
+            1.0e308,
+            10 ** 400,
+            "",
+            "A",
+            "1e999",
+            "retry-after",
+            <<255>>,
+            <<?<, 1::1>>
+          ] ++
+            [~s({"a": 1e999}), "<Code>", ~c"{", ~c"<€", :error, :timeout, GRPC.RPCError, {}, []]
+
+  defp any_term(depth) do
+    inner = fn -> for _ <- 1..:rand.uniform(4), do: any_term(depth - 1) end
+
+    case if(depth > 0, do: :rand.uniform(6)) do
+      1 -> List.to_tuple(inner.())
+      2 -> inner.() ++ any_term(0)
+      kind when kind in 3..4 -> Map.new(inner.(), &{Enum.random(@keys), &1})
+      _ -> Enum.random(@leaves)
+    end
+  end
+end
