@@ -91,6 +91,7 @@ pub use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions,
     InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window,
 };
+pub use brama_core::report::meaning::{Finding, Meaning};
 pub use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
 pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::status::condition::Condition;

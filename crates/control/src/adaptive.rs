@@ -425,6 +425,8 @@ impl Adaptive {
             limit: None,
             rate: 0.0,
             is_stopped: self.is_stopped(),
+            client_rate: 0.0,
+            wait: None,
         };
         let (rate, limit) = match &self.phase {
             Phase::Free => {
@@ -433,7 +435,7 @@ impl Adaptive {
             }
             Phase::Limited(limit) => {
                 judge.has_come(limit.next_step_at(fleet));
-                shed.rate = limit.rate;
+                (shed.rate, shed.client_rate) = (limit.rate, demand.client_rate(limit.rate));
                 limit.admit(fleet)
             }
             Phase::Stopped(outage) => outage.admit(self.capacity, fleet, judge),

@@ -29,6 +29,7 @@ pub(crate) mod fleet;
 mod incidents;
 mod layers;
 pub(crate) mod level_8;
+mod meanings;
 mod policy_changes;
 pub(crate) mod policy_source;
 pub(crate) mod probe_rules;
@@ -167,6 +168,9 @@ pub(crate) struct Rules<'a> {
     /// Whether no layer sets `expiry`, `initial_expiry` or the strategy. The controller can then
     /// choose the open periods.
     pub(crate) has_built_in_expiry: bool,
+    /// Whether wrong requests do not count for `max_attempts`: the policy is adaptive, and no layer
+    /// sets that option.
+    pub(crate) spares_wrong_requests: bool,
     pub(crate) level: FeatureLevel,
     pub(crate) now: ClusterTime,
     pub(crate) draw: Draw,

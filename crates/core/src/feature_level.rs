@@ -114,8 +114,16 @@ impl FeatureLevel {
     /// - The incident of an adaptive circuit's outage outlasts silence, and ends with a success.
     /// - Single clients can be exempt from the share of a stop.
     pub const TENTH: Self = Self(10);
+    /// Differences to the tenth level:
+    ///
+    /// - Reports have the [meanings](crate::report::meaning) of their failures. Statuses and
+    ///   incidents have the code.
+    /// - With `adaptive`, wrong requests do not count for the built-in `max_attempts`, and a probe
+    ///   with such an answer succeeds.
+    /// - A shedding has the rate of one client, and the controller's wait for the next limit.
+    pub const ELEVENTH: Self = Self(11);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::TENTH;
+    pub const NEWEST: Self = Self::ELEVENTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -140,6 +148,7 @@ impl FeatureLevel {
             Self::EIGHTH => "Brama 0.8.0 or later",
             Self::NINTH => "Brama 0.9.0 or later",
             Self::TENTH => "Brama 0.10.0 or later",
+            Self::ELEVENTH => "Brama 0.11.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -231,6 +240,10 @@ features! {
     records_conditions: TENTH,
     /// An order of probes exempts clients from the share of a stop.
     exempts_from_stops: TENTH,
+    /// The facts of failures count, and wrong requests stop no adaptive circuit.
+    has_meanings: ELEVENTH,
+    /// A shedding has the rate of one client, and the controller's wait for the next limit.
+    has_shed_details: ELEVENTH,
 }
 
 impl Default for FeatureLevel {
@@ -376,6 +389,7 @@ since!(since_7, since_7_or_left_out, super::FeatureLevel::SEVENTH);
 since!(since_8, since_8_or_left_out, super::FeatureLevel::EIGHTH);
 since!(since_9, since_9_or_left_out, super::FeatureLevel::NINTH);
 since!(since_10, since_10_or_left_out, super::FeatureLevel::TENTH);
+since!(since_11, since_11_or_left_out, super::FeatureLevel::ELEVENTH);
 
 #[cfg(test)]
 mod tests {

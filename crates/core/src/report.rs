@@ -9,10 +9,12 @@
 //! They are a monoid, like the segments of a maximum-subsequence tree (Bentley, *Programming
 //! Pearls*, column 8).
 
+pub mod meaning;
 mod order;
 
 use serde::{Deserialize, Serialize};
 
+use self::meaning::{Facts, Finding, Group};
 pub use self::order::Order;
 use crate::limits::{MAX_CALL_MS, MAX_RUNNING_CALLS};
 use crate::types::ids::Name;
@@ -86,6 +88,12 @@ pub struct ReportDetails {
     /// For the controller of an adaptive circuit. Events do not have it.
     #[serde(with = "crate::feature_level::since_9_or_left_out")]
     pub load: Option<Load>,
+    /// What a client sends of the failures that have ended, the newest last. It is never stored.
+    #[serde(skip)]
+    pub facts: Vec<Group<Facts>>,
+    /// What the node has made of `facts`. Events do not have it.
+    #[serde(with = "crate::feature_level::since_11_or_left_out")]
+    pub findings: Vec<Group<Finding>>,
 }
 
 /// What a client measures of its calls. 0 stands for a value that it does not know.

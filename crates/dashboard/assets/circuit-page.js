@@ -140,6 +140,7 @@ function Figures({ circuit, successMs, now }) {
     ["Failures in a row", failures(circuit)],
     ["Calls in the window", windowFigures(circuit)],
     ["Last error classes", classFigures(circuit.last_classes) || undefined],
+    ["Last error code", circuit.last_code && `${circuit.last_code} (${circuit.last_meaning?.replace("_", " ")})`],
     ["Last reason", circuit.last_reason && html`<bdi>${circuit.last_reason}</bdi>`],
     [circuit.state === "closed" ? "Closed since" : "Last change of state", time(circuit.changed_at)],
     ["Openings in a row", circuit.openings_in_a_row || undefined],

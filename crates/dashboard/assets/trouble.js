@@ -83,7 +83,8 @@ function losses({ failures, rejected }) {
 
 /** The rule and the reason that began an incident. @param {Incident} incident */
 export function why(incident) {
-  return html`${incidentCause(incident)}${incident.reason && html`: <bdi>${incident.reason}</bdi>`}`;
+  const code = incident.code && ` (${incident.code})`;
+  return html`${incidentCause(incident)}${incident.reason && html`: <bdi>${incident.reason}</bdi>`}${code}`;
 }
 
 /** @param {CallerList} callers */

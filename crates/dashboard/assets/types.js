@@ -63,6 +63,8 @@
  * @property {WindowFigures} [window]
  * @property {number} [slow_calls]
  * @property {Record<string, number>} [last_classes]
+ * @property {string} [last_code]
+ * @property {string} [last_meaning]
  * @property {ModeStatus} [mode] Absent: `normal`.
  * @property {Incident} [incident] With a mode, it is about the state underneath.
  * @property {Incident} [last_incident] The last one that has ended. The dashboard adds it.
@@ -78,7 +80,7 @@
  *
  * @typedef {{ id: number, started_at: string, ended_at?: string, rule: string, class?: string,
  *   figure: number, window_calls: number, reason?: string, failures: number, rejected: number,
- *   shedding?: Shedding }} Incident
+ *   shedding?: Shedding, code?: string }} Incident
  *
  * @typedef {{ name: CircuitName, incident: Incident }} CircuitIncident
  *

@@ -216,6 +216,8 @@ pub(crate) fn sample() -> Event {
                 shares_events: false,
                 calls_per_pick: 0,
                 load: None,
+                facts: Vec::new(),
+                findings: Vec::new(),
             })),
             reporters: 2,
             caller: Caller {

@@ -135,6 +135,8 @@ pub fn of_machine(
                     Box::new(v1::ViewRejection {
                         down: rejection.is_down,
                         retry_after_ms: rejection.retry_after_ms,
+                        spacing_ms: rejection.backlog.map_or(0, |backlog| backlog.spacing_ms),
+                        max_backlog_ms: rejection.backlog.map_or(0, |backlog| backlog.longest_ms),
                         reason: rejection.reason.as_deref().map(str::to_owned),
                     })
                 }),

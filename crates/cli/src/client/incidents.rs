@@ -146,7 +146,11 @@ fn start_text(incident: &v1::Incident) -> String {
 fn why(incident: &v1::Incident) -> String {
     let trigger = convert::trigger_text(&convert::incident(incident).trigger);
     let reason = incident.reason.as_ref().map(|reason| format!(", {reason:?}"));
-    unicode::escape_text(&trigger).into_owned() + &reason.unwrap_or_default()
+    let code = incident
+        .code
+        .as_ref()
+        .map(|code| format!(" ({})", unicode::escape_text(code)));
+    unicode::escape_text(&trigger).into_owned() + &reason.unwrap_or_default() + &code.unwrap_or_default()
 }
 
 /// An incident that lasts, for `status`.

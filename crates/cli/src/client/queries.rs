@@ -165,6 +165,10 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         &format::ago(circuit.changed_at.as_ref(), now),
     )?;
     print_field(&mut out, "revision", &circuit.revision.to_string())?;
+    if let Some(code) = &circuit.last_code {
+        let text = format!("{code} ({})", circuit.last_meaning().replace('_', " "));
+        print_field(&mut out, "last_code", &unicode::escape_text(&text))?;
+    }
     if !circuit.metadata.is_empty() {
         writeln!(out, "metadata:")?;
         for (key, value) in &circuit.metadata {

@@ -241,8 +241,11 @@ impl CachedCircuit {
 
     /// Records the outcome of the call with this key. The key is not valid afterwards.
     #[cold]
-    pub(crate) fn end(&self, key: CallKey, ending: Ending) {
+    pub(crate) fn end(&self, key: CallKey, ending: Ending) -> CallOutcome {
         let ending = match ending {
+            Ending::Failure(failure) if failure.only_if_adaptive && !self.read(CircuitLogic::has_places) => {
+                Ending::Success
+            }
             Ending::Dropped if std::thread::panicking() => Ending::Ignored,
             ending => ending.map(|failure| self.client.reported(&self.name, failure)),
         };
@@ -268,6 +271,7 @@ impl CachedCircuit {
         self.client
             .hooks
             .on_call(&self.name, outcome, duration.unwrap_or_default());
+        outcome
     }
 
     /// The timer that was set for `at` is due.

@@ -1,11 +1,13 @@
 //! What the circuits and the background tasks of one client share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use brama_core::command::Caller;
 use brama_core::policy::EffectivePolicy;
+use brama_core::report::meaning::Facts;
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
 use parking_lot::Mutex;
@@ -19,9 +21,9 @@ use super::rejection_log::RejectionLog;
 use super::short_interval::ShortInterval;
 use super::timers::Timers;
 use crate::logic::{OnUnreachable, Outcomes, Settings};
-use crate::outcome::class;
 use crate::outcome::failure::{Failure, Reasons};
 use crate::outcome::secrets::{Reason, fitting_reason};
+use crate::outcome::{class, facts};
 use crate::process::hooks::Hooks;
 use crate::process::stalls::Stalls;
 
@@ -35,6 +37,8 @@ pub(crate) struct ClientState {
     pub(crate) stalls: Stalls,
     pub(crate) hooks: Hooks,
     pub(crate) reasons: Reasons,
+    /// The types of streams of which the client has warned. `None`: it does not warn.
+    pub(crate) unseen_types: Option<Mutex<BTreeSet<&'static str>>>,
     /// Set if the client has no cluster: the options that it ignores, as far as the log names them.
     pub(crate) standalone: Option<Mutex<Vec<&'static str>>>,
     pub(crate) pace: Pace,
@@ -163,10 +167,29 @@ impl ClientState {
     pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Outcomes {
         let may_be_timeout = class::may_be_timeout(&failure.reason);
         let error_type = failure.error_type;
+        let (mut facts, own_class) = (
+            facts::of_reason(&failure.reason),
+            class::of_reason(&failure.reason),
+        );
         let failure = self.hooks.describe(circuit, failure);
+        let advised = failure.advised.or(failure.retry_after);
+        facts.retry_after_ms =
+            (advised.and_then(|time| time.as_millis().try_into().ok())).or(facts.retry_after_ms);
+        // The facts replace the class, so they need what that says.
+        match own_class.as_deref().map(|class| (class, class.parse())) {
+            Some(("timeout", _)) => facts = Facts::default(),
+            Some((_, Ok(status))) if facts.status == 0 => facts.status = status,
+            Some((code, Err(_))) => facts.codes = vec![code.to_owned()],
+            _ => {}
+        }
+        if self.reasons == Reasons::Type {
+            facts.codes.clear();
+        }
+        let has_facts = facts != Facts::default() && failure.class == own_class;
         let reason = self.reason(&failure.reason, error_type.or(failure.class.as_deref()));
         Outcomes {
             reason,
+            facts: has_facts.then(|| Box::new(facts)),
             may_be_timeout: may_be_timeout && failure.class.is_none(),
             ..Outcomes::failure("", failure.class, failure.retry_after)
         }

@@ -196,7 +196,8 @@ impl Circuit {
     #[cfg(feature = "macros")]
     pub(crate) fn acquire_without_cluster(&self) -> Result<OwnedPermit, NotMade> {
         let cached = self.cached().map_err(CallError::Cluster)?;
-        let verdict = cached.decide(|logic, now| logic.decide_at_once(inside(cached), now).ok_or(()));
+        let inside = inside(cached);
+        let verdict = cached.decide(|logic, now| logic.decide_at_once(inside, now).ok_or(()));
         let verdict =
             verdict.map_err(|()| CallError::Cluster(crate::types::error::not_registered(cached.name())))?;
         Ok(OwnedPermit::new(cached.clone(), verdict?))

@@ -5,11 +5,10 @@ use std::error::Error;
 
 use http::{HeaderMap, StatusCode};
 
-use crate::calls::layer::{Classify, HttpStatus, ending_by, with_retry_after};
+use crate::calls::layer::{Classify, HttpStatus, ending_by, forbidden_for_now, with_headers};
 use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::failure::Failure;
-use crate::outcome::retry_after;
 use crate::types::call_error::CallError;
 
 /// See [`HttpStatus::with_headers`].
@@ -59,8 +58,11 @@ where
     }
 
     fn failure(&self, result: Result<&R, &E>, reason: String) -> Failure {
-        let headers = result.ok().map(&self.headers);
-        with_retry_after(reason, headers.and_then(retry_after::of_headers))
+        with_headers(reason, result.ok().map(&self.headers))
+    }
+
+    fn failure_if_adaptive(&self, response: &R) -> Option<Failure> {
+        forbidden_for_now((self.status)(response), || (self.headers)(response))
     }
 }
 

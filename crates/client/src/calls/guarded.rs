@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use crate::calls::running::Running;
+use crate::calls::unseen;
 use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
@@ -44,7 +45,7 @@ impl Circuit {
     ///   the cluster, or over half of it by that and by stalls of the process or of its runtime.
     /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its
     ///   outcome counts in the totals only. Inside any other call of an adaptive circuit, it shares
-    ///   the place of that call, so neither a limit nor shedding rejects it.
+    ///   the place of that call, until the fleet stops or three such calls have failed.
     /// - The outcome belongs to the generation in which the call was admitted, so a late result
     ///   does not change a circuit that has changed its state since.
     ///
@@ -69,6 +70,7 @@ impl Circuit {
         let guarded = async {
             let mut permit = self.try_acquire_within(limit).await.map_err(CallError::widen)?;
             let result = Running::new(&mut permit).run(pin!(work)).await;
+            unseen::check::<T>(&mut permit);
             permit.end(ending(&result));
             result.map_err(CallError::Inner)
         };

@@ -40,6 +40,12 @@ pub trait Classify<R, E> {
     fn failure(&self, _result: Result<&R, &E>, reason: String) -> Failure {
         Failure::new(reason)
     }
+
+    /// The failure that a success is for an adaptive circuit.
+    #[doc(hidden)]
+    fn failure_if_adaptive(&self, _response: &R) -> Option<Failure> {
+        None
+    }
 }
 
 /// The end of a call with this result.
@@ -48,6 +54,13 @@ pub(crate) fn ending_by<R, E>(classifier: &impl Classify<R, E>, result: &Result<
     let classified = match classifier.classify(result.as_ref()) {
         // The `LoadShed` of tower has refused the call in this process.
         Classified::Failure(text) if result.is_err() && text == "service overloaded" => Classified::Ignore,
+        Classified::Success => {
+            let failure = result
+                .as_ref()
+                .ok()
+                .and_then(|response| classifier.failure_if_adaptive(response));
+            return failure.map_or(Ending::Success, Ending::Failure);
+        }
         classified => classified,
     };
     classified.into_ending(|reason| classifier.failure(result.as_ref(), reason).of(result))
@@ -62,7 +75,8 @@ pub struct ErrorIsFailure;
 ///
 /// An error, a status of 500 or above, and 429 (too many requests) are failures. With any other
 /// status, the dependency works. The class of a failure is the number of the status, and its header
-/// `Retry-After` applies if the policy has `honor_retry_after`.
+/// `Retry-After` applies if the policy has `honor_retry_after`. For an adaptive circuit, a 403 with
+/// that header is a failure too.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HttpStatus;
 
@@ -96,8 +110,11 @@ impl<B, E: Display> Classify<http::Response<B>, E> for HttpStatus {
     }
 
     fn failure(&self, result: Result<&http::Response<B>, &E>, reason: String) -> Failure {
-        let headers = result.ok().map(http::Response::headers);
-        with_retry_after(reason, headers.and_then(retry_after::of_headers))
+        with_headers(reason, result.ok().map(http::Response::headers))
+    }
+
+    fn failure_if_adaptive(&self, response: &http::Response<B>) -> Option<Failure> {
+        forbidden_for_now(response.status(), || response.headers())
     }
 }
 
@@ -171,8 +188,32 @@ impl<R> Classify<R, tonic::Status> for GrpcStatus {
     }
 }
 
+/// A failure with the times to retry in these headers.
+pub(crate) fn with_headers(reason: String, headers: Option<&http::HeaderMap>) -> Failure {
+    Failure {
+        advised: headers.and_then(retry_after::advised),
+        ..with_retry_after(reason, headers.and_then(retry_after::of_headers))
+    }
+}
+
+/// The failure for a 403 with a time to retry, with which some APIs throttle.
+#[inline]
+pub(crate) fn forbidden_for_now<'a>(
+    status: http::StatusCode,
+    headers: impl FnOnce() -> &'a http::HeaderMap,
+) -> Option<Failure> {
+    let advised = (status == http::StatusCode::FORBIDDEN)
+        .then(headers)
+        .and_then(retry_after::advised)?;
+    Some(Failure {
+        advised: Some(advised),
+        only_if_adaptive: true,
+        ..Failure::new(status.to_string())
+    })
+}
+
 /// A failure with the class of its reason.
-pub(crate) fn with_retry_after(reason: String, retry_after: Option<Duration>) -> Failure {
+fn with_retry_after(reason: String, retry_after: Option<Duration>) -> Failure {
     let failure = Failure::new(reason);
     match retry_after {
         Some(after) => failure.retry_after(after),

@@ -7,7 +7,7 @@ use brama_core::CircuitName;
 
 use crate::cache::CachedCircuit;
 use crate::cache::fast_path::CallKey;
-use crate::calls::running::Admitted;
+use crate::calls::running::{self, Admitted};
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
@@ -65,7 +65,7 @@ impl<'a> Permit<'a> {
             return self.success();
         }
         let this = ManuallyDrop::new(self);
-        this.cached.end(this.key, ending);
+        running::end(this.cached, this.key, ending);
     }
 
     /// The dependency does not work. The text becomes [the reason](Failure::reason), and can be
@@ -121,7 +121,7 @@ impl Admitted for Permit<'_> {
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.cached.end(self.key, Ending::Dropped);
+        running::end(self.cached, self.key, Ending::Dropped);
     }
 }
 
@@ -146,7 +146,7 @@ impl OwnedPermit {
         let Some(key) = self.key.take() else { return };
         // A closed circuit stores nothing for this permit.
         if !(matches!(ending, Ending::Success) && self.cached.count_success(key)) {
-            self.cached.end(key, ending);
+            running::end(&self.cached, key, ending);
         }
     }
 
@@ -197,7 +197,7 @@ impl Drop for OwnedPermit {
     #[inline]
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.cached.end(key, Ending::Dropped);
+            running::end(&self.cached, key, Ending::Dropped);
         }
     }
 }

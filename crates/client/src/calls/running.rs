@@ -9,41 +9,77 @@ use std::time::Instant;
 use crate::cache::CachedCircuit;
 use crate::cache::fast_path::CallKey;
 use crate::logic::Inside;
+use crate::outcome::ending::{CallOutcome, Ending};
 
-thread_local! {
-    /// The calls that this thread is running now, innermost last: the address of the circuit, and
-    /// what the call lends.
-    static OUTER_CALLS: RefCell<Vec<(usize, Inside)>> = const { RefCell::new(Vec::new()) };
+/// A call that lends its place or its permit.
+struct OuterCall {
+    /// The address of its circuit.
+    circuit: usize,
+    key: CallKey,
+    /// The calls inside it that have failed.
+    failures: u8,
 }
 
-/// Inside what the current code runs, for a call of this circuit.
+thread_local! {
+    /// The calls that this thread is running now, innermost last.
+    static OUTER_CALLS: RefCell<Vec<OuterCall>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Inside what the current code runs, for a call of this circuit. The caller holds no lock.
 pub(crate) fn inside(cached: &CachedCircuit) -> Inside {
+    let lends = |call: &&OuterCall| {
+        let generation = cached.generation_of(call.key);
+        call.key.is_probe() || cached.read(|logic| logic.lends_place(generation, call.failures))
+    };
     let most = OUTER_CALLS.try_with(|calls| {
         let calls = calls.borrow();
-        let own = calls.iter().filter(|(circuit, _)| *circuit == address(cached));
-        own.map(|(_, lends)| *lends).max()
+        let own = calls.iter().filter(|call| call.circuit == address(cached));
+        own.filter(lends).map(|call| call.key.lends()).max()
     });
     most.ok().flatten().unwrap_or(Inside::Nothing)
+}
+
+/// Ends a call, and counts its failure for the calls around it.
+#[cold]
+pub(super) fn end(cached: &CachedCircuit, key: CallKey, ending: Ending) {
+    if cached.end(key, ending) == CallOutcome::Failure {
+        let _ = OUTER_CALLS.try_with(|calls| {
+            for call in calls
+                .borrow_mut()
+                .iter_mut()
+                .filter(|call| call.circuit == address(cached))
+            {
+                call.failures = call.failures.saturating_add(1);
+            }
+        });
+    }
 }
 
 fn address(cached: &CachedCircuit) -> usize {
     std::ptr::from_ref(cached).addr()
 }
 
-/// An entry of [`OUTER_CALLS`].
-struct Scope;
+/// An entry of [`OUTER_CALLS`]. Its call keeps the failures between two polls.
+struct Scope<'a>(&'a mut u8);
 
-impl Scope {
+impl<'a> Scope<'a> {
     #[cold]
-    fn enter(cached: &CachedCircuit, lends: Inside) -> Option<Self> {
-        let entered = OUTER_CALLS.try_with(|calls| calls.borrow_mut().push((address(cached), lends)));
-        entered.ok().map(|()| Self)
+    fn enter(cached: &CachedCircuit, key: CallKey, failures: &'a mut u8) -> Option<Self> {
+        let call = OuterCall {
+            circuit: address(cached),
+            key,
+            failures: *failures,
+        };
+        OUTER_CALLS.try_with(|calls| calls.borrow_mut().push(call)).ok()?;
+        Some(Self(failures))
     }
 }
 
-impl Drop for Scope {
+impl Drop for Scope<'_> {
     fn drop(&mut self) {
-        OUTER_CALLS.with_borrow_mut(Vec::pop);
+        *self.0 = OUTER_CALLS
+            .with_borrow_mut(Vec::pop)
+            .map_or(0, |call| call.failures);
     }
 }
 
@@ -64,6 +100,7 @@ impl<P: Admitted> Admitted for &mut P {
 pub(crate) struct Running<P: Admitted> {
     pub(crate) permit: P,
     lends: Inside,
+    inner_failures: u8,
     pending_since: Option<Instant>,
 }
 
@@ -74,6 +111,7 @@ impl<P: Admitted> Running<P> {
         Self {
             permit,
             lends,
+            inner_failures: 0,
             pending_since: None,
         }
     }
@@ -82,7 +120,7 @@ impl<P: Admitted> Running<P> {
     #[inline]
     pub(crate) fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let outer = self.permit.call().filter(|_| self.lends != Inside::Nothing);
-        let _scope = outer.and_then(|(cached, _)| Scope::enter(cached, self.lends));
+        let _scope = outer.and_then(|(cached, key)| Scope::enter(cached, *key, &mut self.inner_failures));
         work()
     }
 

@@ -46,6 +46,7 @@ pub struct ClientBuilder {
     pub(crate) standalone: Option<bool>,
     pub(crate) stream: Option<bool>,
     pub(crate) reasons: Option<Reasons>,
+    pub(crate) warn_unseen: Option<bool>,
     hooks: Hooks,
     /// See `ClientState::is_patient`.
     pub(crate) is_patient: bool,
@@ -68,6 +69,7 @@ impl ClientBuilder {
             standalone: None,
             stream: None,
             reasons: None,
+            warn_unseen: None,
             hooks: Hooks::default(),
             is_patient: false,
         }
@@ -170,6 +172,13 @@ impl ClientBuilder {
     /// [`Reasons::Text`].
     pub fn reasons(mut self, reasons: Reasons) -> Self {
         self.reasons = Some(reasons);
+        self
+    }
+
+    /// Whether to warn once of each type of stream that a guarded call returns. Such a call counts
+    /// as a success, however the stream ends. Default: `BRAMA_WARN_UNSEEN`, or true.
+    pub fn warn_unseen(mut self, warns: bool) -> Self {
+        self.warn_unseen = Some(warns);
         self
     }
 
@@ -323,6 +332,7 @@ impl ClientBuilder {
         state.info = caller::client_info(&state.caller);
         state.hooks = self.hooks.clone();
         state.reasons = self.reasons.unwrap_or_default();
+        state.unseen_types = self.warn_unseen.unwrap_or(true).then(Default::default);
         if self.is_standalone() {
             state.set_standalone();
         }

@@ -47,6 +47,11 @@ impl Variables<'_> {
             ("BRAMA_STANDALONE", "true or false"),
             boolean,
         )?;
+        self.parse(
+            &mut settings.warn_unseen,
+            ("BRAMA_WARN_UNSEEN", "true or false"),
+            boolean,
+        )?;
         self.parse(&mut settings.stream, ("BRAMA_STREAM", "true or false"), boolean)?;
         self.parse(
             &mut settings.reasons,

@@ -183,6 +183,7 @@ pub trait ErrorOutcome {
 
 impl ErrorOutcome for Classified {
     fn complete<T, E>(self, mut permit: OwnedPermit, result: &Result<T, E>) {
+        crate::calls::unseen::check::<T>(&mut permit);
         permit.end(self.ending_of(result));
     }
 }

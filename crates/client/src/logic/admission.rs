@@ -19,7 +19,7 @@
 //! | the first view, a registration | a tenth | the view timeout | decided offline |
 //! | the end of a hold | a tenth | the acquire timeout | rejected |
 //! | a permit | a quarter | the acquire timeout | rejected |
-//! | the probe of a sibling | a quarter | [`MAX_SIBLING_WAIT`] | rejected |
+//! | the probe of a sibling | a quarter | [`MAX_SIBLING_WAIT`] | overdue, see [`super::probes`] |
 //!
 //! No call waits for the cluster while the latest attempt on every node has failed.
 
@@ -38,6 +38,10 @@ use crate::types::call_error::{Rejection, RejectionCause};
 use crate::types::requests::Register;
 
 const MAX_SIBLING_WAIT: Duration = Duration::from_secs(30);
+/// The wait of a sibling without a time limit that is overdue and may not pass.
+const MAX_OVERDUE_WAIT: Duration = Duration::from_secs(120);
+/// So many attempts of a loop of retries share the place of their outer call.
+const MAX_INNER_FAILURES: u8 = 3;
 
 /// An admitted call, or why it is not allowed.
 pub type Verdict = Result<Call, Rejection>;
@@ -135,7 +139,13 @@ impl Wait {
         end.map_or(latest, |end| end.min(latest))
     }
 
-    /// `None`: the call may wait for no probe any more.
+    /// `None`: the whole time of the call has passed.
+    fn overdue_until(&self, now: Instant) -> Option<Instant> {
+        let end = self.began.checked_add(self.limit.unwrap_or(MAX_OVERDUE_WAIT));
+        Some(end.unwrap_or(now + MAX_OVERDUE_WAIT)).filter(|end| now < *end)
+    }
+
+    /// `None`: the call is overdue.
     fn until_probe_ends(&mut self, now: Instant) -> Option<Instant> {
         self.waits_for_probe = true;
         Some(self.end(4, self.began + MAX_SIBLING_WAIT)).filter(|end| now < *end)
@@ -202,7 +212,11 @@ impl CircuitLogic {
                 Err(Need::Permit) => self.refuse(self.view.rejection(StateName::HalfOpen, now), began),
                 Err(Need::Probe) => match wait.until_probe_ends(now) {
                     Some(until) => return Next::Wait(until),
-                    None => Ok(Err(self.reject(StateName::HalfOpen, now))),
+                    None if self.probes.passes_overdue() => Ok(Ok(Call::nested(now))),
+                    None => match wait.overdue_until(now).filter(|_| self.probes.is_running()) {
+                        Some(until) => return Next::Wait(until),
+                        None => Ok(Err(self.reject(StateName::HalfOpen, now))),
+                    },
                 },
             };
         }
@@ -360,7 +374,22 @@ impl CircuitLogic {
             Some(_) => 1.0,
             None => self.random.random(),
         };
-        self.view.reject_by_ramp(draw, now)
+        let mut rejection = self.view.reject_by_ramp(draw, now)?;
+        if let Some(advice) = &self.view.shedding_rejection {
+            rejection.retry_after = Some(self.backlog.push(advice, &mut self.random, now));
+        }
+        Some(rejection)
+    }
+
+    /// Whether a call of this generation still lends its place, after `failures` calls inside it
+    /// have failed. A long call would otherwise turn the guard off.
+    pub fn lends_place(&self, generation: u64, failures: u8) -> bool {
+        let is_down = self
+            .view
+            .shedding_rejection
+            .as_ref()
+            .is_some_and(|advice| advice.is_down);
+        generation == self.generation && failures < if is_down { 1 } else { MAX_INNER_FAILURES }
     }
 
     fn offline_decision(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {

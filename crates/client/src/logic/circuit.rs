@@ -10,6 +10,7 @@ use brama_proto::v1;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use super::backlog::Backlog;
 use super::call::WatchedCalls;
 use super::hold::Holds;
 use super::load::LoadMeter;
@@ -146,6 +147,7 @@ pub struct CircuitLogic {
     pub(super) max_share: f64,
     pub(super) own_rate: OwnRate,
     pub(super) load: LoadMeter,
+    pub(super) backlog: Backlog,
     pub(super) watched_calls: WatchedCalls,
 }
 
@@ -182,6 +184,7 @@ impl CircuitLogic {
             counted: Counted::default(),
             pending: PendingOutcomes::default(),
             load: LoadMeter::default(),
+            backlog: Backlog::default(),
             own_rate: OwnRate::default(),
             watched_calls: WatchedCalls::default(),
         }

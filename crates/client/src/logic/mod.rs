@@ -26,6 +26,7 @@
 //! for what programs are shown.
 
 mod admission;
+mod backlog;
 mod call;
 mod circuit;
 mod failure_rule;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use brama_core::Name;
+use brama_core::report::meaning::Facts;
 use brama_core::report::{Outcome, Summary};
 
 use crate::outcome::secrets::{Reason, fitting_reason};
@@ -13,6 +14,7 @@ pub struct Outcomes {
     pub(crate) summary: Summary,
     pub(crate) reason: Option<Reason>,
     pub(crate) class: Option<Name>,
+    pub(crate) facts: Option<Box<Facts>>,
     pub(crate) retry_after_ms: Option<u64>,
     /// The failure has no class, but its text may be that of a timeout.
     pub(crate) may_be_timeout: bool,

@@ -2,6 +2,7 @@
 
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
+use brama_core::report::meaning::{Facts, Group, MAX_FACTS};
 use brama_core::report::{CallResults, Order, ReportDetails, Summary};
 use brama_core::{CircuitName, Metadata, Name};
 
@@ -22,6 +23,7 @@ pub(super) struct PendingItem {
     pub(super) picked: Option<Summary>,
     reason: Option<Reason>,
     retry_after_ms: Option<u64>,
+    facts: Vec<Group<Facts>>,
 }
 
 impl PendingItem {
@@ -50,6 +52,18 @@ impl PendingItem {
         if outcomes.summary.slow == 0 || self.permit.is_some() {
             add(&mut self.results, &outcomes, keeps_order);
         }
+        if let Some(facts) = outcomes.facts {
+            let earlier = self
+                .group_of(outcomes.class.as_ref(), &facts)
+                .map_or(0, |at| self.facts.remove(at).failures);
+            if self.facts.len() < MAX_FACTS {
+                self.facts.push(Group {
+                    class: outcomes.class,
+                    failures: earlier + outcomes.summary.failures,
+                    shared: *facts,
+                });
+            }
+        }
         // The reason of a slow call does not replace that of a failure.
         if outcomes.reason.is_some() && (outcomes.summary.failures > 0 || !has_failures) {
             self.reason = outcomes.reason;
@@ -66,7 +80,7 @@ impl PendingItem {
             };
         }
         self.reason = later.reason.or(self.reason.take());
-        self.retry_after_ms = None;
+        (self.retry_after_ms, self.facts) = (None, Vec::new());
     }
 
     /// Whether the cluster accepts the item with these outcomes added.
@@ -84,6 +98,29 @@ impl PendingItem {
         classes.len() < MAX_CLASSES || classes.iter().any(|(known, _)| Some(known) == class)
     }
 
+    /// Whether the item has no entry left for the facts of these outcomes.
+    pub(super) fn would_lose_facts(&self, outcomes: &Outcomes) -> bool {
+        let is_new = |facts| self.group_of(outcomes.class.as_ref(), facts).is_none();
+        self.facts.len() >= MAX_FACTS && outcomes.facts.as_deref().is_some_and(is_new)
+    }
+
+    /// The place of the failures whose facts differ at most in the length of the time to retry.
+    fn group_of(&self, class: Option<&Name>, facts: &Facts) -> Option<usize> {
+        let flags = |facts: &Facts| {
+            (
+                facts.status,
+                facts.timeout,
+                facts.network,
+                facts.retry_after_ms.is_some(),
+            )
+        };
+        self.facts.iter().position(|group| {
+            group.class.as_ref() == class
+                && flags(&group.shared) == flags(facts)
+                && group.shared.codes == facts.codes
+        })
+    }
+
     pub(super) fn has_sample(&self) -> bool {
         self.calls.sample.is_some() || self.results.sample.is_some()
     }
@@ -96,9 +133,8 @@ impl PendingItem {
             order: self.calls.order,
             retry_after_ms: self.retry_after_ms,
             consecutive: self.picked,
-            shares_events: false,
-            calls_per_pick: 0,
-            load: None,
+            facts: self.facts,
+            ..ReportDetails::default()
         };
         ReportItem {
             name: name.clone(),

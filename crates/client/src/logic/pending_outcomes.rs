@@ -63,8 +63,14 @@ impl PendingOutcomes {
         // A range has more statuses than an item can name, and its rule needs their names.
         let loses_rule = matches!(rule, Some(FailureRule::Class(_) | FailureRule::Ignored))
             && (self.items.back()).is_some_and(|last| !last.can_name(outcomes.class.as_ref()));
+        let loses_facts = self
+            .items
+            .back()
+            .is_some_and(|last| last.would_lose_facts(&outcomes));
         let is_separate = match (&self.last_rule, &rule) {
-            (Some(last), Some(next)) => (!last.allows(next) || loses_rule) && self.items.len() < MAX_SEPARATE,
+            (Some(last), Some(next)) => {
+                (!last.allows(next) || loses_rule || loses_facts) && self.items.len() < MAX_SEPARATE
+            }
             _ => false,
         };
         if !is_separate

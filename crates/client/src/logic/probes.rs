@@ -12,6 +12,7 @@
 //! circuit changes its state:
 //!
 //! - `try_join!` cancels the probe when its *sibling* is rejected. So siblings wait for the probe.
+//!   When they are overdue, [`MAX_OVERDUE`] of them pass, and the others wait for their whole time.
 //! - A probe fails when a call that it has moved to another task is rejected. The client cannot
 //!   recognize that call, so it admits all calls while its probe runs.
 
@@ -26,6 +27,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// A call that begins before a probe has this age is its sibling.
 const SIBLING_AGE: Duration = Duration::from_millis(100);
+/// The siblings of one probe that pass without a permit.
+const MAX_OVERDUE: u8 = 8;
 
 /// Why a request for a permit has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +72,8 @@ pub(super) struct Probes {
     has_rejected: bool,
     has_rejected_sibling: bool,
     siblings_wait: bool,
+    /// The overdue siblings that have passed beside the newest probe.
+    passed: u8,
     lends: bool,
 }
 
@@ -163,7 +168,18 @@ impl Probes {
 
     pub(super) fn begin(&mut self, now: Instant) {
         self.running += 1;
-        self.admitted_at = Some(now);
+        (self.admitted_at, self.passed) = (Some(now), 0);
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running > 0
+    }
+
+    /// Whether an overdue sibling passes. If so, it is counted.
+    pub(super) fn passes_overdue(&mut self) -> bool {
+        let passes = self.is_running() && self.passed < MAX_OVERDUE;
+        self.passed += u8::from(passes);
+        passes
     }
 
     pub(super) fn end(&mut self, abort: Option<Abort>) {

@@ -204,6 +204,7 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
         window: None,
         reporters: 0,
         last_classes: Vec::new(),
+        last_finding: None,
         slow_calls: 0,
         mode: None,
         slow_failures: 0,

@@ -69,14 +69,23 @@ pub(super) struct CachedView {
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
     /// Why the cluster sheds calls. `ramp` then has the share.
     pub(super) shedding: Option<Arc<str>>,
-    /// When to try again after a rejection by the shedding, and the last failure.
-    pub(super) shedding_rejection: Option<(Duration, Option<Arc<str>>)>,
+    pub(super) shedding_rejection: Option<SheddingRejection>,
     /// It takes the place of the share of the shedding.
     pub(super) limit: Option<v1::RunningLimit>,
     /// Whether an operator decides about the calls.
     pub(super) has_mode: bool,
     pub(super) rules: Rules,
     pub(super) status: Option<KnownStatus>,
+}
+
+/// What the rejections of a shedding say. See [`v1::ViewRejection`].
+#[derive(Clone, Debug)]
+pub(super) struct SheddingRejection {
+    pub(super) is_down: bool,
+    pub(super) retry_after: Duration,
+    pub(super) spacing: Duration,
+    pub(super) max_backlog: Duration,
+    last_failure: Option<Arc<str>>,
 }
 
 /// The parts of a view that follow from the policy and the mode.
@@ -213,9 +222,12 @@ impl CachedView {
                 .shedding
                 .as_ref()
                 .map(|shedding| shedding.reason.as_str().into()),
-            shedding_rejection: view.rejection.as_ref().map(|rejection| {
-                let reason = rejection.reason.as_deref().map(Arc::from);
-                (Duration::from_millis(rejection.retry_after_ms), reason)
+            shedding_rejection: view.rejection.as_ref().map(|rejection| SheddingRejection {
+                is_down: rejection.down,
+                retry_after: Duration::from_millis(rejection.retry_after_ms),
+                spacing: Duration::from_millis(rejection.spacing_ms),
+                max_backlog: Duration::from_millis(rejection.max_backlog_ms),
+                last_failure: rejection.reason.as_deref().map(Arc::from),
             }),
             has_mode: view.mode.is_some(),
             rules: Rules::of(view),
@@ -298,9 +310,9 @@ impl CachedView {
         if self.shedding.is_some() {
             (rejection.cause, rejection.reason) = (RejectionCause::Shedding, self.shedding.clone());
             rejection.shedding_reason.clone_from(&self.shedding);
-            if let Some((retry_after, failure)) = &self.shedding_rejection {
-                rejection.retry_after = Some(*retry_after);
-                rejection.reason = failure.clone().or(rejection.reason);
+            if let Some(advice) = &self.shedding_rejection {
+                rejection.retry_after = Some(advice.retry_after);
+                rejection.reason = advice.last_failure.clone().or(rejection.reason);
             }
         }
         Some(rejection)

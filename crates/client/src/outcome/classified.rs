@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
-use crate::outcome::{blame, reason, url_secrets};
+use crate::outcome::{blame, facts, reason, url_secrets};
 
 /// What the result of a call means for its circuit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,14 +22,15 @@ pub enum Classified {
 
 impl Classified {
     /// A failure. Its reason is the text of the error and its causes, without the credentials,
-    /// queries and fragments of URLs.
+    /// queries and fragments of URLs. Its status and its error code also come from its `Debug`.
     ///
     /// These errors are [`Classified::Ignore`]: the rejection by another circuit, a request that
     /// reqwest or hyper cannot build or read from the caller, a task that was aborted, and a
     /// semaphore of tokio without a free permit.
     pub fn from_error(error: &(impl Error + ?Sized)) -> Self {
         let text = blame::text_if_blamed(|| reason::of_error(error));
-        text.map_or(Self::Ignore, |text| Self::Failure(url_secrets::removed(&text)))
+        let reason = text.map(|text| url_secrets::removed(&text));
+        (reason.inspect(|reason| facts::remember(error, reason))).map_or(Self::Ignore, Self::Failure)
     }
 
     /// `Ok` is a success, `Err` is a failure as in [`Classified::from_error`]. For

@@ -43,6 +43,10 @@ pub struct Failure {
     pub retry_after: Option<Duration>,
     /// The type of the call's error, if it had one.
     pub(crate) error_type: Option<&'static str>,
+    /// The time to retry as a fact, which `honor_retry_after` does not read.
+    pub(crate) advised: Option<Duration>,
+    /// Whether the call is a success unless the circuit is adaptive.
+    pub(crate) only_if_adaptive: bool,
 }
 
 impl Failure {
@@ -53,8 +57,7 @@ impl Failure {
         Self {
             class: class::of_reason(&reason),
             reason,
-            retry_after: None,
-            error_type: None,
+            ..Self::default()
         }
     }
 

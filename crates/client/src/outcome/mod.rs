@@ -4,6 +4,7 @@ pub(crate) mod blame;
 pub(crate) mod class;
 pub(crate) mod classified;
 pub(crate) mod ending;
+pub(crate) mod facts;
 pub(crate) mod failure;
 #[cfg(feature = "macros")]
 pub(crate) mod macro_reason;

@@ -19,6 +19,21 @@ pub(crate) fn of_headers(headers: &HeaderMap) -> Option<Duration> {
     at.duration_since(now.unwrap_or_else(SystemTime::now)).ok()
 }
 
+/// The header `retry-after-ms`, or else `Retry-After`.
+pub(crate) fn advised(headers: &HeaderMap) -> Option<Duration> {
+    let ms = || {
+        headers
+            .get("retry-after-ms")?
+            .to_str()
+            .ok()?
+            .trim()
+            .parse::<f64>()
+            .ok()
+    };
+    ms().and_then(|ms| Duration::try_from_secs_f64(ms / 1000.0).ok())
+        .or_else(|| of_headers(headers))
+}
+
 /// The `google.rpc.RetryInfo` of a status.
 pub(crate) fn of_grpc_status(status: &tonic::Status) -> Option<Duration> {
     status.get_details_retry_info()?.retry_delay

@@ -10,6 +10,7 @@ use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::event::{Cause, Event, EventKind, EventSubkind};
 use brama_core::policy::profile::{Profile, ProfileStatus};
 use brama_core::policy::{EffectivePolicy, Policy};
+use brama_core::report::meaning::{Finding, Meaning};
 use brama_core::{CircuitName, ClusterTime, Metadata, Name, Refusal};
 use brama_proto::{convert, v1};
 use prost_types::Timestamp;
@@ -47,6 +48,12 @@ pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
         ramp_ends_at: optional_time(circuit.ramp_ends_at),
         window: circuit.window.as_ref().map(convert::window_figures),
         reporters: circuit.reporters,
+        last_finding: (Meaning::ALL.into_iter())
+            .find(|meaning| circuit.last_meaning.as_deref() == Some(meaning.name()))
+            .map(|meaning| Finding {
+                meaning,
+                code: circuit.last_code.map(Into::into),
+            }),
         last_classes: convert::classes_of(circuit.last_classes),
         slow_calls: circuit.slow_calls,
         slow_failures: circuit.slow_failures,

@@ -118,7 +118,9 @@ impl Item {
                     + 5 * order.encoded().len()
             };
             let results = details.results.as_ref();
-            bytes(&details.classes, &details.order)
+            // A class and four codes have at most 64 bytes each.
+            384 * details.facts.len()
+                + bytes(&details.classes, &details.order)
                 + results.map_or(0, |results| 64 + bytes(&results.classes, &results.order))
         });
         200 + name + metadata + details + item.reason.as_ref().map_or(0, |reason| reason.len())

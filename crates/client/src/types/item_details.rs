@@ -23,6 +23,7 @@ pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<
         let details = item.details.as_ref();
         details.is_some_and(|details| {
             details.retry_after_ms.is_some()
+                || !details.facts.is_empty()
                 || details.results.is_some()
                 || details.sample.is_some()
                 || details.consecutive.is_some()

@@ -14,6 +14,7 @@ mod blocking;
 mod calls;
 mod deployments;
 mod edges;
+mod facts;
 mod failover;
 mod fake;
 mod fleet;

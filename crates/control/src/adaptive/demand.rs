@@ -199,6 +199,12 @@ impl Demand {
         }
     }
 
+    /// The calls a second of a client with a backlog, if the fleet may make `rate`. A backlog
+    /// reaches all clients, so quiet ones leave nothing to the others.
+    pub(super) fn client_rate(&self, rate: f64) -> f64 {
+        rate / self.sum(|_| 1.0) / self.counted_share
+    }
+
     /// The max-min fair rate of one client: the `level` with
     /// `sum(min(begun(rate), level)) = total`.
     fn level(&self, total: f64, begun: impl Fn(f64) -> f64) -> f64 {

@@ -95,6 +95,7 @@ impl Bench {
             timeouts: (call == TimedOut).into(),
             throttled: (call == Throttled).into(),
             invalid: 0,
+            spared: 0,
             slow_ms: 500,
         };
         let calls = ReportedCalls {

@@ -130,7 +130,7 @@ impl Client {
         let known = run.by_class.iter().position(|(class, _)| *class == calls.class);
         let length = known
             .map_or(0, |index| run.by_class.remove(index).1)
-            .saturating_add(added);
+            .saturating_add(added.saturating_sub(calls.adaptive.map_or(0, |more| more.spared)));
         run.by_class.truncate(MAX_CLASSES);
         run.by_class.push((calls.class.clone(), length));
         run.failures = run.failures.saturating_add(added);
@@ -184,8 +184,9 @@ impl Client {
         )
     }
 
+    /// The length of the client's run, without wrong requests.
     pub(crate) fn failures(&self) -> u64 {
-        self.run.as_ref().map_or(0, |run| run.failures)
+        self.run.as_ref().map_or(0, |run| run.failures - run.invalid)
     }
 
     /// The rule that the client's run meets.

@@ -82,6 +82,25 @@ fn a_single_client_with_few_calls_has_a_plain_breaker() {
 }
 
 #[test]
+fn wrong_requests_open_the_circuit_of_a_single_client_only_by_a_rule_of_the_user() {
+    let by_class = adaptive().class("4xx", ClassRule::MaxAttempts(5));
+    for (policy, opens) in [
+        (adaptive(), false),
+        (adaptive().max_attempts(5), true),
+        (by_class, true),
+    ] {
+        let mut fleet = Fleet::established(1, policy);
+        fleet.class = Some("404");
+        fleet.run(5000, |_| false);
+        fleet.class = Some("503");
+        fleet.run(1000, |_| false);
+        assert_eq!(fleet.status().state == StateName::Open, opens);
+        fleet.run(250, |_| false);
+        assert_eq!(fleet.status().state, StateName::Open);
+    }
+}
+
+#[test]
 fn a_job_that_calls_a_dead_dependency_now_and_then_has_one_incident() {
     let mut fleet = Fleet::established(3, adaptive());
     for _ in 0..3 {

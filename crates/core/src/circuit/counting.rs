@@ -18,7 +18,7 @@ use crate::controller::observation::Observations;
 use crate::event::Cause;
 use crate::mutants::{self, Mutant};
 use crate::policy::Expiry;
-use crate::report::Summary;
+use crate::report::{Sample, Summary};
 use crate::types::time::ClusterTime;
 
 /// The effect of a report item on a circuit.
@@ -107,6 +107,13 @@ impl Circuit {
         let reason = item.reason.as_ref();
         self.active_at = rules.now;
         self.add_to_totals(summary, reason, rules.now);
+        let failures = more
+            .as_ref()
+            .map_or(summary, |more| &more.ended().summary)
+            .failures;
+        if failures > 0 && rules.level.has_meanings() {
+            self.set_last_finding(more.as_ref().and_then(|more| more.meanings.last.clone()));
+        }
         let other_generation = item
             .generation
             .is_some_and(|generation| generation != self.generation)
@@ -146,6 +153,14 @@ impl Circuit {
                         self.count_closed(summary, reason, rules, &more, &mut effect.rules);
                 }
                 State::Open { .. } => {}
+                State::HalfOpen { .. } if more.as_ref().is_some_and(|more| more.has_only_answers(rules)) => {
+                    let answers = Summary::of_calls(&Sample {
+                        failures: 0,
+                        ..summary.sample()
+                    });
+                    let closed = self.count_probes(&answers, None, rules, &None);
+                    effect.transitions[0] = closed.map(|(transition, _)| transition);
+                }
                 State::HalfOpen { .. } => {
                     // A failure that says when to try again comes from the dependency.
                     let asks_to_wait = more.as_ref().and_then(|more| more.retry_after(rules.policy));
@@ -326,6 +341,17 @@ impl Circuit {
 }
 
 impl Summary {
+    /// Takes failures out of each run, because their places are not known.
+    pub(super) fn with_shorter_runs(self, failures: u64) -> Self {
+        Self {
+            failures: self.failures.saturating_sub(failures),
+            leading_failures: self.leading_failures.saturating_sub(failures),
+            longest_failures: self.longest_failures.saturating_sub(failures),
+            trailing_failures: self.trailing_failures.saturating_sub(failures),
+            ..self
+        }
+    }
+
     /// The outcomes after this number of leading successes.
     pub(super) fn after_successes(&self, successes: u64) -> Self {
         let left = self.successes - successes;

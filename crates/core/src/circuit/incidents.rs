@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use super::Circuit;
-use crate::event::incident::{Incident, OngoingIncident, Trigger};
+use crate::event::incident::{BEFORE_INCIDENT_MS, Incident, OngoingIncident, Trigger};
 use crate::event::{Cause, Event, EventSubkind};
 use crate::status::state::StateName;
+use crate::types::ids::Name;
+use crate::types::time::ClusterTime;
 use crate::webhook::Outage;
 
 impl Circuit {
@@ -61,6 +63,12 @@ impl Circuit {
         self.totals.failures.saturating_add(slow)
     }
 
+    /// The code of the last failure, if that can have caused an incident that begins at `now`.
+    fn recent_code(&self, now: ClusterTime) -> Option<Name> {
+        let is_recent = self.last_failure_at.get()?.plus_ms(BEFORE_INCIDENT_MS) >= now;
+        self.last_finding()?.code.clone().filter(|_| is_recent)
+    }
+
     /// Returns the incident that begins or ends with the event of a transition, of shedding, or of
     /// the removal.
     /// `failures`: those of the report that caused the event, with the run that they continue.
@@ -97,6 +105,9 @@ impl Circuit {
                     // A rate can count slow calls as failures.
                     failures: failures.max(trigger.failures()).min(self.failed_calls()),
                     rejected: 0,
+                    code: self
+                        .recent_code(event.time)
+                        .filter(|_| trigger != Trigger::Manual),
                     trigger,
                 };
                 let ongoing = Arc::new(OngoingIncident {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::Rules;
 use super::fleet::Controlled;
+use super::meanings::{Failures, Meanings};
 use super::rules::classes::{FailuresCount, without_failures};
 use super::rules::run_limit;
 use crate::command::ReportItem;
@@ -11,31 +12,9 @@ use crate::controller::observation::{AdaptiveCalls, ReportedCalls};
 use crate::feature_level::FeatureLevel;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::relevance::has_rate_rules;
-use crate::policy::{EffectivePolicy, Expiry, class_entry};
+use crate::policy::{EffectivePolicy, Expiry};
 use crate::report::{Load, Order, Sample, Summary};
 use crate::types::ids::Name;
-
-/// The classes of the answers that blame one request. A 401 or a 403 can hit all requests.
-const INVALID_REQUESTS: [&str; 18] = [
-    "400",
-    "404",
-    "405",
-    "406",
-    "409",
-    "410",
-    "411",
-    "412",
-    "413",
-    "414",
-    "415",
-    "416",
-    "422",
-    "ALREADY_EXISTS",
-    "FAILED_PRECONDITION",
-    "INVALID_ARGUMENT",
-    "NOT_FOUND",
-    "OUT_OF_RANGE",
-];
 
 /// Who sends a report.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +39,8 @@ pub(super) struct RuleInput<'a> {
     retry_after_ms: Option<u64>,
     pub(super) reporter: Reporter,
     pub(super) has_reason: bool,
+    /// Only with `adaptive`, or if the item has facts.
+    pub(super) meanings: Meanings,
 }
 
 /// Outcomes of calls. Failures of ignored classes are ignored outcomes here.
@@ -148,7 +129,7 @@ impl<'a> RuleInput<'a> {
         let with_results = details.filter(|_| level.has_call_results());
         let order = with_results.map(|details| &details.order);
         let results = with_results.and_then(|details| details.results.as_deref());
-        Self {
+        let mut input = Self {
             calls: Calls::new(&item.summary, classes, sample, order, policy, level),
             results: results.map(|ended| {
                 Box::new(Calls::new(
@@ -167,7 +148,37 @@ impl<'a> RuleInput<'a> {
             retry_after_ms: details.and_then(|details| details.retry_after_ms),
             reporter,
             has_reason: item.reason.is_some(),
+            meanings: Meanings::default(),
+        };
+        let findings = details
+            .filter(|_| level.has_meanings())
+            .map_or(&[][..], |details| &details.findings);
+        if policy.adaptive || !findings.is_empty() {
+            let failures = Failures {
+                total: input.ended().summary.failures,
+                classes: input.ended().classes,
+                findings,
+                has_retry_after: input.retry_after_ms.is_some(),
+            };
+            input.meanings = Meanings::of(&failures, policy, level.has_status_ranges());
         }
+        input
+    }
+
+    /// The number of wrong requests that do not count for `max_attempts`.
+    pub(super) fn spared(&self, rules: Rules<'_>) -> u64 {
+        self.meanings.wrong * u64::from(rules.spares_wrong_requests)
+    }
+
+    /// Whether the item fails no probe, because all its failures are wrong requests that no rule
+    /// counts.
+    pub(super) fn has_only_answers(&self, rules: Rules<'_>) -> bool {
+        let calls = &self.calls.summary;
+        (1..=self.spared(rules)).contains(&calls.failures)
+            && self.results.is_none()
+            && calls.slow == 0
+            && rules.rule_set.window.is_none()
+            && self.retry_after(rules.policy).is_none()
     }
 
     /// Keeps only these outcomes: the successes before them were probes that closed the circuit.
@@ -261,30 +272,17 @@ impl<'a> RuleInput<'a> {
     }
 
     fn adaptive_calls(&self, item: &ReportItem, rules: Rules<'_>) -> AdaptiveCalls {
-        let (policy, has_ranges) = (rules.policy, rules.level.has_status_ranges());
         let load = item.details.as_ref().and_then(|details| details.load);
-        let failures = self.ended().summary.failures;
-        let failures_of = |classes: &[&str]| {
-            let all = self.ended().classes.iter();
-            let named = all.filter(|(class, _)| classes.contains(&class.as_str()));
-            named.map(|(_, count)| count).sum::<u64>()
-        };
-        let throttled = failures_of(&["429", "RESOURCE_EXHAUSTED"]).max(self.retry_after_ms.is_some().into());
-        // A class with a rule of its own is ignored, or fails as that rule says.
-        let counted_invalid = self.ended().classes.iter().filter(|(class, _)| {
-            INVALID_REQUESTS.contains(&class.as_str())
-                && class_entry(&policy.classes, class, has_ranges).is_none()
-        });
         AdaptiveCalls {
             load: load.filter(|_| self.reporter.decides).map(Load::bounded),
             calls_per_pick: self
                 .consecutive
                 .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
-            // The classes still name the failures that the policy ignores.
-            timeouts: failures_of(&["timeout", "504"]).min(failures),
-            throttled: throttled.min(failures),
-            invalid: counted_invalid.map(|(_, count)| count).sum::<u64>().min(failures),
-            slow_ms: policy.slow_call_duration_ms,
+            timeouts: self.meanings.timeouts,
+            throttled: self.meanings.throttled,
+            invalid: self.meanings.wrong,
+            spared: self.spared(rules),
+            slow_ms: rules.policy.slow_call_duration_ms,
         }
     }
 

@@ -29,6 +29,7 @@ use super::{Circuit, Rules, Transition};
 use crate::event::{Cause, DecidingRule, RuleKind};
 use crate::policy::{ClassRule, EffectivePolicy, Expiry};
 use crate::report::Summary;
+use crate::report::meaning::Finding;
 use crate::types::ids::Name;
 use crate::types::time::{ClusterTime, OptionalTime};
 
@@ -104,6 +105,19 @@ impl Circuit {
         }
     }
 
+    /// Replaces what the last failure means.
+    pub(super) fn set_last_finding(&mut self, finding: Option<Finding>) {
+        if finding.as_ref() != self.last_finding() {
+            let state = self.rule_state.get_or_insert_default();
+            state.classes.get_or_insert_default().last_finding = finding;
+        }
+    }
+
+    /// What the last failure means, if it had facts or the circuit is adaptive.
+    pub(crate) fn last_finding(&self) -> Option<&Finding> {
+        self.rule_state.as_ref()?.classes.as_ref()?.last_finding.as_ref()
+    }
+
     /// `last_reason` was replaced by one that does not belong to the calls in the window.
     pub(crate) fn forget_recent_reason(&mut self) {
         let state = self.rule_state.as_mut();
@@ -140,7 +154,9 @@ impl Circuit {
         let window_holds = checks_window && state.check_window(rules);
         let has_several_runs = rules.rule_set.has_several_runs || state.classes.is_some();
         let counted = opening_call.as_ref().and_then(|call| call.counted);
-        let summary = self.count_for_wait(input, counted);
+        let summary = self
+            .count_for_wait(input, counted)
+            .with_shorter_runs(input.spared(rules));
         let (class, limit) = input.run_and_limit(rules);
         let max = if may_wait { u64::MAX } else { limit };
         let mut met = if has_several_runs {

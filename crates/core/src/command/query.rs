@@ -10,6 +10,7 @@ pub use crate::report::Totals;
 use crate::access::Rights;
 use crate::event::incident::Incident;
 use crate::policy::EffectivePolicy;
+use crate::report::meaning::Finding;
 use crate::selector::Selector;
 use crate::status::condition::Condition;
 use crate::status::mode::{Mode, ModeStatus};
@@ -97,6 +98,9 @@ pub struct CircuitStatus {
     /// The limit of running calls that belongs to the shedding.
     #[serde(with = "crate::feature_level::since_9")]
     pub limit: Option<RunningLimit>,
+    /// The meaning and the code of the last failure, if it had facts or the circuit is adaptive.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub last_finding: Option<Finding>,
     /// How the circuit is doing. A status from a node has it. One from a state machine does not,
     /// because the condition also depends on the recent calls.
     #[serde(skip)]

@@ -105,6 +105,25 @@ pub struct Shed {
     /// Whether only a trickle passes. When that begins, the generation rises and all suspensions
     /// end, so that the calls in flight are late.
     pub is_stopped: bool,
+    /// Under a limit: the calls a second that pass in a busy client. 0: that is not known.
+    #[serde(with = "crate::feature_level::since_11_or_left_out")]
+    pub client_rate: f64,
+    /// Set if all calls pass because a limit did not help.
+    #[serde(with = "crate::feature_level::since_11_or_left_out")]
+    pub wait: Option<LimitWait>,
+}
+
+/// How long the controller tries no further limit. Only the controllers of other nodes read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitWait {
+    /// The controller's number for the sign of load that has begun the limit.
+    pub sign: u8,
+    /// The length of the wait, in seconds.
+    pub seconds: u16,
+    /// The wait ends early below this many successes in 1,000 seconds, and below `share_ppm`.
+    pub successes: u32,
+    /// The share of successes among the calls, in millionths.
+    pub share_ppm: u32,
 }
 
 impl Shed {
@@ -117,8 +136,10 @@ impl Shed {
         self.shedding.share_ppm = self.shedding.share_ppm.clamp(1, ALL_CALLS);
         let limit = self.limit.filter(|_| self.shedding.rejects_calls());
         self.limit = limit.and_then(RunningLimit::bounded);
-        if !(0.0..f64::INFINITY).contains(&self.rate) {
-            self.rate = 0.0;
+        for rate in [&mut self.rate, &mut self.client_rate] {
+            if !(0.0..f64::INFINITY).contains(rate) {
+                *rate = 0.0;
+            }
         }
         self
     }

@@ -71,12 +71,14 @@ pub struct AdaptiveCalls {
     pub load: Option<Load>,
     /// The calls for which a picked one stands. At least 1.
     pub calls_per_pick: f64,
-    /// The failures of the classes `timeout` and `504`.
+    /// The failures that have timed out.
     pub timeouts: u64,
     /// The failures with which the dependency has asked for fewer calls.
     pub throttled: u64,
     /// The failures with which the dependency has answered a wrong request, such as a 404.
     pub invalid: u64,
+    /// The part of `invalid` that does not count for `max_attempts`: all of it, or none.
+    pub spared: u64,
     /// The option `slow_call_duration`, in milliseconds. 0: off.
     pub slow_ms: u64,
 }

@@ -9,7 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{DecidingRule, RuleKind};
 use crate::status::shedding::Shedding;
+use crate::types::ids::Name;
 use crate::types::time::ClusterTime;
+
+/// A failure this many milliseconds before an incident can still have caused it.
+pub(crate) const BEFORE_INCIDENT_MS: u64 = 30_000;
 
 /// An incident, as statuses and events have it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -28,6 +32,9 @@ pub struct Incident {
     pub failures: u64,
     /// The rejected calls that were reported since the start.
     pub rejected: u64,
+    /// The known error code of the failure that began it.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub code: Option<Name>,
 }
 
 /// What began an incident.

@@ -56,7 +56,7 @@ use crate::tables::session::Session;
 use crate::types::ids::{CircuitId, ClusterId, PermitId};
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 10] = [
+const LEVELS: [(FeatureLevel, &str); 11] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -67,6 +67,7 @@ const LEVELS: [(FeatureLevel, &str); 10] = [
     (FeatureLevel::EIGHTH, include_str!("pinned/level_8")),
     (FeatureLevel::NINTH, include_str!("pinned/level_9")),
     (FeatureLevel::TENTH, include_str!("pinned/level_10")),
+    (FeatureLevel::ELEVENTH, include_str!("pinned/level_11")),
 ];
 
 #[test]
@@ -425,6 +426,8 @@ fn report_details() -> ReportDetails {
         shares_events: false,
         calls_per_pick: 0,
         load: None,
+        facts: Vec::new(),
+        findings: Vec::new(),
     }
 }
 

@@ -2,19 +2,16 @@
 
 use super::Machine;
 use crate::circuit::Circuit;
-use crate::event::incident::Incident;
+use crate::event::incident::{BEFORE_INCIDENT_MS, Incident};
 use crate::event::{Event, EventSubkind};
 use crate::report::Totals;
 use crate::selector::Selector;
 use crate::status::condition::{Condition, Signs};
 use crate::status::mode::Mode;
-use crate::status::shedding::{RETRY_AFTER_MS, Rejection, RunningLimit, Shedding};
+use crate::status::shedding::{Rejection, RunningLimit, Shedding};
 use crate::status::state::StateName;
 use crate::types::ids::CircuitName;
 use crate::types::time::ClusterTime;
-
-/// A failure this many milliseconds before an incident can still have caused it.
-const BEFORE_INCIDENT_MS: u64 = 30_000;
 
 /// A view of a registered circuit. Its methods resolve no policy, and copy no table.
 #[derive(Clone, Copy, Debug)]
@@ -58,8 +55,9 @@ impl<'a> CircuitHealth<'a> {
             is_down,
             retry_after_ms: match is_down {
                 true => shedding.stop_retry_after_ms(now),
-                false => RETRY_AFTER_MS,
+                false => shedding.limit_retry_after_ms(),
             },
+            backlog: (self.0.shed().filter(|_| !is_down)).and_then(|shed| shedding.backlog(shed.client_rate)),
             reason: (self.0.last_reason.clone())
                 .filter(|_| self.last_failure_at().is_some_and(is_of_incident)),
         })

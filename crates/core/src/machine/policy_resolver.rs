@@ -38,6 +38,8 @@ pub(super) struct ResolvedPolicy {
     rule_set: RuleSet,
     /// See [`Rules::has_built_in_expiry`].
     pub(super) has_built_in_expiry: bool,
+    /// Whether a layer sets `max_attempts` to a number.
+    sets_max_attempts: bool,
 }
 
 impl ResolvedPolicy {
@@ -47,6 +49,8 @@ impl ResolvedPolicy {
         Self {
             rule_set: RuleSet::of(&policy),
             has_built_in_expiry: !layers.iter().any(|layer| layer.sets_open_periods()),
+            sets_max_attempts: policy.max_attempts != u32::MAX
+                && layers.iter().any(|layer| layer.max_attempts.is_some()),
             policy,
         }
     }
@@ -66,6 +70,7 @@ impl ResolvedPolicy {
             policy: &self.policy,
             rule_set: self.rule_set,
             has_built_in_expiry: self.has_built_in_expiry,
+            spares_wrong_requests: self.policy.adaptive && !self.sets_max_attempts && level.has_meanings(),
             level,
             now,
             draw,

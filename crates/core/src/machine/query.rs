@@ -74,6 +74,7 @@ impl Machine {
             ramp_ends_at,
             window: rule_state.and_then(|state| state.figures_of(&policy, now)),
             reporters: rule_state.map_or(0, |state| state.reporter_count(&policy, now)),
+            last_finding: circuit.last_finding().cloned(),
             last_classes: rule_state.map_or_else(Vec::new, |state| state.last_classes().to_vec()),
             slow_calls: rule_state.map_or(0, |state| state.slow_calls),
             slow_failures: rule_state.map_or(0, |state| state.slow_failures),

@@ -11,11 +11,20 @@ use crate::types::time::ClusterTime;
 
 /// The share of all calls, in millionths.
 pub const ALL_CALLS: u32 = 1_000_000;
-/// After how many milliseconds a rejected call can be tried again, unless the fleet is stopped.
+/// The shortest time after which a rejected call can be tried again, in milliseconds.
 pub const RETRY_AFTER_MS: u64 = 100;
+/// That time under a limit is `min(EXCESS * sqrt(rejected / admitted), LONGEST)`.
+const EXCESS_RETRY_MS: f64 = 700.0;
+const LONGEST_LIMIT_RETRY_MS: u64 = 5000;
 /// That time during a stop is `min(FIRST + age / 4, LONGEST)`, like the pauses of the trickle.
 const FIRST_STOP_RETRY_MS: u64 = 1000;
 const LONGEST_STOP_RETRY_MS: u64 = 5000;
+/// The calls of a backlog return at this part of the rate that passes. They come at random times
+/// and to any client, so at the full rate many would be rejected again.
+const BACKLOG_LOAD: f64 = 0.75;
+/// A backlog lasts at most `min(FACTOR * time to retry, LONGEST)`. So no advice exceeds a minute.
+const BACKLOG_FACTOR: u64 = 30;
+const LONGEST_BACKLOG_MS: u64 = 50_000;
 /// With `adaptive`, a client that decides alone probes at least this often, in milliseconds.
 pub const MAX_PAUSE_MS: u64 = 3000;
 
@@ -60,6 +69,21 @@ impl Shedding {
         }
     }
 
+    /// The time to retry under a limit, in milliseconds. It grows with the excess of the demand.
+    pub(crate) fn limit_retry_after_ms(&self) -> u64 {
+        let excess = 1.0 / self.share() - 1.0;
+        ((EXCESS_RETRY_MS * excess.sqrt()) as u64).clamp(RETRY_AFTER_MS, LONGEST_LIMIT_RETRY_MS)
+    }
+
+    /// For a limit that lets a busy client make `client_rate` calls a second. 0: that is not known.
+    pub(crate) fn backlog(&self, client_rate: f64) -> Option<Backlog> {
+        let longest_ms = (BACKLOG_FACTOR * self.limit_retry_after_ms()).min(LONGEST_BACKLOG_MS);
+        (client_rate > 0.0).then(|| Backlog {
+            spacing_ms: ((1000.0 / (BACKLOG_LOAD * client_rate)) as u64).clamp(1, longest_ms),
+            longest_ms,
+        })
+    }
+
     /// The time between two calls of a stop's trickle, in milliseconds. Most are shorter.
     pub(crate) fn stop_retry_after_ms(&self, now: ClusterTime) -> u64 {
         (FIRST_STOP_RETRY_MS + self.since.ms_until(now) / 4).min(LONGEST_STOP_RETRY_MS)
@@ -76,6 +100,17 @@ pub struct Rejection {
     pub retry_after_ms: u64,
     /// The reason of the last failure, if that belongs to the incident.
     pub reason: Option<Arc<str>>,
+    /// Under a limit: how a client spreads that time over its rejections.
+    pub backlog: Option<Backlog>,
+}
+
+/// How a client queues the calls that it rejects. Times are milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// What each rejection adds to the time to retry of the next one.
+    pub spacing_ms: u64,
+    /// The most that earlier rejections add.
+    pub longest_ms: u64,
 }
 
 /// What each client of a shedding circuit obeys in place of the share. Clients before 0.9.0 do not.

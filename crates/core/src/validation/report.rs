@@ -3,6 +3,7 @@
 use crate::command::reply::Refusal;
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
 use crate::limits::{MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_OUTCOMES, MAX_REPORT_ITEMS};
+use crate::report::meaning::MAX_FACTS;
 use crate::report::{CallResults, Order, ReportDetails, Sample, Summary};
 use crate::types::ids::{Name, PermitId};
 use crate::validation::check_reason;
@@ -80,9 +81,20 @@ impl ReportDetails {
     /// Checks the details of an item with this summary.
     ///
     /// # Errors
-    /// [`Refusal::InvalidArgument`] that names `sample`, `classes`, `order` or `results.<field>`.
+    /// [`Refusal::InvalidArgument`] that names the field.
     pub fn validate(&self, summary: &Summary) -> Result<(), Refusal> {
         check_details(summary, self.sample, &self.classes, &self.order)?;
+        if self.findings.len() > MAX_FACTS {
+            return Err(Refusal::invalid(
+                "facts",
+                format!("must have at most {MAX_FACTS} entries"),
+            ));
+        }
+        let names = self
+            .findings
+            .iter()
+            .flat_map(|group| [&group.class, &group.shared.code]);
+        names.flatten().try_for_each(|name| check_class("facts", name))?;
         self.consecutive
             .as_ref()
             .map_or(Ok(()), Summary::validate)

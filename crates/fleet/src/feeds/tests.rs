@@ -66,6 +66,8 @@ impl Node {
             }),
             rate: 10.0,
             is_stopped: false,
+            client_rate: 0.0,
+            wait: None,
         };
         let decisions = vec![Decision {
             circuit: self.0.circuit_id(&name()).unwrap(),

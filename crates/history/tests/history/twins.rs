@@ -359,6 +359,8 @@ fn item(
         shares_events: false,
         calls_per_pick: 0,
         load: None,
+        facts: Vec::new(),
+        findings: Vec::new(),
     };
     ReportItem {
         name: name(circuit),

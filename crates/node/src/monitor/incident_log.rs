@@ -64,6 +64,7 @@ fn log(event: &Event) {
             id,
             trigger = convert::trigger_text(&incident.trigger),
             reason = incident.reason.as_deref(),
+            code = incident.code.as_deref(),
             "an incident has begun"
         ),
         Some(end) => tracing::info!(

@@ -155,6 +155,8 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             shares_events: _,
             calls_per_pick: _,
             load: _,
+            facts: _,
+            findings: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);
@@ -196,10 +198,7 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
         retry_after_ms: message.retry_after_ms,
         order: Order::default(),
         results: message.results.as_deref().map(call_results),
-        consecutive: None,
-        shares_events: false,
-        calls_per_pick: 0,
-        load: None,
+        ..ReportDetails::default()
     };
     let suspects = message.suspects.iter();
     let details = EventDetails {

@@ -23,6 +23,7 @@ impl From<&Incident> for v1::Incident {
             reason: incident.reason.as_deref().map(str::to_owned),
             failures: incident.failures,
             rejected: incident.rejected,
+            code: incident.code.as_deref().map(str::to_owned),
             shedding: match &incident.trigger {
                 Trigger::Shedding(shedding) => Some(shedding.into()),
                 _ => None,
@@ -111,6 +112,7 @@ pub fn incident(message: &v1::Incident) -> Incident {
         reason: message.reason.as_deref().map(Into::into),
         failures: message.failures,
         rejected: message.rejected,
+        code: message.code.as_deref().map(Name::new),
     }
 }
 

@@ -7,6 +7,7 @@ use brama_core::limits::{
     MAX_CLASS_BYTES, MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES,
     MAX_METADATA_VALUE_BYTES,
 };
+use brama_core::report::meaning::{Facts, Finding, Group, MAX_FACTS};
 use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
 use brama_core::types::text::cut;
 use brama_core::{Metadata, Name, Refusal, Summary};
@@ -72,6 +73,8 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         results: item.results.as_deref().map(call_results),
         consecutive: item.consecutive.as_ref().map(summary_of),
         shares_events: false,
+        facts: Vec::new(),
+        findings: findings(item.facts),
         calls_per_pick: item
             .load
             .filter(|load| load.share > 0.0)
@@ -95,6 +98,38 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         metadata: report_metadata(&item.metadata),
         details,
     })
+}
+
+/// Gives facts their meanings. No fact is refused, because the failures must count.
+fn findings(mut facts: Vec<v1::FailureFacts>) -> Vec<Group<Finding>> {
+    facts.retain(|entry| entry.failures > 0);
+    let newest = facts.drain(facts.len().saturating_sub(MAX_FACTS)..);
+    let judge = |entry: v1::FailureFacts| Group {
+        class: class_name(&entry.class),
+        failures: entry.failures,
+        shared: Facts {
+            status: entry.status,
+            codes: entry.codes,
+            timeout: entry.timeout,
+            network: entry.network,
+            retry_after_ms: entry.retry_after_ms,
+        }
+        .judge(),
+    };
+    newest.map(judge).collect()
+}
+
+fn facts_message(group: &Group<Facts>) -> v1::FailureFacts {
+    let facts = &group.shared;
+    v1::FailureFacts {
+        class: group.class.as_deref().unwrap_or_default().to_owned(),
+        failures: group.failures,
+        status: facts.status,
+        codes: facts.codes.clone(),
+        timeout: facts.timeout,
+        network: facts.network,
+        retry_after_ms: facts.retry_after_ms,
+    }
 }
 
 /// Also appends the outcomes to `order`.
@@ -355,6 +390,9 @@ impl From<&ReportItem> for v1::ReportItem {
                     timeout_ms,
                     share,
                 })
+            }),
+            facts: details.map_or_else(Vec::new, |details| {
+                details.facts.iter().map(facts_message).collect()
             }),
             results: details.and_then(|details| Some(Box::new(details.results.as_deref()?.into()))),
         }

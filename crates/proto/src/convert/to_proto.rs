@@ -108,6 +108,15 @@ impl From<&CircuitStatus> for v1::Circuit {
             ramp_ends_at: status.ramp_ends_at.map(timestamp),
             window: status.window.map(Into::into),
             reporters: status.reporters,
+            last_meaning: status
+                .last_finding
+                .as_ref()
+                .map(|last| last.meaning.name().to_owned()),
+            last_code: status
+                .last_finding
+                .as_ref()
+                .and_then(|last| last.code.as_deref())
+                .map(str::to_owned),
             last_classes: classes_message(&status.last_classes),
             slow_calls: status.slow_calls,
             slow_failures: status.slow_failures,

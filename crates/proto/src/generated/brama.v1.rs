@@ -600,6 +600,13 @@ pub struct Circuit {
     /// to 1. It covers at most 30 seconds of the current condition. Absent: there were no calls.
     #[prost(double, optional, tag = "32")]
     pub admitted_share: ::core::option::Option<f64>,
+    /// What the last failure means for the adaptive policy: "wrong_request", "throttled", "timeout" or
+    /// "failure". Set if it had facts, or if the circuit is adaptive. From feature level 11 on.
+    #[prost(string, optional, tag = "33")]
+    pub last_meaning: ::core::option::Option<::prost::alloc::string::String>,
+    /// The provider's error code of that failure, if the cluster knows the code.
+    #[prost(string, optional, tag = "34")]
+    pub last_code: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// What each client of a shedding circuit admits. See docs/internals/protocol.md.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -678,6 +685,9 @@ pub struct Incident {
     /// The shedding at the start, if that began the incident.
     #[prost(message, optional, tag = "12")]
     pub shedding: ::core::option::Option<Shedding>,
+    /// Circuit.last_code of the failure that began it.
+    #[prost(string, optional, tag = "13")]
+    pub code: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// How up to date the state must be that a read returns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1391,6 +1401,36 @@ pub struct ReportItem {
     /// For an adaptive circuit, whose view asks for it.
     #[prost(message, optional, tag = "14")]
     pub load: ::core::option::Option<Load>,
+    /// What the dependency has said with the failures, the newest last. With `results`, they are its
+    /// failures. Entries before the last 16 are left out. From feature level 11 on.
+    #[prost(message, repeated, tag = "15")]
+    pub facts: ::prost::alloc::vec::Vec<FailureFacts>,
+}
+/// Failures with the same facts. The adaptive policy judges them by these in place of their class,
+/// unless the policy has a rule for that class.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailureFacts {
+    /// The class under which the item counts them. Empty: they have none.
+    #[prost(string, tag = "1")]
+    pub class: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub failures: u64,
+    /// The HTTP status. 0: there is none.
+    #[prost(uint32, tag = "3")]
+    pub status: u32,
+    /// The provider's short error codes, the most specific first. The node reads 4, and keeps only the
+    /// first one that it knows.
+    #[prost(string, repeated, tag = "4")]
+    pub codes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The error or one of its causes is a timeout.
+    #[prost(bool, tag = "5")]
+    pub timeout: bool,
+    /// One of its causes is another error of the network.
+    #[prost(bool, tag = "6")]
+    pub network: bool,
+    /// The time to retry. honor_retry_after does not read it.
+    #[prost(uint64, optional, tag = "7")]
+    pub retry_after_ms: ::core::option::Option<u64>,
 }
 /// What a client measures of its calls. 0 stands for a value that it does not know.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -10973,12 +11013,19 @@ pub struct ViewRejection {
     /// The fleet is stopped, and only a trickle of calls passes.
     #[prost(bool, tag = "1")]
     pub down: bool,
-    /// When to try again. It is the same for each rejection, and no countdown.
+    /// When to try again. It is no countdown. Under a limit, it grows with the excess of the demand.
     #[prost(uint64, tag = "2")]
     pub retry_after_ms: u64,
     /// The last failure. It can be private, so it belongs in no message of an error.
     #[prost(string, optional, tag = "3")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    /// What each rejection adds to the time of the next one, so that jobs return one after the other.
+    /// 0: all rejections have the same time.
+    #[prost(uint64, tag = "4")]
+    pub spacing_ms: u64,
+    /// The most that earlier rejections add.
+    #[prost(uint64, tag = "5")]
+    pub max_backlog_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewMode {

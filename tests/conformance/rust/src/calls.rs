@@ -1,10 +1,11 @@
-//! The command `calls`.
+//! The commands `calls` and `fan_out`.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::time::Duration;
 
 use brama_client::{CallError, Circuit, CircuitName, Client, Error};
+use futures::FutureExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -16,6 +17,7 @@ pub(crate) struct Calls {
     outcomes: String,
     error: Option<String>,
     nested: Option<bool>,
+    inside: Option<bool>,
     timeout_ms: Option<u64>,
     takes_ms: Option<u64>,
 }
@@ -28,19 +30,32 @@ struct Caller {
     rejected: Cell<u64>,
     /// The text of the last rejection.
     message: Cell<String>,
-    not_made: Cell<Option<Error>>,
+    not_made: RefCell<Option<Error>>,
 }
 
 impl Calls {
     pub(crate) async fn make(self, client: &Client) -> Fallible<Value> {
         let caller = Caller {
-            circuit: client.named(self.name),
+            circuit: client.named(self.name.clone()),
             limit: self.timeout_ms.map(Duration::from_millis),
             admitted: Cell::new(0),
             rejected: Cell::new(0),
             message: Cell::default(),
-            not_made: Cell::new(None),
+            not_made: RefCell::new(None),
         };
+        if self.inside == Some(true) {
+            caller.call(self.make_each(&caller).map(Ok)).await;
+        } else {
+            self.make_each(&caller).await;
+        }
+        if let Some(error) = caller.not_made.take() {
+            return Err(error.into());
+        }
+        let (admitted, rejected) = (caller.admitted.get(), caller.rejected.get());
+        Ok(json!({ "admitted": admitted, "rejected": rejected, "message": caller.message.take() }))
+    }
+
+    async fn make_each(&self, caller: &Caller) {
         let error = self.error.as_deref().unwrap_or_default();
         for letter in self.outcomes.chars() {
             let work = async {
@@ -56,12 +71,34 @@ impl Calls {
             } else {
                 caller.call(work).await;
             }
-            if let Some(error) = caller.not_made.take() {
-                return Err(error.into());
+            if caller.not_made.borrow().is_some() {
+                break;
             }
         }
-        let (admitted, rejected) = (caller.admitted.get(), caller.rejected.get());
-        Ok(json!({ "admitted": admitted, "rejected": rejected, "message": caller.message.take() }))
+    }
+}
+
+#[derive(Deserialize)]
+pub(crate) struct FanOut {
+    name: CircuitName,
+    count: usize,
+    takes_ms: u64,
+    timeout_ms: u64,
+}
+
+impl FanOut {
+    pub(crate) async fn make(self, client: &Client) -> Value {
+        let (circuit, admitted, succeeded) = (client.named(self.name), Cell::new(0), Cell::new(0));
+        let work = async || {
+            admitted.set(admitted.get() + 1);
+            tokio::time::sleep(Duration::from_millis(self.takes_ms)).await;
+            succeeded.set(succeeded.get() + 1);
+            Ok::<_, &str>(())
+        };
+        let calls =
+            (0..self.count).map(|_| circuit.call_within(Duration::from_millis(self.timeout_ms), work()));
+        let _ = futures::future::try_join_all(calls).await;
+        json!({ "admitted": admitted.get(), "succeeded": succeeded.get() })
     }
 }
 
@@ -82,7 +119,7 @@ impl Caller {
                 self.rejected.set(self.rejected.get() + 1);
                 self.message.set(error.to_string());
             }
-            Err(CallError::Cluster(error)) => self.not_made.set(Some(error)),
+            Err(CallError::Cluster(error)) => *self.not_made.borrow_mut() = Some(error),
         }
         is_success
     }

@@ -14,7 +14,7 @@ use futures::StreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::calls::Calls;
+use self::calls::{Calls, FanOut};
 
 type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 
@@ -27,6 +27,7 @@ enum Command {
     Create(Settings),
     Register(Declaration),
     Calls(Calls),
+    FanOut(FanOut),
     Begin { name: CircuitName, call: String },
     End(Ending),
     Flush,
@@ -106,10 +107,13 @@ struct Driver {
 impl Driver {
     async fn run(&mut self, command: Command) -> Fallible<Value> {
         match command {
-            Command::Features => return Ok(json!({ "features": ["standalone", "causes"] })),
+            Command::Features => {
+                return Ok(json!({ "features": ["standalone", "causes", "fan_out", "inside"] }));
+            }
             Command::Create(settings) => self.client = Some(create(&settings, &self.seen)?),
             Command::Register(declaration) => self.register(declaration).await?,
             Command::Calls(calls) => return calls.make(self.client()?).await,
+            Command::FanOut(calls) => return Ok(calls.make(self.client()?).await),
             Command::Begin { name, call } => return self.begin(name, call).await,
             Command::End(ending) => self.end(ending)?,
             Command::Flush => self.client()?.flush().await?,

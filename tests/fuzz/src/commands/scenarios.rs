@@ -113,6 +113,8 @@ fn shedding() -> Scenario {
             }),
             rate: 30.0,
             is_stopped,
+            client_rate: 0.0,
+            wait: None,
         },
         lease_ms: 1000,
     };

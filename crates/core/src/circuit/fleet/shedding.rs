@@ -34,7 +34,7 @@ impl SheddingChange {
 }
 
 impl Circuit {
-    fn shed(&self) -> Option<&Shed> {
+    pub(crate) fn shed(&self) -> Option<&Shed> {
         self.controlled()?.shed.as_deref().map(|(shed, _)| shed)
     }
 
@@ -134,6 +134,9 @@ impl Circuit {
         let Some(fleet) = self.controlled_mut().filter(|_| rules.policy.adaptive) else {
             return self.end_shedding(rules, effect);
         };
+        if !rules.level.has_shed_details() {
+            (shed.client_rate, shed.wait) = (0.0, None);
+        }
         shed.shedding.since = before.map_or(rules.now, |before| before.since);
         fleet.shed = Some(Box::new((shed, rules.now.plus_ms(lease_ms.min(MAX_LEASE_MS)))));
         if !shed.is_stopped {

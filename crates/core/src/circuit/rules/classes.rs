@@ -10,6 +10,7 @@ use super::reporters::RunReporters;
 use crate::limits::MAX_CLASSES;
 use crate::policy::{ClassRule, ClassRules, class_entry};
 use crate::report::Summary;
+use crate::report::meaning::Finding;
 use crate::types::ids::Name;
 
 /// What the failures of a report item count for.
@@ -72,6 +73,9 @@ pub(crate) struct ClassCounts {
     runs: Vec<ClassRun>,
     /// The classes of the last report that had some.
     pub(crate) last: Vec<(Name, u64)>,
+    /// What the last failure means.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub(crate) last_finding: Option<Finding>,
 }
 
 /// Failures of a class without a success between them.

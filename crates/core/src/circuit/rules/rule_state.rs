@@ -143,7 +143,7 @@ impl RuleState {
     fn end_class_runs(&mut self) {
         if let Some(classes) = &mut self.classes {
             classes.end_runs();
-            if classes.last.is_empty() {
+            if classes.last.is_empty() && classes.last_finding.is_none() {
                 self.classes = None;
             }
         }

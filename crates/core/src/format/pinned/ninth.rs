@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::command::ClientName;
-use crate::controller::decision::{Action, Decision, ProbeOrder, Shed};
+use crate::controller::decision::{Action, Decision, LimitWait, ProbeOrder, Shed};
 use crate::policy::deployment::ReleaseChoice;
 use crate::report::Load;
 use crate::report::Outcome::{Failure, Success};
+use crate::report::meaning::{Finding, Group, Meaning};
 use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
 
 pub(super) fn circuits() -> Vec<Circuit> {
@@ -61,6 +62,14 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             summary: Summary::of(Success),
             details: ReportDetails {
                 load: Some(load),
+                findings: Vec::from_iter(level.has_meanings().then(|| Group {
+                    class: Some("400".into()),
+                    failures: 2,
+                    shared: Finding {
+                        meaning: Meaning::Throttled,
+                        code: Some("SlowDown".into()),
+                    },
+                })),
                 ..ReportDetails::default()
             }
             .boxed(),
@@ -110,6 +119,13 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         }),
         rate: 310.0,
         is_stopped: true,
+        client_rate: if level.has_shed_details() { 31.0 } else { 0.0 },
+        wait: level.has_shed_details().then_some(LimitWait {
+            sign: 2,
+            seconds: 240,
+            successes: 9000,
+            share_ppm: 500_000,
+        }),
     };
     let of_adaptive = |action| Decision {
         circuit: CircuitId(2),

@@ -9,6 +9,7 @@ use brama_core::command::{Caller, PermitId};
 use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
+use brama_core::report::meaning::{Facts, Group};
 use brama_core::report::{ReportDetails, Sample};
 use brama_core::{FeatureLevel, Metadata, Name, Summary};
 use goldenscript::ArgumentConsumer;
@@ -94,13 +95,28 @@ impl<'a> Arguments<'a> {
 
     /// What a report says beyond its outcomes: `classes="timeout:2" retry_after=30s sample=10/2/0`
     /// (calls, failures, slow calls), and `picked=SF` or `picked=""` for its picked calls.
+    /// `status=402 code=card_error` are the facts of its first class.
     pub(crate) fn details(&mut self) -> Result<Option<Box<ReportDetails>>> {
         let classes = self.pairs("classes")?.unwrap_or_default();
         let classes = classes
             .into_iter()
             .map(|(class, n)| Ok((Name::from(class), n.parse()?)));
+        let classes: Vec<(Name, u64)> = classes.collect::<Result<_>>()?;
+        let facts = Facts {
+            status: self.number("status")?.unwrap_or(0),
+            codes: self.text("code").map(str::to_owned).into_iter().collect(),
+            ..Facts::default()
+        };
+        let with_facts = classes.first().filter(|_| facts != Facts::default()).into_iter();
+        let findings = with_facts
+            .map(|(class, failures)| Group {
+                class: Some(class.clone()),
+                failures: *failures,
+                shared: facts.judge(),
+            })
+            .collect();
         let details = ReportDetails {
-            classes: classes.collect::<Result<_>>()?,
+            classes,
             retry_after_ms: self.duration("retry_after")?,
             sample: self.text("sample").map(sample).transpose()?,
             order: Default::default(),
@@ -109,6 +125,8 @@ impl<'a> Arguments<'a> {
             shares_events: false,
             calls_per_pick: 0,
             load: None,
+            facts: Vec::new(),
+            findings,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))
     }

@@ -73,6 +73,8 @@ fn shed(arguments: &mut Arguments<'_>) -> Result<Shed> {
         total: 10.0,
     };
     Ok(Shed {
+        client_rate: arguments.number("client_rate")?.unwrap_or(0.0),
+        wait: None,
         shedding: Shedding {
             share_ppm: (share * f64::from(ALL_CALLS)) as u32,
             cause: capacity.map_or(SheddingCause::Outage, |_| SheddingCause::Overload),

@@ -274,6 +274,18 @@ fn counted(circuit: &CircuitStatus) -> Vec<String> {
         number("reporters", circuit.reporters.into()),
         number("slow_calls", circuit.slow_calls),
         classes("last_classes", &circuit.last_classes),
+        circuit
+            .last_finding
+            .as_ref()
+            .map(|last| format!("last_meaning={}", last.meaning.name())),
+        circuit
+            .last_finding
+            .as_ref()
+            .and_then(|last| Some(format!("last_code={}", last.code.as_ref()?))),
+        circuit
+            .incident
+            .as_ref()
+            .and_then(|incident| Some(format!("incident_code={}", incident.code.as_ref()?))),
         window,
     ]
     .into_iter()

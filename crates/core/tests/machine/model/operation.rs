@@ -150,6 +150,8 @@ impl Item {
             shares_events: false,
             calls_per_pick: 0,
             load: None,
+            facts: Vec::new(),
+            findings: Vec::new(),
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
     }

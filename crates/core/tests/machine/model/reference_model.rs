@@ -5,6 +5,7 @@ mod control;
 mod controlled;
 mod counting;
 mod fleet;
+mod meanings;
 mod options;
 mod probes;
 mod rules;
@@ -42,6 +43,7 @@ pub(crate) struct ReferenceModel {
     pub(crate) has_level_8: bool,
     has_level_9: bool,
     has_level_10: bool,
+    has_level_11: bool,
     /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
     pub(crate) is_beyond_bounds: bool,
     /// The rules that have decided something which no event shows.
@@ -148,6 +150,7 @@ impl ReferenceModel {
             has_level_8: level >= FeatureLevel::EIGHTH,
             has_level_9: level >= FeatureLevel::NINTH,
             has_level_10: level >= FeatureLevel::TENTH,
+            has_level_11: level >= FeatureLevel::ELEVENTH,
             defaults,
             ..Self::default()
         }
@@ -287,6 +290,7 @@ impl ReferenceModel {
             window: None,
             reporters: 0,
             last_classes: Vec::new(),
+            last_finding: None,
             slow_calls: 0,
             mode: None,
             slow_failures: 0,

@@ -101,6 +101,7 @@ fn item() -> v1::ReportItem {
         results: None,
         consecutive: None,
         load: None,
+        facts: Vec::new(),
     }
 }
 

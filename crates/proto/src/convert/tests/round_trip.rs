@@ -184,6 +184,8 @@ fn reports_are_converted_with_all_fields() {
         shares_events: false,
         calls_per_pick: 0,
         load: None,
+        facts: Vec::new(),
+        findings: Vec::new(),
     };
     assert_eq!(item.details.as_deref(), Some(&details));
     assert_eq!(v1::ReportItem::from(item), super::item());
@@ -290,6 +292,8 @@ fn single_outcomes_are_converted_to_reports() {
         shares_events: false,
         calls_per_pick: 0,
         load: None,
+        facts: Vec::new(),
+        findings: Vec::new(),
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));
 }

@@ -171,6 +171,8 @@ fn details() -> EventDetails {
             shares_events: false,
             calls_per_pick: 0,
             load: None,
+            facts: Vec::new(),
+            findings: Vec::new(),
         })),
         late: true,
         reporters: 17,
@@ -391,6 +393,7 @@ fn circuits_are_converted_with_all_fields() {
         shedding: None,
         limit: None,
         condition: None,
+        last_finding: None,
     };
     let expected = v1::Circuit {
         condition: v1::Condition::Forced.into(),
@@ -459,6 +462,8 @@ fn circuits_are_converted_with_all_fields() {
         incident: None,
         shedding: None,
         limit: None,
+        last_meaning: None,
+        last_code: None,
     };
     assert_eq!(v1::Circuit::from(&status), expected);
     assert_eq!(window_figures(&figures.into()), figures);

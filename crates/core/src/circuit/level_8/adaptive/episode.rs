@@ -145,6 +145,8 @@ impl Episode {
             limit: None,
             rate: self.allowed as f64 / CALL as f64,
             is_stopped: matches!(self.phase, Phase::Stopped { .. }),
+            client_rate: 0.0,
+            wait: None,
         }
     }
 

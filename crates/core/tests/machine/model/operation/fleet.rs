@@ -132,6 +132,8 @@ fn shed() -> impl Strategy<Value = Action> {
                 limit,
                 rate: 30.0,
                 is_stopped: draw == 0,
+                client_rate: 0.0,
+                wait: None,
             };
             Action::Shed { shed, lease_ms }
         },

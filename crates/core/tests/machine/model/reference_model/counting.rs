@@ -261,6 +261,9 @@ impl ReferenceModel {
             call,
             call.outcomes.contains(&Outcome::Failure) && !ignores_failures,
         );
+        if !ignores_failures {
+            self.note_meaning(at, call);
+        }
         let ended = self.follow_adaptive(at, call);
         let probe = call.permit.filter(|_| call.decides);
         let probe_ms = probe.and_then(|permit| self.probe_ms(at, permit));
@@ -395,6 +398,21 @@ impl ReferenceModel {
                     .collect();
                 let has_failed = counted.contains(&Outcome::Failure) || call.slow > 0;
                 let asks_to_wait = retry_after(call, &counted, policy).is_some();
+                let has_window = policy.failure_count_threshold > 0
+                    || brama_core::policy::relevance::has_rate_rules(policy);
+                let failures = counted
+                    .iter()
+                    .filter(|outcome| **outcome == Outcome::Failure)
+                    .count();
+                if failures > 0
+                    && failures == self.spared(at, call)
+                    && call.slow == 0
+                    && !has_window
+                    && !asks_to_wait
+                {
+                    self.count_probes(at, &vec![Outcome::Success; counted.len()], call, policy, metadata);
+                    return;
+                }
                 if probe_ms.is_some() && has_failed && !asks_to_wait && self.excuses(at, call.reporter) {
                     self.circuits[at].kept_failures += 1;
                     return;

@@ -323,7 +323,10 @@ impl ReferenceModel {
         let counted = picked.as_deref().unwrap_or(&outcomes[..used]);
         let verdict = if self.has_level_9 {
             Verdict {
-                counted: self.count_for_wait(at, &outcomes, counted, picked.is_some()),
+                counted: super::meanings::with_shorter_runs(
+                    &self.count_for_wait(at, &outcomes, counted, picked.is_some()),
+                    self.spared(at, call),
+                ),
                 may_wait,
                 ..Verdict::default()
             }

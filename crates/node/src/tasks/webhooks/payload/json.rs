@@ -92,6 +92,9 @@ pub(super) fn incident_json(incident: &Incident) -> Value {
         "failures": message.failures,
         "rejected": message.rejected,
     });
+    if let Some(code) = message.code {
+        json["code"] = code.into();
+    }
     if let Some(shedding) = message.shedding {
         json["shedding"] =
             json!({"share": shedding.share, "cause": shedding.cause, "capacity": shedding.capacity});

@@ -1,0 +1,35 @@
+//! Gives each call that a limit rejects its own time to retry, so that jobs return one after the
+//! other. The time is only advice, and delays no admission.
+
+use std::time::{Duration, Instant};
+
+use rand::Rng;
+
+use super::view::SheddingRejection;
+
+/// The rejected calls whose time to retry has not come yet.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    ends_at: Option<Instant>,
+}
+
+impl Backlog {
+    /// Appends a rejected call, and returns its time to retry.
+    pub(super) fn push(
+        &mut self,
+        advice: &SheddingRejection,
+        random: &mut impl Rng,
+        now: Instant,
+    ) -> Duration {
+        if advice.spacing.is_zero() {
+            return advice.retry_after;
+        }
+        let ahead = self.ends_at.map(|end| end.saturating_duration_since(now));
+        // Most callers never return, so a full backlog begins again.
+        let ahead = ahead
+            .filter(|ahead| *ahead <= advice.max_backlog)
+            .unwrap_or_default();
+        self.ends_at = now.checked_add(ahead + advice.spacing);
+        ahead + advice.retry_after.mul_f64(random.random_range(0.5..1.5))
+    }
+}

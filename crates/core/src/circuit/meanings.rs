@@ -1,0 +1,82 @@
+//! Counts the failures of a report item by their [meaning](crate::report::meaning).
+
+use crate::policy::{EffectivePolicy, class_entry};
+use crate::report::meaning::{Finding, Group, Meaning};
+use crate::types::ids::Name;
+
+/// The failures of an item that mean more than that the call has failed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Meanings {
+    pub(super) timeouts: u64,
+    pub(super) throttled: u64,
+    pub(super) wrong: u64,
+    /// That of the last failure with facts, or else of the last class.
+    pub(super) last: Option<Finding>,
+}
+
+/// What an item says about its failures.
+pub(super) struct Failures<'a> {
+    /// Their number, without those that the policy ignores. `classes` names those too.
+    pub(super) total: u64,
+    pub(super) classes: &'a [(Name, u64)],
+    pub(super) findings: &'a [Group<Finding>],
+    pub(super) has_retry_after: bool,
+}
+
+impl Meanings {
+    pub(super) fn of(failures: &Failures<'_>, policy: &EffectivePolicy, has_ranges: bool) -> Self {
+        let mut counts = Self::default();
+        if failures.total == 0 {
+            return counts;
+        }
+        // A class with a rule of its own wins over the facts, and fails as that rule says.
+        let has_rule = |class: &Name| class_entry(&policy.classes, class, has_ranges).is_some();
+        let findings =
+            || (failures.findings.iter()).filter(|group| !group.class.as_ref().is_some_and(has_rule));
+        let mut last = Meaning::Failure;
+        for (class, count) in failures.classes {
+            let own = findings().filter(|group| group.class.as_ref() == Some(class));
+            last = match Meaning::of_class(class) {
+                Meaning::WrongRequest if has_rule(class) => Meaning::Failure,
+                meaning => meaning,
+            };
+            counts.add(
+                last,
+                own.fold(*count, |left, group| left.saturating_sub(group.failures)),
+                failures.total,
+            );
+        }
+        let without_facts =
+            findings().fold(failures.total, |left, group| left.saturating_sub(group.failures));
+        if failures.has_retry_after && without_facts > 0 {
+            counts.throttled = counts.throttled.max(1);
+            last = if last == Meaning::Failure {
+                Meaning::Throttled
+            } else {
+                last
+            };
+        }
+        for group in findings() {
+            counts.add(group.shared.meaning, group.failures, failures.total);
+            last = group.shared.meaning;
+        }
+        counts.last = Some(Finding {
+            meaning: last,
+            code: failures
+                .findings
+                .last()
+                .and_then(|group| group.shared.code.clone()),
+        });
+        counts
+    }
+
+    fn add(&mut self, meaning: Meaning, failures: u64, most: u64) {
+        let sum = match meaning {
+            Meaning::Timeout => &mut self.timeouts,
+            Meaning::Throttled => &mut self.throttled,
+            Meaning::WrongRequest => &mut self.wrong,
+            Meaning::Failure => return,
+        };
+        *sum = sum.saturating_add(failures).min(most);
+    }
+}
