@@ -41,7 +41,7 @@ rust_conformance() {
 step setup packages install_packages
 step setup build-tests build_tests
 step setup build-faults compile_programs brama brama-faults
-step setup build-services compile_programs brama brama-conformance brama-example-checkout
+step setup build-services compile_programs brama brama-conformance brama-example-checkout brama-sdks
 step setup build-node compile_programs brama
 
 step standard format scripts/lint --format
@@ -92,6 +92,11 @@ needs="build-node build-tool-tests" ignores=$for_rust node_step scenarios tests_
 needs="build-faults build-old-node" ignores=$for_rust \
   node_step upgrade env BUILD=debug scripts/faults upgrade --seconds 1 --seed 1
 needs="build-node build-old-node" ignores="$notes $(clients_but python)" node_step procedures tests/procedures/run 2 3
+needs=build-services ignores=$for_rust node_step rust-sdks tests/sdks/run rust
+for language in python typescript go elixir java; do
+  ignores="$pages $(clients_but $language)" node_step $language-sdks tests/sdks/run $language
+done
+ignores="$notes $(clients_but python)" node_step sdks-page tests/sdks/python/page
 
 # These use less than one processor, like the steps that follow `programs`.
 needs=build-node after=programs ignores="$pages $(clients_but)" step light openapi tests/openapi/run --phases coverage
@@ -113,6 +118,8 @@ long_step spring-versions clients/java/check spring-versions
 long_step java-25 clients/java/check java-25
 needs=build-faults long_step upgrade-from-release env BUILD=debug scripts/faults upgrade --from release --seconds 1
 needs="build-node build-old-node" long_step many-procedures tests/procedures/run --rounds 3 {4..21}
+needs=build-services long_step sdk-fleets tests/sdks/run --fleets
+long_step job-queue tests/sdks/python/jobs
 long_step alert-causes tests/monitoring/run --faults
 needs='' long_step all-faults optimized scripts/faults --all --minutes 10
 needs='' long_step soak optimized scripts/soak --minutes 0.7 --rate 1000 --smoke
