@@ -17,7 +17,7 @@ use brama_core::policy::{Policy, built_in};
 use clap::ValueEnum;
 
 pub use self::generate::Limits;
-pub use self::properties::{Property, Trial, Verdict};
+pub use self::properties::{OutageFigures, Property, Trial, Verdict};
 pub use self::run::Run;
 pub use self::tally::Tally;
 use crate::fleet::Nonsense;
@@ -110,6 +110,8 @@ pub struct Fault {
     share: f64,
     /// For [`Kind::Key`]: the quota, as a share of the calls of that key.
     quota: f64,
+    /// For [`Kind::Quota`]: whether it refuses with 503 instead of 429.
+    has_503: bool,
 }
 
 /// Calls that are much quicker than the others.
@@ -184,6 +186,8 @@ pub struct Case {
     noise: f64,
     /// The share of the answers that guards ignore.
     ignored: f64,
+    /// Whether the callers cause those themselves, so that they are as many in an outage.
+    ignores_always: bool,
     spacing: Spacing,
     /// How often a failed request is tried again. A rejected one is not.
     pub retries: u32,

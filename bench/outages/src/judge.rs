@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::{anyhow, ensure};
-use brama_outages::cases::{Case, Kind, Limits, Property, Tally, Trial, Verdict};
+use brama_outages::cases::{Case, Kind, Limits, OutageFigures, Property, Tally, Trial, Verdict};
 use clap::{Args, ValueEnum};
 use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
@@ -28,6 +28,9 @@ pub(crate) struct Arguments {
     /// Skip the seeds of other kinds [default: all]
     #[arg(long, value_delimiter = ',')]
     kinds: Vec<Kind>,
+    /// Only the cases with fan-outs, or with `false` only those without
+    #[arg(long, value_name = "BOOL")]
+    fan_outs: Option<bool>,
     #[command(flatten)]
     limits: Limits,
     /// Print the timelines of this many failing cases
@@ -72,7 +75,13 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         );
     }
     let is_chosen = |seed: &u64| kinds.is_empty() || kinds.contains(&limits.kind_of(*seed));
-    let seeds = (arguments.seed.into()..).filter(is_chosen);
+    ensure!(
+        !limits.basic || arguments.fan_outs != Some(true),
+        "--basic has no fan-outs"
+    );
+    let has_shape =
+        |seed: &u64| (arguments.fan_outs).is_none_or(|wanted| wanted == (arguments.case(*seed).parts > 1));
+    let seeds = (arguments.seed.into()..).filter(is_chosen).filter(has_shape);
     let seeds: Vec<_> = seeds.take(arguments.cases as usize).collect();
     if let [seed] = seeds[..] {
         print!("{}", Trial::of_brama(&arguments.case(seed)));
@@ -91,6 +100,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         by_expiry[usize::from(verdict.has_fixed_expiry)].add(verdict);
         all.add(verdict);
         by_kind.entry(verdict.kind).or_default().add(verdict);
+        if let Some(figures) = verdict.outage.filter(|_| arguments.all) {
+            println!("seed {seed:<6} {:12} {}", verdict.kind, outage_line(&[figures]));
+        }
         for property in Property::ALL {
             let result = match verdict.holds(property) {
                 Some(false) => "breaks",
@@ -107,9 +119,27 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let ratio = calls as f64 / local as f64;
         println!("a refusing dependency gets {ratio:.2} times the calls that local breakers send");
     }
+    let outages: Vec<_> = verdicts.values().filter_map(|verdict| verdict.outage).collect();
+    if !outages.is_empty() {
+        println!("means of {} outages, {}", outages.len(), outage_line(&outages));
+    }
     println!("{} cases in {:.1?}", all.cases, began.elapsed());
     println!("one case with its timeline: {}", arguments.command("SEED"));
     Ok(())
+}
+
+fn outage_line(outages: &[[OutageFigures; 3]]) -> String {
+    let [own, short, long] = [0, 1, 2].map(|guard| {
+        let mean = |figure: fn(OutageFigures) -> f64| {
+            outages.iter().map(|all| figure(all[guard])).sum::<f64>() / outages.len() as f64
+        };
+        format!(
+            "{:.0} / {:.2}",
+            mean(|outage| outage.calls),
+            mean(|outage| outage.delay)
+        )
+    });
+    format!("calls / seconds late: Brama {own}, breakers of 3 s {short}, of 60 s {long}")
 }
 
 /// The verdicts by their seeds.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use brama_core::policy::{Expiry, Policy};
+use brama_core::policy::Policy;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -23,6 +23,10 @@ enum Server {
     Unlimited,
     /// A bucket for the calls of one second.
     Quota,
+    /// A quota that refuses with 503. Its answers become five times as slow, whatever the load.
+    Slowing,
+    /// It delays ten calls above its rate and refuses further ones with 503, as nginx can.
+    Delaying,
     /// A quota for the last two seconds, in which refused calls count too.
     Counted,
     /// Refusing calls takes its capacity: with the `load` of the last second, it answers the share
@@ -89,6 +93,8 @@ impl Overload {
             Self { workers: 80, ..new("batch", Server::Workers) },
             spike("quota", Server::Quota),
             long("long-quota", Server::Quota),
+            Self { replicas: 4, rate: rate / 3.0, timeout: f64::INFINITY, ..spike("slowing-503", Server::Slowing) },
+            Self { replicas: 4, rate: rate / 3.0, timeout: f64::INFINITY, ..spike("delaying-503", Server::Delaying) },
             spike("counted", Server::Counted),
             Self { spike: 4.0, ..new("thrashing", Server::Thrashing) },
             new("lock", Server::Down(Ending::TimedOut)),
@@ -103,8 +109,8 @@ impl Overload {
 
     /// Sends the load through an adaptive circuit, with or without `slow_call_duration`.
     pub fn run(&self, has_slow_limit: bool, seed: u64) -> Served {
-        let mut policy = Policy::new().adaptive(true).expiry(Expiry::Ms(3000));
-        if has_slow_limit {
+        let mut policy = Policy::new().adaptive(true);
+        if has_slow_limit && self.timeout.is_finite() {
             policy = policy.slow_call_duration(Duration::from_secs_f64(self.timeout / 2.0));
         }
         let setup = Setup::new(policy, self.replicas + self.workers.min(2));
@@ -192,6 +198,16 @@ impl<'a> Run<'a> {
             }
             Server::Quota if self.free_at[0] > now + 1.0 => return Err(Ending::Throttled),
             Server::Quota => self.free_at[0] = self.free_at[0].max(now) + 1.0 / quota,
+            Server::Slowing if self.free_at[0] > now + 0.25 => return Err(Ending::Refused),
+            Server::Delaying if self.free_at[0] > now + 10.0 / quota => return Err(Ending::Refused),
+            Server::Slowing => {
+                self.free_at[0] = self.free_at[0].max(now) + 1.0 / quota;
+                return Ok(s.latency * (1.0 + 15.0 * s.progress(now)).clamp(1.0, 5.0));
+            }
+            Server::Delaying => {
+                self.free_at[0] = self.free_at[0].max(now) + 1.0 / quota;
+                return Ok(self.free_at[0] - now - 1.0 / quota + s.latency);
+            }
             Server::Counted => {
                 self.recent_calls.push_back(now);
                 self.recent_calls.retain(|at| now < at + 2.0);
@@ -255,6 +271,6 @@ impl Load for Run<'_> {
     }
 
     fn time_limit(&self, request: &Request) -> Option<f64> {
-        Some(self.scenario.timeout_of(request.replica))
+        Some(self.scenario.timeout_of(request.replica)).filter(|limit| limit.is_finite())
     }
 }

@@ -30,6 +30,7 @@ impl fmt::Display for Fault {
                 ", {percent:.0} % of the calls, quota for {:.0} % of them",
                 100.0 * self.quota
             )?,
+            Kind::Quota if self.has_503 => write!(f, ", 503 above {percent:.0} % of the load")?,
             Kind::Queue | Kind::Quota => write!(f, ", capacity for {percent:.0} % of the load")?,
             _ => {}
         }
@@ -105,6 +106,9 @@ impl fmt::Display for Case {
         write!(f, "\ncalls    {latency:.3} s, timeout {timeout:.1} s")?;
         f.write_str(if self.states_timeouts { "" } else { " (guessed)" })?;
         write!(f, ", {noise:.1} % stray errors, {ignored:.0} % ignored")?;
+        if self.ignores_always && ignored > 0.0 {
+            write!(f, " also in a fault")?;
+        }
         if let Some(QuickPath {
             share,
             latency,

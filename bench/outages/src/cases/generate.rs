@@ -123,7 +123,16 @@ impl Case {
             true => 1,
             false => dice.log_uniform(2.0, f64::from(limits.clients) + 1.0) as usize,
         };
-        let faults = faults(kind, fault_at, dice);
+        let mut faults = faults(kind, fault_at, dice);
+        let variants = &mut Dice {
+            random: SmallRng::seed_from_u64(seed.rotate_left(32)),
+            is_basic: limits.basic,
+        };
+        faults[0].has_503 = variants.feature(0.35) && kind == Kind::Quota;
+        if variants.feature(0.3) && matches!(kind, Kind::Queue | Kind::Quota) && faults.len() == 1 {
+            let crash_at = variants.uniform(fault_at + 5.0, faults[0].time.end);
+            faults.push(fault(Kind::Refuse, crash_at, variants));
+        }
         let retries = ((kind.has_sick_clients() && dice.chance(0.3)) || dice.feature(0.1)) && parts == 1;
         let near_fault = faults[dice.random.random_range(0..faults.len())].time.clone();
         let mut case = Self {
@@ -153,6 +162,7 @@ impl Case {
             } else {
                 0.0
             },
+            ignores_always: variants.feature(0.5),
             spacing: if dice.feature(0.25) {
                 Spacing::Even
             } else {
@@ -315,6 +325,7 @@ fn fault(kind: Kind, at: f64, dice: &mut Dice) -> Fault {
             Kind::Queue | Kind::Quota => dice.uniform(0.3, 0.8),
             _ => 1.0,
         },
+        has_503: false,
         quota: match kind {
             Kind::Key => dice.uniform(-0.2, 0.6).max(0.0),
             _ => 0.0,

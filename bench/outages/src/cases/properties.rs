@@ -35,6 +35,39 @@ const UNTOLD_TIME: f64 = 30.0;
 /// The shortest run of failures that stops an adaptive fleet. See docs/internals/rules.md.
 const ADAPTIVE_RUN: u32 = 10;
 
+/// The open periods of the breakers beside which an outage is judged, in seconds.
+const COMPARED_PERIODS: [f64; 2] = [3.0, 60.0];
+
+/// What an outage costs with one guard. A guard can lower either figure by raising the other.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct OutageFigures {
+    /// The calls that have begun in it.
+    pub calls: f64,
+    /// The mean delay of the return, in seconds: `rejected requests after the faults / load`.
+    pub delay: f64,
+}
+
+impl OutageFigures {
+    fn of(case: &Case, run: &Run) -> Self {
+        Self {
+            calls: outage_calls(case, &run.records).into(),
+            delay: run.rejected_later.len() as f64 / case.load,
+        }
+    }
+
+    fn of_breakers(case: &Case, period: f64) -> Self {
+        let mut run = Run::new(case);
+        Local::Consecutive.simulate(
+            &mut run,
+            case.seed,
+            case.processes.len(),
+            case.max_attempts(),
+            period,
+        );
+        Self::of(case, &run)
+    }
+}
+
 /// What must hold in a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property {
@@ -150,6 +183,9 @@ pub struct Verdict {
     pub possible: u32,
     /// The calls that began in a total outage. `None`: the case has none.
     pub outage_calls: Option<[u32; 2]>,
+    /// With the judged guard, and with breakers of 3 s and of 60 s. `None`: the first fault is no
+    /// total outage, or the case has one client, which has a plain breaker.
+    pub outage: Option<[OutageFigures; 3]>,
     /// The probes of the short open periods in those outages.
     pub promised_probes: u32,
     /// The good requests of the healthy processes, with the judged guard and without any. `None`:
@@ -224,6 +260,10 @@ impl<'a> Trial<'a> {
         let has_room = case.clients > 1 && case.faults.iter().all(|fault| fault.kind.has_room());
         let outages = case.faults.iter().filter(|fault| fault.kind.is_outage());
         Verdict {
+            outage: (case.kind().is_outage() && case.clients > 1).then(|| {
+                let [short, long] = COMPARED_PERIODS.map(|period| OutageFigures::of_breakers(case, period));
+                [OutageFigures::of(case, &self.guarded), short, long]
+            }),
             promised_probes: outages.map(|fault| probes_in(&fault.time)).sum(),
             good_of_healthy: (case.is_adaptive() && has_room)
                 .then_some([self.guarded.good_of_healthy, self.unguarded_good[1]]),

@@ -1,6 +1,6 @@
 //! The requests of a case with one guard: the model of its dependency, and what has happened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng;
 
@@ -54,6 +54,8 @@ pub struct Run<'a> {
     looping: Vec<Option<u64>>,
     /// The successes of each page.
     pages: BTreeMap<u64, u32>,
+    /// The requests and the pages that have arrived after the last fault, and were rejected.
+    pub(super) rejected_later: BTreeSet<u64>,
 }
 
 impl<'a> Run<'a> {
@@ -70,6 +72,7 @@ impl<'a> Run<'a> {
             called_at: case.processes.iter().map(|process| process.life.start).collect(),
             looping: vec![None; case.processes.len()],
             pages: BTreeMap::new(),
+            rejected_later: BTreeSet::new(),
         }
     }
 
@@ -98,7 +101,7 @@ impl<'a> Run<'a> {
         let (latency, timeout) = case.path(request);
         let failure = |fault: &Fault, after: f64| match fault.kind {
             _ if fault.hangs => answer(Ending::TimedOut, timeout),
-            Kind::Key | Kind::Quota => answer(Ending::Throttled, QUICK),
+            Kind::Key | Kind::Quota if !fault.has_503 => answer(Ending::Throttled, QUICK),
             Kind::ShardRetry => answer(Ending::Deferred, QUICK),
             Kind::Invalid => answer(Ending::Invalid, latency / 2.0),
             _ => answer(Ending::Refused, after + QUICK),
@@ -106,6 +109,9 @@ impl<'a> Run<'a> {
         let mut took = latency * dice.random_range(2.0 - LONGEST_CALL..LONGEST_CALL);
         let [stray, ignored, luck] = [(); 3].map(|()| dice.random::<f64>());
         let mut busy_until = self.busy_until;
+        if case.ignores_always && ignored < case.ignored {
+            return (answer(Ending::Cancelled, QUICK), busy_until);
+        }
         for fault in case.faults.iter().filter(|fault| fault.time.contains(&now)) {
             let capacity = fault.share * case.load * f64::from(case.parts);
             let (wait, work) = ((busy_until - now).max(0.0), 1.0 / capacity);
@@ -182,7 +188,7 @@ impl Load for Run<'_> {
         let answer;
         (answer, self.busy_until) = self.answer(request, now);
         self.called_at[request.replica] = now;
-        if !answer.ending.is_failure() && self.case.parts == 1 {
+        if matches!(answer.ending, Ending::Success | Ending::Ignored) && self.case.parts == 1 {
             self.count_good(request);
         }
         self.record(request, Step::Began(answer.ending), now);
@@ -206,6 +212,12 @@ impl Load for Run<'_> {
 
     /// A worker takes the first rejected request of its process, and tries until it has an answer.
     fn reject(&mut self, request: &Request, now: f64) -> Option<f64> {
+        if request.at >= self.case.healthy_at() {
+            self.rejected_later.insert(match request.shape {
+                Shape::Part(page) => page,
+                _ => request.id,
+            });
+        }
         let looping = self.looping[request.replica];
         match self.records.last_mut() {
             Some(Record {

@@ -1,5 +1,5 @@
 //! Runs the [`CircuitLogic`] of one Rust client, in place of its tasks and of its connection. The
-//! client has its default settings, and no time limit shortens its waits.
+//! client has its default settings.
 
 use std::time::{Duration, Instant};
 
@@ -127,16 +127,16 @@ impl Process {
 
     pub(super) fn ask(&mut self, request: Request, clock: &mut Clock<Fleet>) {
         let now = network::instant(clock);
-        self.logic
-            .on_time_limit(clock.load.time_limit(&request).map(Duration::from_secs_f64));
+        let limit = clock.load.time_limit(&request).map(Duration::from_secs_f64);
+        self.logic.on_time_limit(limit);
         let inside = match clock.outer_call(&request) {
             Some(outer) if outer.is_probe() => Inside::Probe,
-            Some(_) if !self.is_released => Inside::Call,
+            Some(outer) if !self.is_released && self.logic.lends_place(outer.generation(), 0) => Inside::Call,
             _ => Inside::Nothing,
         };
         match self.logic.decide(inside, now) {
             Some(verdict) => self.obey(request, verdict, clock),
-            None => self.poll(request, Wait::new(None, now).inside(inside), clock),
+            None => self.poll(request, Wait::new(limit, now).inside(inside), clock),
         }
         self.advance(clock);
     }
