@@ -21,6 +21,7 @@ type ticket struct {
 	timer  timerID
 	cohort *cohort    // nil unless the call counts as running, or sharedPlace.
 	outer  *outerCall // nil unless the calls inside this one share its place or its permit.
+	lender *outerCall // nil unless this call shares the place of another.
 	// Between these, the call has waited for the client.
 	askedAt, admittedAt instant
 	// The sum of the stalls of the process at admittedAt.
@@ -42,10 +43,23 @@ type waitLimits struct{ view, hold, permit instant }
 // A caller is a call that asks for admission.
 type caller struct {
 	waitLimits
-	// It waits for a probe of which it is a sibling until patientUntil at most.
-	askedAt, patientUntil instant
+	askedAt instant
+	// The limits of its wait for a probe of which it is a sibling, and whether it is in that wait.
+	overdueAt, giveUpAt instant
+	awaitsProbe         bool
 	// The call inside which it has begun, or nil.
 	outer *outerCall
+}
+
+func (c *Client) newCaller(ctx context.Context, timeout time.Duration, outer *outerCall, now instant) caller {
+	available := availableTime(ctx, timeout)
+	if available == forever {
+		available = longestSiblingWait
+	}
+	return caller{
+		waitLimits: c.waitLimits(ctx, timeout, now), askedAt: now, outer: outer,
+		overdueAt: now.add(min(available/permitPart, probePatience)), giveUpAt: now.add(available),
+	}
 }
 
 // availableTime takes 0 as no timeout.
@@ -77,7 +91,7 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 		g.update(func(instant) {})
 	}
 	if t.grant = g.fast.Load(); t.grant != nil {
-		if g.load.young.Load() != nil {
+		if g.load.isCounted() {
 			g.takePlace(ctx, t, g.outerOf(ctx), timeout)
 		}
 		return nil
@@ -90,7 +104,7 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 		g.rejections.Add(1)
 		return rejection
 	}
-	call := caller{g.client.waitLimits(ctx, timeout, now), now, now.add(min(availableTime(ctx, timeout)/permitPart, probePatience)), outer}
+	call := g.client.newCaller(ctx, timeout, outer, now)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
@@ -106,25 +120,34 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 			g.start(ctx, t, granted, outer, timeout)
 			return nil
 		} else if waitUntil == 0 {
-			g.rejections.Add(1)
-			if cause := g.rejection.Cause; cause != CauseForced && cause != CauseRamp && cause != CauseShedding {
-				g.own.add(1, false, &g.view.offline, now)
-			}
-			return g.rejection
+			return g.countRejection(now)
 		}
 		changed := g.changes.channel()
 		g.mu.Unlock()
 		sleep(ctx, waitUntil.since(now), changed)
 		err := ctx.Err()
-		if g.mu.Lock(); err != nil {
+		g.mu.Lock()
+		if now = clock(); call.awaitsProbe && now >= call.giveUpAt && g.state != StateClosed {
+			// The circuit has used up its time, so it gets its fallback, and no error of ctx.
+			g.rejectBesideProbe()
+			return g.countRejection(now)
+		} else if err != nil {
 			return err
-		}
-		if now = clock(); waitUntil == call.patientUntil {
+		} else if call.awaitsProbe {
 			// It is decided again, and can need a permit of its own.
-			call.permit = min(waitUntil, now.add(g.client.config.AcquireTimeout))
+			call.awaitsProbe, call.permit = false, min(waitUntil, now.add(g.client.config.AcquireTimeout))
 		}
 		t.admittedAt, t.stalled, t.successes = now, stalls.before(now), g.allSuccesses.Load()
 	}
+}
+
+// countRejection needs the lock.
+func (g *gate) countRejection(now instant) *RejectedError {
+	g.rejections.Add(1)
+	if cause := g.rejection.Cause; cause != CauseForced && cause != CauseRamp && cause != CauseShedding {
+		g.own.add(1, false, &g.view.offline, now)
+	}
+	return g.rejection
 }
 
 // start needs the lock.
@@ -143,11 +166,11 @@ func (g *gate) start(ctx context.Context, t *ticket, granted *grant, outer *oute
 // takePlace counts an admitted call as running, unless it shares the place of outer. A shared place
 // is not passed on, so that it ends with the call that owns it.
 func (g *gate) takePlace(ctx context.Context, t *ticket, outer *outerCall, timeout time.Duration) {
-	if outer.isRunning() {
-		t.cohort = sharedPlace
+	if outer.lends() {
+		t.cohort, t.lender = sharedPlace, outer
 	}
 	g.load.begin(ctx, t, timeout)
-	if isProbe := t.probing.Load(); isProbe || (t.cohort != nil && t.cohort != sharedPlace) {
-		t.outer = &outerCall{Context: ctx, gate: g, isProbe: isProbe}
+	if isProbe := t.probing.Load() || t.grant == overdueGrant; isProbe || (t.cohort != nil && t.cohort != sharedPlace) {
+		t.outer = &outerCall{Context: ctx, gate: g, isProbe: isProbe, generation: t.generation}
 	}
 }

@@ -1,5 +1,7 @@
 package brama
 
+import "cmp"
+
 // A breaker decides for a gate without the cluster: "Offline" in docs/internals/protocol.md.
 type breaker struct {
 	state  State
@@ -10,13 +12,15 @@ type breaker struct {
 	probe *grant
 	// Set while it is half-open.
 	probes *ownProbes
-	window window
+	// The probes of the last half-open period. Their rule for siblings lasts until it closes.
+	earlier *ownProbes
+	window  window
 	// A view, a hold or a suspension has opened it, and it has not closed since.
 	inherited bool
 }
 
 func (b *breaker) open(reason string, until instant) {
-	*b = breaker{state: StateOpen, reason: reason, retryAt: until, inherited: b.inherited}
+	*b = breaker{state: StateOpen, reason: reason, retryAt: until, inherited: b.inherited, earlier: cmp.Or(b.probes, b.earlier)}
 }
 
 func (b *breaker) inherit(reason string, until instant) {
@@ -29,7 +33,7 @@ func (b *breaker) close() { *b = breaker{state: StateClosed} }
 func (b *breaker) advance(now instant) {
 	if b.state != StateClosed && now >= b.retryAt {
 		if b.state, b.probe = StateHalfOpen, nil; b.probes == nil {
-			b.probes = &ownProbes{}
+			b.probes = &ownProbes{siblingsWait: b.earlier != nil && b.earlier.siblingsWait}
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"reflect"
 	"sync"
 	"time"
 )
@@ -12,7 +14,7 @@ import (
 // the error is a [*RejectedError], or that of ctx if ctx ends before the call begins.
 //
 // work gets [Call.Context], and [Call.Done] says how its error counts. A panic is a failure, and
-// passes through.
+// passes through. The call ends when work returns, so read a stream inside work.
 func Execute[T any](ctx context.Context, circuit *Circuit, work func(context.Context) (T, error)) (T, error) {
 	return ExecuteWithFallback(ctx, circuit, work, nil)
 }
@@ -36,6 +38,9 @@ func ExecuteWithFallback[T any](
 	}
 	result, err = work(call.ctx)
 	call.Done(err)
+	if t := reflect.TypeOf(result); t != nil && streamKinds>>t.Kind()&1 != 0 && err == nil {
+		circuit.gate.checkResult(t)
+	}
 	return result, err
 }
 
@@ -52,7 +57,8 @@ func (c *Circuit) Do(ctx context.Context, work func(context.Context) error) erro
 // failures of this process to open the circuit. It waits for at most [Config.AcquireTimeout], and
 // for a tenth of the time until the call's deadline, or a quarter for a permit. If the rejection of
 // a call has cancelled a probe that began with it, as in an errgroup, such calls wait for the next
-// probe. That takes at most 30 s, and a quarter of their time.
+// probe. After 30 s or a quarter of their time, eight of them pass. The others wait for at most
+// their whole time, or for 2 minutes without a limit.
 func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
 	err = call.begin(ctx, c)
 	return call, err
@@ -113,7 +119,8 @@ func (c *Call) isProbe() bool { return c.ticket.grant != nil && c.ticket.probing
 // Context is the context for the work of the call. It has the deadline of [Settings.Timeout], and
 // then it ends with the call. During a probe, calls of the same circuit that have this context are
 // admitted, and count in the totals only. During any other call of an adaptive circuit, they share
-// its place, so neither a limit nor shedding rejects them.
+// its place, so neither a limit nor shedding rejects them. That ends when three of them have
+// failed, or when the cluster stops the fleet.
 func (c *Call) Context() context.Context { return c.ctx }
 
 // Done ends the call with its error. The first of these rules that applies decides:
@@ -136,12 +143,13 @@ func (c *Call) Done(err error) {
 	} else if err == nil && circuit.isExcluded == nil && circuit.isSuccessful == nil {
 		c.end(outcome{kind: succeeded})
 	} else {
-		c.end(c.judge(err))
+		c.end(c.judge(err, nil))
 	}
 }
 
-func (c *Call) judge(err error) outcome {
-	var found findings
+// judge also takes the response of a Transport for which err stands, or nil.
+func (c *Call) judge(err error, response *http.Response) outcome {
+	found := findings{ofTransport: response}
 	circuit := c.circuit
 	found.inspect(err)
 	switch {

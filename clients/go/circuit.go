@@ -71,7 +71,7 @@ type Circuit struct {
 func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	circuit := name{settings.Scope, settings.Name}
 	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
-		return nil, configError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit)
+		return nil, configError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit.joined())
 	}
 	if !isLimit(settings.Timeout) || !isLimit(settings.DropLimit) {
 		return nil, configError("Timeout and DropLimit must be at least 1ms, not %v and %v", settings.Timeout, settings.DropLimit)

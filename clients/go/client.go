@@ -60,6 +60,8 @@ type Client struct {
 	// What OnConnectivity was told last, or nil.
 	online          *bool
 	offlineWatchers map[*watcher]bool
+
+	results resultTypes
 }
 
 // NewClient returns a client without waiting for the cluster. It connects when it has a circuit.

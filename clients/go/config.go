@@ -74,6 +74,10 @@ type Config struct {
 	// OnConnectivity follows the first connection, each change to OnUnreachable, and each return.
 	// It runs in the background, in order with all calls of OnStateChange.
 	OnConnectivity func(online bool)
+
+	// WarnUnseen can be Off (BRAMA_WARN_UNSEEN=false). Otherwise the log has one warning for each
+	// type of a stream that [Execute] returns, because the errors of that stream do not count.
+	WarnUnseen Switch
 }
 
 // Reasons says what the fleet reads about an error.
@@ -82,7 +86,7 @@ type Reasons string
 // The values of [Config.Reasons].
 const (
 	ReasonsText Reasons = "text" // The first line of its text, without secrets.
-	ReasonsType Reasons = "type" // Its first exported type, or else its class.
+	ReasonsType Reasons = "type" // Its first exported type, or else its class. No error code is sent.
 )
 
 // Unreachable says how a client decides without the cluster.
@@ -113,10 +117,15 @@ func (c Config) complete() (Config, error) {
 			*file = absolute
 		}
 	}
-	if c.Stream == 0 && slices.Contains([]string{"0", "false"}, os.Getenv("BRAMA_STREAM")) {
-		c.Stream = Off
-	} else if c.Stream != 0 && c.Stream != On && c.Stream != Off {
-		return c, configError("Stream must be On or Off, not %d", c.Stream)
+	for _, s := range []struct {
+		name, variable string
+		value          *Switch
+	}{{"Stream", "BRAMA_STREAM", &c.Stream}, {"WarnUnseen", "BRAMA_WARN_UNSEEN", &c.WarnUnseen}} {
+		if *s.value == 0 && slices.Contains([]string{"0", "false"}, os.Getenv(s.variable)) {
+			*s.value = Off
+		} else if *s.value != 0 && *s.value != On && *s.value != Off {
+			return c, configError("%s must be On or Off, not %d", s.name, *s.value)
+		}
 	}
 	c.Reasons = cmp.Or(c.Reasons, Reasons(os.Getenv("BRAMA_REASONS")), ReasonsText)
 	if c.Reasons != ReasonsText && c.Reasons != ReasonsType {

@@ -45,7 +45,7 @@ func (c *Client) takeNotes(entries []wantedCircuit, notes []policyNote) {
 			level = slog.LevelInfo
 		}
 		if g := c.findGate(note.Name); g != nil && g.takeNote(note.Kind) {
-			c.log(level, note.Text)
+			c.log(level, escaped(note.Text))
 		}
 	}
 }

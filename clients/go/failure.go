@@ -46,6 +46,7 @@ type failure struct {
 	// The name of a type. It takes the place of class if the circuit has a rule for it, and does
 	// not ignore class.
 	typeClass string
+	facts     *facts // nil if the class says all.
 }
 
 // text still has its secrets.
@@ -64,7 +65,7 @@ var statusClasses = func() (classes [600]string) {
 	return classes
 }()
 
-// describe allocates only for the functions of the program, and for the status of a response.
+// describe allocates only for the functions of the program, and for the errors of SDKs.
 func (c *Circuit) describe(ctx context.Context, err error, found *findings) failure {
 	if err == nil {
 		return failure{reason: "the call was not successful"}
@@ -76,6 +77,9 @@ func (c *Circuit) describe(ctx context.Context, err error, found *findings) fail
 	}
 	if f.class == "" {
 		f.class, f.typeClass = found.derivedClass(ctx)
+		if !client.config.Standalone {
+			f.facts = factsOf(err, found, f.class, client.config.Reasons)
+		}
 	}
 	if f.class != "" {
 		f.class = cut(f.class, maxClassBytes)

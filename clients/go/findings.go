@@ -49,6 +49,8 @@ type findings struct {
 	poolTimeout bool
 	// The text can have the body of a response.
 	hasBody bool
+	// The response that a Transport counts as a failure.
+	ofTransport *http.Response
 
 	inspected int
 }
@@ -82,6 +84,9 @@ var beginsMistake = func() (first [256]bool) {
 
 // The types of errors.New and fmt.Errorf have no name, and say nothing but their texts.
 var plainType, wrapperType = reflect.TypeOf(errors.New("")), reflect.TypeOf(fmt.Errorf("%w", ErrRejected))
+
+// A sentence is an error of fmt.Errorf with several %w.
+var sentenceType = reflect.TypeOf(fmt.Errorf("%w: %w", ErrRejected, ErrRejected))
 
 // grpcClasses has the class for each name that grpc-go gives a code.
 var grpcClasses = map[string]string{
@@ -216,14 +221,7 @@ func (f *findings) visitForeign(err error) {
 	case interface{ Unwrap() error }:
 		f.visit(wrapper.Unwrap())
 	case interface{ Unwrap() []error }:
-		// A mistake excuses no other error of its group.
-		before, all, members := f.mistake, true, wrapper.Unwrap()
-		for _, inner := range members {
-			f.mistake = false
-			f.visit(inner)
-			all = all && f.mistake
-		}
-		f.mistake = before || (all && len(members) > 0)
+		f.visitGroup(wrapper.Unwrap(), reflect.TypeOf(err) == sentenceType)
 	default:
 		text := f.text
 		if f.inspected > 1 || f.frozen != nil {
@@ -231,6 +229,20 @@ func (f *findings) visitForeign(err error) {
 		}
 		f.readLeaf(text)
 	}
+}
+
+// visitGroup lets a mistake excuse no other error of its group. But in a sentence, an error that
+// does not involve the dependency is only the program's label for the mistake.
+func (f *findings) visitGroup(members []error, isSentence bool) {
+	before, others := f.mistake, make([]error, 0, 4)
+	for _, inner := range members {
+		f.mistake = false
+		if f.visit(inner); !f.mistake {
+			others = append(others, inner)
+		}
+	}
+	areLabels := func() bool { return isSentence && !f.poolTimeout && !slices.ContainsFunc(others, involvesDependency) }
+	f.mistake = before || (len(others) < len(members) && (len(others) == 0 || areLabels()))
 }
 
 // wrapsNetworkError reports whether an error with a status stands for a request without a response.

@@ -29,6 +29,7 @@ type gate struct {
 	// The last pause of the process that the fast paths have taken into account.
 	lastPause  atomic.Pointer[pause]
 	goroutines markedGoroutines
+	lending    atomic.Pointer[lendingTerms] // nil before the first view.
 
 	mu sync.Mutex
 	// The calls that have succeeded in this process. Reading it needs no lock.
@@ -60,6 +61,7 @@ type gate struct {
 	hurried      urgency // What the reporter was told since it took the outcomes.
 	timed        timedCalls
 	load         load
+	backlog      backlog
 	runs         []run
 	// With report.Rates: the calls of this generation, and when their rate causes the next report.
 	recent       window
@@ -171,10 +173,10 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 		return nil, 0
 	case v.admit == admitAsk:
 		return g.decideProbe(now, call)
-	case v.shedding != nil && call.outer.isRunning():
+	case v.shedding != nil && call.outer.lends():
 		return g.current, 0
 	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
-		return g.reject(CauseShedding, v.rejection.Reason, retryHint{pause: v.rejection.RetryAfter.duration()})
+		return g.reject(CauseShedding, v.rejection.Reason, retryHint{pause: g.backlog.push(&v.rejection, now)})
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
 		return g.reject(CauseRamp, "the circuit has just closed", retryHint{pause: retrySoon})
 	}
@@ -196,8 +198,27 @@ func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
 	if g.ask(now); now >= g.askAt && now < call.permit {
 		return nil, call.permit
 	}
-	if g.probes.detains(call.askedAt, now < call.patientUntil && !g.client.nodes.unreachable.Load()) {
-		return nil, call.patientUntil
+	return g.decideBesideProbe(g.probes, now, call, !g.client.nodes.unreachable.Load())
+}
+
+// decideBesideProbe is for a call that cannot be a probe.
+func (g *gate) decideBesideProbe(probes *ownProbes, now instant, call *caller, canWait bool) (*grant, instant) {
+	until := call.overdueAt
+	if canWait && now >= until {
+		if probes.passesOverdue(call.askedAt) {
+			return overdueGrant, 0
+		}
+		until = min(call.giveUpAt, probes.awaitedUntil(call.askedAt, g.client.config.AcquireTimeout))
+	}
+	if call.awaitsProbe = probes.detains(call.askedAt, canWait && now < until); call.awaitsProbe {
+		return nil, until
+	}
+	return g.rejectBesideProbe()
+}
+
+func (g *gate) rejectBesideProbe() (*grant, instant) {
+	if b := g.breaker; b != nil {
+		return g.reject(g.localCause(), b.reason, retryHint{pause: retrySoon})
 	}
 	return g.reject(causeState, g.view.reason, retryHint{g.askAt, retrySoon})
 }
@@ -226,10 +247,8 @@ func (g *gate) decideLocally(now instant, call *caller) (*grant, instant) {
 	case b.probe == nil:
 		b.probe, b.retryAt = b.probes.begin(newProbe(0, g.current.epoch, ""), now), now.add(probePatience)
 		return b.probe, 0
-	case b.probes.detains(call.askedAt, now < call.patientUntil):
-		return nil, call.patientUntil
 	default:
-		return g.reject(g.localCause(), b.reason, retryHint{pause: retrySoon})
+		return g.decideBesideProbe(b.probes, now, call, true)
 	}
 }
 

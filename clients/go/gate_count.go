@@ -56,6 +56,9 @@ func (g *gate) end(t *ticket, o outcome) kind {
 			o.class = o.typeClass
 		}
 	}
+	if t.lender != nil && o.kind == failed && !g.view.ignores(o.class) {
+		t.lender.innerFailures.Add(1)
+	}
 	draw := 0.0
 	if g.share > 0 {
 		draw = rand.Float64()
@@ -313,6 +316,7 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
 	i, rule := &w.old, g.view.ruleOf(o.class)
 	if !g.client.alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.retryAfter > 0) {
+		w.makeRoomFor(&o.failure)
 		i = w.itemFor(granted, o.kind, rule, now)
 	}
 	i.count(o, count, g.report.Order && i != &w.old)
@@ -341,6 +345,9 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 func (g *gate) keepFailure(i *item, o *outcome) {
 	if !g.client.config.Standalone {
 		i.lastFailure = o.failure
+	}
+	if w := &g.outcomes; o.facts != nil && i != &w.old && len(w.items) <= maxItemsWithFacts {
+		i.facts.add(&o.failure)
 	}
 }
 

@@ -184,6 +184,7 @@ func (g *gate) replaceView(v view, now instant) {
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
 		g.askAt = now.add(jitter(g.client.crowdDelay(), 0, 1))
 	}
+	g.lending.Store(v.lendingTerms())
 	if g.view = v; !v.missing() {
 		g.seen = v.revision
 	}

@@ -25,7 +25,7 @@ type cohort struct {
 var sharedPlace = new(cohort)
 
 // A load counts and limits the running calls of a gate: "Limit" in docs/internals/protocol.md.
-// All but begin need the lock of the gate.
+// All but begin and isCounted need the lock of the gate.
 type load struct {
 	young              atomic.Pointer[cohort] // nil without report.load.
 	old                *cohort
@@ -51,6 +51,9 @@ func (l *load) follow(counts bool, limit *viewLimit, now instant) {
 	// A shorter turn must not forget the calls that have just begun.
 	l.turnedAt = max(l.turnedAt, now.add(-l.turn()))
 }
+
+// isCounted reports whether the view has report.load, as that of an adaptive circuit does.
+func (l *load) isCounted() bool { return l.young.Load() != nil }
 
 func (l *load) turn() time.Duration { return cmp.Or(l.limit.MaxCall.duration(), maxCallWithoutLimit) }
 

@@ -3,8 +3,11 @@ package brama
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
+	"strings"
 	"time"
+	"unicode"
 )
 
 func (c *Client) logger() *slog.Logger { return cmp.Or(c.config.Logger, slog.Default()) }
@@ -23,6 +26,20 @@ func (c *Client) log(level slog.Level, message string, attributes ...any) {
 
 func (c *Client) writeLogs(ctx context.Context) {
 	c.logs.drain(ctx, func(write func()) { write() }, func() { c.logger().Warn("brama: the log is too slow, and lacks messages") })
+}
+
+// escaped spells out the characters that can break a line of a log, or change its direction.
+func escaped(text string) string {
+	var safe strings.Builder
+	safe.Grow(len(text))
+	for _, r := range text {
+		if unicode.IsControl(r) || (r > unicode.MaxLatin1 && unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)) {
+			safe.WriteString(fmt.Sprintf(`\u%04x`, r))
+		} else {
+			safe.WriteRune(r)
+		}
+	}
+	return safe.String()
 }
 
 // warn logs each message at most once in ten seconds, and else at the level debug. No lock may be

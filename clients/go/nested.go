@@ -19,8 +19,23 @@ type outerCall struct {
 	gate    *gate
 	isProbe bool
 	// Whether its goroutine is marked. That takes microseconds, so it needs a probe or shedding.
-	hasGoroutine bool
-	ended        atomic.Bool
+	hasGoroutine  bool
+	ended         atomic.Bool
+	generation    int64
+	innerFailures atomic.Int64
+}
+
+// So many attempts of a loop of retries share the place of their outer call.
+const maxInnerFailures = 3
+
+// lendingTerms are those of the view. A call can last for hours, and must not turn the guard off.
+type lendingTerms struct{ generation, maxFailures int64 }
+
+func (v *view) lendingTerms() *lendingTerms {
+	if v.rejection.Down {
+		return &lendingTerms{v.generation, 1}
+	}
+	return &lendingTerms{v.generation, maxInnerFailures}
 }
 
 // The value of an outerKey in a context is the innermost *outerCall of that gate.
@@ -34,6 +49,15 @@ func (o *outerCall) Value(key any) any {
 }
 
 func (o *outerCall) isRunning() bool { return o != nil && !o.ended.Load() }
+
+// lends reports whether the calls inside o share its place now. It needs no lock.
+func (o *outerCall) lends() bool {
+	if !o.isRunning() {
+		return false
+	}
+	terms := o.gate.lending.Load()
+	return terms != nil && o.generation == terms.generation && o.innerFailures.Load() < terms.maxFailures
+}
 
 // nestedGrant belongs to no epoch, so its calls count in the totals only.
 var nestedGrant = &grant{epoch: math.MaxUint64}
@@ -52,7 +76,7 @@ func (g *gate) outerOf(ctx context.Context) *outerCall {
 	}
 	if g.goroutines.count.Load() > 0 && (outer == nil || !outer.isProbe) {
 		marked, _ := g.goroutines.calls.Load(goroutineID())
-		if own, ok := marked.(*outerCall); ok && (own.isProbe || own.isRunning()) {
+		if own, ok := marked.(*outerCall); ok && (own.isProbe || own.lends()) {
 			return own
 		}
 	}

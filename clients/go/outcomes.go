@@ -117,8 +117,8 @@ func (t *tally) encode(period *tally) callResults {
 
 // An outcome is the end of a call, or the moment at which it becomes slow.
 type outcome struct {
-	kind kind
 	failure
+	kind    kind
 	wasSlow bool
 	// Of an ignored call: its caller has cancelled it, or its error is a rejection by its own circuit.
 	cancelled, rejectedInside bool
@@ -134,6 +134,7 @@ type item struct {
 	picked         summary
 	hasSlow        bool
 	lastFailure    failure
+	facts          factEntries
 	// With results.Failures: the count of the hold to which they belong.
 	rule string
 	// No further outcome belongs into the item.
@@ -166,6 +167,7 @@ func (i *item) encode(circuit name, report *reporting, period *item) *reportItem
 	encoded := &reportItem{
 		Name: circuit, callResults: i.calls.encode(calls), PermitID: i.permit,
 		Reason: i.lastFailure.text(), RetryAfterMs: i.lastFailure.retryAfter.Milliseconds(),
+		Facts: i.facts.encode(i.results.classes),
 	}
 	if i.generation != noGeneration {
 		encoded.Generation = &i.generation

@@ -79,7 +79,7 @@ func (c *Client) apply(from node, message *syncResponse, fromStream bool) *strin
 	}
 	if refused != nil {
 		c.lastError.Store(refused.Error.from(from))
-		c.warn("the cluster refuses a circuit", "circuit", refused.Name.String(), "error", refused.Error.Message)
+		c.warn("the cluster refuses a circuit", "circuit", refused.Name.String(), "error", escaped(refused.Error.Message))
 	}
 	return cluster
 }

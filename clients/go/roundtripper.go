@@ -31,7 +31,8 @@ type Transport struct {
 	CircuitFor func(*http.Request) (*Circuit, error)
 	// Base makes the requests. The default is [http.DefaultTransport].
 	Base http.RoundTripper
-	// IsFailure chooses the failed responses. The default is 429 and all statuses from 500.
+	// IsFailure chooses the failed responses. The default is 429 and all statuses from 500. For an
+	// adaptive circuit, it is also a 403 with Retry-After.
 	IsFailure func(*http.Response) bool
 }
 
@@ -114,7 +115,10 @@ func (t *Transport) follow(call *Call, response *http.Response) {
 	}
 	switch {
 	case isFailure:
-		call.Done(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)})
+		call.end(call.judge(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)}, response))
+	case t.IsFailure == nil && isQuotaRefusal(response) && call.circuit.gate.load.isCounted():
+		// Only the facts have the time, so that HonorRetryAfter does not act on it.
+		call.end(call.judge(&Failure{Err: &StatusError{response.StatusCode}}, response))
 	case !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream"):
 		call.Done(nil)
 	}
@@ -155,6 +159,10 @@ func (t *Transport) isFailure(response *http.Response) bool {
 		return t.IsFailure(response)
 	}
 	return response.StatusCode == http.StatusTooManyRequests || response.StatusCode >= 500
+}
+
+func isQuotaRefusal(response *http.Response) bool {
+	return response.StatusCode == http.StatusForbidden && standardRetry(response.Header).isStated
 }
 
 // retryAfter reads seconds, or a date that counts from Date. It is 0 without a valid header.

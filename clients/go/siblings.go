@@ -1,6 +1,7 @@
 package brama
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -10,7 +11,15 @@ const (
 	siblingAge = 100 * time.Millisecond
 	// For so long, a probe makes its siblings wait, and keeps its place in a local breaker.
 	probePatience = 30 * time.Second
+	// So many overdue siblings of one probe pass without a permit.
+	maxOverdue = 8
+	// The others wait for their whole time, or for so long if that is unknown.
+	longestSiblingWait = 2 * time.Minute
 )
+
+// overdueGrant counts in the totals only. The calls inside such a call pass like those inside a
+// probe, because their rejection would cancel the probe, too.
+var overdueGrant = &grant{epoch: math.MaxUint64}
 
 // ownProbes are the probes of this process in one half-open period: "Probes" in
 // docs/internals/protocol.md. Its methods need the gate's lock.
@@ -25,29 +34,36 @@ type ownProbes struct {
 
 type ownProbe struct {
 	grant *grant
-	began instant
+	// endedAt is never while it runs.
+	began, endedAt instant
+	// Its overdue siblings that have passed.
+	passed int
 	// sent says that its outcome is in the batch in flight.
-	hasRejectedSibling, ended, sent bool
+	hasRejectedSibling, sent bool
 }
+
+func (p *ownProbe) isRunning() bool { return p.endedAt == never }
+
+func (p *ownProbe) hasSibling(askedAt instant) bool { return askedAt.since(p.began) < siblingAge }
 
 func (p *ownProbes) begin(probe *grant, now instant) *grant {
 	// A program can forget to end a probe.
 	p.forget(func(other ownProbe) bool { return now.since(other.began) > siblingAge+probePatience })
-	p.pending, probe.period = append(p.pending, ownProbe{grant: probe, began: now}), p
+	p.pending, probe.period = append(p.pending, ownProbe{grant: probe, began: now, endedAt: never}), p
 	return probe
 }
 
 // coversCall reports whether a call must be taken for one inside a probe.
 func (p *ownProbes) coversCall(now instant) bool {
 	return p.hidesInnerCalls && slices.ContainsFunc(p.pending, func(probe ownProbe) bool {
-		return !probe.ended && now.since(probe.began) < probePatience
+		return probe.isRunning() && now.since(probe.began) < probePatience
 	})
 }
 
 // detains reports whether a call that cannot be a probe waits for one. If not, it is rejected.
 func (p *ownProbes) detains(askedAt instant, canWait bool) bool {
 	for index := range p.pending {
-		if probe := &p.pending[index]; askedAt.since(probe.began) < siblingAge {
+		if probe := &p.pending[index]; probe.hasSibling(askedAt) {
 			if p.siblingsWait && canWait {
 				return true
 			}
@@ -57,11 +73,32 @@ func (p *ownProbes) detains(askedAt instant, canWait bool) bool {
 	return false
 }
 
+// passesOverdue reports whether an overdue call passes as the sibling of a probe, and counts it.
+func (p *ownProbes) passesOverdue(askedAt instant) bool {
+	for index := range p.pending {
+		if probe := &p.pending[index]; p.siblingsWait && probe.isRunning() && probe.hasSibling(askedAt) && probe.passed < maxOverdue {
+			probe.passed++
+			return true
+		}
+	}
+	return false
+}
+
+// awaitedUntil is the end of the probes of a sibling, plus the time for the answer to their report.
+func (p *ownProbes) awaitedUntil(askedAt instant, answer time.Duration) (until instant) {
+	for _, probe := range p.pending {
+		if probe.hasSibling(askedAt) {
+			until = max(until, probe.endedAt.add(answer))
+		}
+	}
+	return until
+}
+
 func (p *ownProbes) end(granted *grant, o *outcome) {
 	p.hidesInnerCalls = p.hidesInnerCalls || o.rejectedInside
 	for index := range p.pending {
 		if probe := &p.pending[index]; probe.grant == granted {
-			probe.ended, p.siblingsWait = true, p.siblingsWait || (o.cancelled && probe.hasRejectedSibling)
+			probe.endedAt, p.siblingsWait = clock(), p.siblingsWait || (o.cancelled && probe.hasRejectedSibling)
 		}
 	}
 	// No report follows the end of a local probe, or of a slow one.
@@ -72,7 +109,7 @@ func (p *ownProbes) end(granted *grant, o *outcome) {
 
 func (p *ownProbes) onSent() {
 	for index := range p.pending {
-		p.pending[index].sent = p.pending[index].ended
+		p.pending[index].sent = !p.pending[index].isRunning()
 	}
 }
 

@@ -52,7 +52,7 @@ func (g *gate) extendStreak(granted *grant, o *outcome, draw float64) bool {
 
 func (g *gate) extendStreakRun(o *outcome) bool {
 	s := &g.streak
-	if o.retryAfter > 0 || o.class != s.class || s.limit == 1 {
+	if o.retryAfter > 0 || o.class != s.class || s.limit == 1 || !s.item.facts.hasRoomFor(&o.failure) {
 		return false
 	}
 	index := slices.IndexFunc(g.runs, func(r run) bool { return r.rule == s.rule })

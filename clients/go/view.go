@@ -76,7 +76,7 @@ func newView(message *circuitView, own *Policy, standalone bool, now instant) vi
 	}
 	// With shedding, the ramp is only for clients that do not know it.
 	if v.admit == admitAll && message.Shedding != nil {
-		v.shedding, v.limit = message.Shedding, message.Limit
+		v.shedding, v.limit, v.rejection = message.Shedding, message.Limit, message.Rejection
 		v.rejection.RetryAfter = cmp.Or(message.Rejection.RetryAfter, millis(retrySoon.Milliseconds()))
 		v.rejection.Reason = cmp.Or(message.Rejection.Reason, message.Shedding.Reason)
 	} else if ramp.Elapsed < ramp.Total {

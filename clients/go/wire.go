@@ -18,7 +18,10 @@ type name struct {
 	Identifier string `json:"identifier"`
 }
 
-func (n name) String() string {
+// String is for logs and the texts of errors.
+func (n name) String() string { return escaped(n.joined()) }
+
+func (n name) joined() string {
 	if n.Scope == "" {
 		return n.Identifier
 	}
@@ -94,12 +97,23 @@ type reportItem struct {
 	Name       name   `json:"name"`
 	Generation *int64 `json:"generation,omitempty"`
 	callResults
-	PermitID     string       `json:"permit_id,omitempty"`
-	Reason       string       `json:"reason,omitempty"`
-	RetryAfterMs int64        `json:"retry_after_ms,omitempty"`
-	Results      *callResults `json:"results,omitempty"`
-	Consecutive  *summary     `json:"consecutive,omitempty"`
-	Load         *statedLoad  `json:"load,omitempty"`
+	PermitID     string         `json:"permit_id,omitempty"`
+	Reason       string         `json:"reason,omitempty"`
+	RetryAfterMs int64          `json:"retry_after_ms,omitempty"`
+	Results      *callResults   `json:"results,omitempty"`
+	Consecutive  *summary       `json:"consecutive,omitempty"`
+	Load         *statedLoad    `json:"load,omitempty"`
+	Facts        []failureFacts `json:"facts,omitempty"`
+}
+
+type failureFacts struct {
+	Class        string   `json:"class,omitempty"`
+	Failures     uint64   `json:"failures"`
+	Status       int      `json:"status,omitempty"`
+	Codes        []string `json:"codes,omitempty"`
+	Timeout      bool     `json:"timeout,omitempty"`
+	Network      bool     `json:"network,omitempty"`
+	RetryAfterMs *int64   `json:"retry_after_ms,omitempty"`
 }
 
 type statedLoad struct {
@@ -219,6 +233,9 @@ type shedding struct {
 }
 
 type viewRejection struct {
+	Down       bool   `json:"down"`
+	Spacing    millis `json:"spacing_ms"`
+	MaxBacklog millis `json:"max_backlog_ms"`
 	RetryAfter millis `json:"retry_after_ms"`
 	Reason     string `json:"reason"`
 }

@@ -12,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	brama "brama.example/brama.git/clients/go"
@@ -42,6 +43,8 @@ type command struct {
 	Name               circuitName
 	Policy             policy
 	Standalone, Nested bool
+	Inside             bool
+	Count              int
 	FollowDeployment   bool              `json:"follow_deployment"`
 	DropLimit          millis            `json:"drop_limit_ms"`
 	Takes              millis            `json:"takes_ms"`
@@ -102,7 +105,7 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 	}
 	switch c.Op {
 	case "features":
-		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes", "causes"}
+		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes", "causes", "fan_out", "inside"}
 	case "create":
 		d.client, err = brama.NewClient(brama.Config{
 			Standalone: c.Standalone, OnUnreachable: c.OnUnreachable, Timeout: 30 * time.Second,
@@ -123,6 +126,8 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 		err = d.register(ctx, c)
 	case "calls":
 		result = makeCalls(ctx, circuit, c)
+	case "fan_out":
+		result = fanOut(ctx, circuit, c)
 	case "begin":
 		return d.begin(ctx, circuit, c.Call)
 	case "end":
@@ -208,10 +213,44 @@ func makeCalls(ctx context.Context, circuit *brama.Circuit, c *command) answer {
 		})
 		return err
 	}
-	for _, letter := range c.Outcomes {
-		_ = call(ctx, letter, c.Nested) // The counts say all.
+	callAll := func(ctx context.Context) error {
+		for _, letter := range c.Outcomes {
+			_ = call(ctx, letter, c.Nested) // The counts say all.
+		}
+		return nil
+	}
+	if !c.Inside {
+		_ = callAll(ctx)
+	} else if err := circuit.Do(ctx, callAll); err != nil {
+		rejected, message = 1, err.Error()
+	} else {
+		admitted++
 	}
 	return answer{"admitted": admitted, "rejected": rejected, "message": message}
+}
+
+// fanOut cancels its calls at the first error, as an errgroup does.
+func fanOut(ctx context.Context, circuit *brama.Circuit, c *command) answer {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout.duration())
+	defer cancel()
+	var admitted, succeeded atomic.Int64
+	var group sync.WaitGroup
+	for range c.Count {
+		group.Add(1)
+		go func() {
+			defer group.Done()
+			if err := circuit.Do(ctx, func(ctx context.Context) error {
+				admitted.Add(1)
+				return work(ctx, 's', c)
+			}); err != nil {
+				cancel()
+			} else {
+				succeeded.Add(1)
+			}
+		}()
+	}
+	group.Wait()
+	return answer{"admitted": admitted.Load(), "succeeded": succeeded.Load()}
 }
 
 func work(ctx context.Context, letter rune, c *command) error {

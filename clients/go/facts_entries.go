@@ -1,0 +1,65 @@
+package brama
+
+import "slices"
+
+const (
+	maxFactEntries = 16
+	// Later items have no facts, so that all items of a circuit fit into one request.
+	maxItemsWithFacts = maxItems / 2
+)
+
+// factEntries count the failures of an item by their class and their facts, the newest last.
+type factEntries []factEntry
+
+type factEntry struct {
+	facts
+	class    string
+	failures uint64
+}
+
+func (e factEntries) indexOf(f *failure) int {
+	return slices.IndexFunc(e, func(entry factEntry) bool {
+		entry.retry.after = f.facts.retry.after
+		return entry.facts == *f.facts && entry.class == f.class
+	})
+}
+
+func (e factEntries) hasRoomFor(f *failure) bool {
+	return f.facts == nil || len(e) < maxFactEntries || e.indexOf(f) >= 0
+}
+
+func (e *factEntries) add(f *failure) {
+	entry := factEntry{*f.facts, f.class, 1}
+	if index := e.indexOf(f); index >= 0 {
+		entry.failures += (*e)[index].failures
+		*e = slices.Delete(*e, index, index+1)
+	}
+	if len(*e) < maxFactEntries {
+		*e = append(*e, entry)
+	}
+}
+
+// encode takes the classes for which the item had room. Other failures count without a class.
+func (e factEntries) encode(classes map[string]uint64) (encoded []failureFacts) {
+	for _, entry := range e {
+		next := failureFacts{
+			Failures: entry.failures, Status: entry.status, Timeout: entry.timeout, Network: entry.network,
+			Codes: slices.DeleteFunc(entry.codes[:], func(code string) bool { return code == "" }),
+		}
+		if classes[entry.class] > 0 {
+			next.Class = entry.class
+		}
+		if ms := entry.retry.after.Milliseconds(); entry.retry.isStated {
+			next.RetryAfterMs = &ms
+		}
+		encoded = append(encoded, next)
+	}
+	return encoded
+}
+
+// makeRoomFor ends the last item if it cannot take the facts of this failure.
+func (w *outcomes) makeRoomFor(f *failure) {
+	if count := len(w.items); count > 0 && count < maxItemsWithFacts && !w.items[count-1].facts.hasRoomFor(f) {
+		w.items[count-1].complete = true
+	}
+}

@@ -1,0 +1,196 @@
+package brama
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/textproto"
+	"net/url"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// tests/sdks has real libraries. These types have the shapes of those that take too long to build.
+type (
+	anError     struct{}
+	googleError struct {
+		anError
+		Code   int
+		Header http.Header
+		Errors []struct{ Reason string }
+	}
+	azureError struct {
+		anError
+		ErrorCode   string
+		RawResponse *http.Response
+	}
+	kubernetesStatus struct {
+		Status, Reason string
+		Details        *struct{ RetryAfterSeconds int32 }
+		Code           int32
+	}
+	kubernetesError struct {
+		anError
+		ErrStatus kubernetesStatus
+	}
+	twilioError struct {
+		anError
+		Code, Status int
+	}
+	bodyError struct {
+		anError
+		statusCode int
+		Body       any
+		Cause      error
+	}
+	connectCode  uint32
+	connectError struct{ anError }
+	panicError   struct{ twilioError }
+)
+
+func (anError) Error() string          { return "an error" }
+func (connectCode) String() string     { return "resource_exhausted" }
+func (connectError) Code() connectCode { return 8 }
+func (panicError) ErrorCode() string   { panic("bang") }
+
+// reportedFacts are those of the items after a call for each error.
+func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]failureFacts) {
+	// The reporter of a standalone client does not run, so the test takes the items.
+	config.Standalone, config.Logger = true, silent
+	client := newClient(t, config)
+	circuit := client.MustCircuit(Settings{Name: "pay", Policy: Policy{MaxAttempts: Off, Window: time.Hour}})
+	client.stalls.stop()
+	setAlone := func(alone bool) {
+		client.config.Standalone = alone
+		client.alone.Store(alone)
+	}
+	setAlone(false)
+	defer setAlone(true)
+	for _, err := range errs {
+		circuit.Do(background, func(context.Context) error { return err })
+	}
+	items, _ := circuit.gate.take(true)
+	for _, taken := range items {
+		found = append(found, taken.Facts)
+	}
+	return found
+}
+
+func factsText(t *testing.T, config Config, err error) (text string) {
+	for _, f := range reportedFacts(t, config, err)[0] {
+		text = fmt.Sprint(f.Status, f.Codes) + map[bool]string{true: " timeout"}[f.Timeout] + map[bool]string{true: " network"}[f.Network]
+		if f.RetryAfterMs != nil {
+			text += fmt.Sprint(" ", *f.RetryAfterMs)
+		}
+	}
+	return text
+}
+
+func TestFactsAreFoundByShapeAndThroughCauses(t *testing.T) {
+	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	header := http.Header{"retry-after-ms": {"250"}, "Retry-After": {"3"}}
+	loop, unread := &bodyError{statusCode: 503}, strings.NewReader(`{"code": "unread"}`)
+	loop.Body, loop.Cause = loop, loop
+	for _, c := range []struct {
+		err   error
+		facts string
+	}{
+		{&googleError{Code: 403, Header: header, Errors: []struct{ Reason string }{{"quota"}}}, "403 [quota googleError] 250"},
+		{&googleError{Code: 403, Header: http.Header{"Retry-After": {"soon"}}}, "403 [googleError]"},
+		{&azureError{ErrorCode: "ServerBusy", RawResponse: &http.Response{StatusCode: 503, Header: header}}, "503 [ServerBusy azureError] 250"},
+		{&kubernetesError{ErrStatus: kubernetesStatus{"", "Many", &struct{ RetryAfterSeconds int32 }{2}, 429}}, "429 [Many kubernetesError] 2000"},
+		{twilioError{Code: 20404, Status: 404}, "404 [twilioError]"},
+		{twilioError{Code: 404, Status: 503}, "503 [twilioError]"},
+		{connectError{}, "0 [resource_exhausted]"},
+		{bodyError{statusCode: 400, Body: []byte(`{"error": {"type": "b", "code": "a", "reason": "a text"}}`)}, "400 [a b bodyError]"},
+		{bodyError{statusCode: 400, Body: `{"code": "a", "reason": "b", "type": "c", "error": "d"}`}, "400 [a b c bodyError]"},
+		{bodyError{statusCode: 400, Body: unread}, "400 [bodyError]"},
+		{&Failure{Err: &StatusError{503}, RetryAfter: time.Second}, "503 [StatusError] 1000"},
+
+		{LedgerError{404, fmt.Errorf("a: %w", twilioError{Status: 503})}, "503 [twilioError]"},
+		{LedgerError{404, connectError{}}, "0 [resource_exhausted]"},
+		{LedgerError{400, azureError{ErrorCode: "Throttling"}}, "400 [Throttling LedgerError]"},
+		{LedgerError{404, refused}, "404 [LedgerError] network"},
+		{bodyError{statusCode: 404, Cause: os.ErrDeadlineExceeded}, "404 [bodyError] timeout"},
+		{&url.Error{Op: "Get", Err: twilioError{Status: 429}}, "429 [twilioError]"},
+		{errors.Join(twilioError{Status: 404}, twilioError{Status: 503}, twilioError{Status: 400}), "503 [twilioError]"},
+		{fmt.Errorf("%w: %w", twilioError{Status: 502}, twilioError{Status: 404}), "404 [twilioError]"},
+
+		{errBoom, ""}, {refused, ""}, {LedgerError{404, context.DeadlineExceeded}, ""},
+		{&Failure{Err: twilioError{Status: 404}, Class: "own"}, ""},
+		{&textproto.Error{Code: 550}, ""}, {twilioError{Status: 137}, ""}, {bodyError{statusCode: 125}, ""}, {syscall.Errno(404), ""},
+
+		{panicError{twilioError{Status: 404}}, "404 [panicError]"}, {loop, "503 [bodyError]"},
+		{(*googleError)(nil), ""}, {(*url.Error)(nil), ""}, {cycle{}, ""},
+	} {
+		if found := factsText(t, Config{}, c.err); found != c.facts {
+			t.Errorf("%T has %q, expected %q", c.err, found, c.facts)
+		}
+	}
+	equal(t, int64(unread.Len()), unread.Size())
+}
+
+func TestTheProgramCanKeepFactsAndCodesOutOfReports(t *testing.T) {
+	err := bodyError{statusCode: 404, Body: object{"code": "private"}}
+	equal(t, factsText(t, Config{Reasons: ReasonsType}, err), "404 []")
+	equal(t, factsText(t, Config{Classify: func(error) string { return "own" }}, err), "")
+	equal(t, factsText(t, Config{Classify: func(error) string { return "" }}, err), "404 [private bodyError]")
+}
+
+func TestEqualFactsShareAnEntryAndTheNewestComesLast(t *testing.T) {
+	after := func(wait time.Duration) error { return &Failure{Err: twilioError{Status: 429}, RetryAfter: wait} }
+	found := reportedFacts(t, Config{Reasons: ReasonsType}, after(time.Second), after(0), after(0), after(time.Minute))
+	equal(t, string(encode(found)), `[[{"failures":2,"status":429},{"failures":2,"status":429,"retry_after_ms":60000}]]`)
+}
+
+func TestFurtherFactsBeginABoundedNumberOfItems(t *testing.T) {
+	var errs []error
+	for number := range 1100 {
+		errs = append(errs, azureError{ErrorCode: fmt.Sprint("code", number)})
+	}
+	items := reportedFacts(t, Config{}, errs...)
+	equal(t, len(items), maxItemsWithFacts)
+	for index, entries := range items {
+		equal(t, len(entries), maxFactEntries)
+		equal(t, entries[0].Codes[0], fmt.Sprint("code", index*maxFactEntries))
+	}
+}
+
+func TestOnlyAnAdaptiveCircuitCountsA403WithRetryAfter(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		w.Header()["Retry-After"] = request.URL.Query()["after"]
+		http.Error(w, "no", http.StatusForbidden)
+	}))
+	defer server.Close()
+	for _, c := range []struct {
+		adaptive       Switch
+		query, meaning string
+		isFailure      func(*http.Response) bool
+	}{
+		{On, "?after=60", "throttled", nil}, {On, "", "", nil}, {Off, "?after=60", "", nil},
+		{On, "?after=60", "", func(*http.Response) bool { return false }},
+	} {
+		circuit := connected(t, Settings{Policy: Policy{Adaptive: c.adaptive, HonorRetryAfter: On}})
+		response, err := (&http.Client{Transport: &Transport{Circuit: circuit, IsFailure: c.isFailure}}).Get(server.URL + c.query)
+		must(t, err)
+		body, err := io.ReadAll(response.Body)
+		must(t, errors.Join(err, response.Body.Close()))
+		equal(t, string(body), "no\n")
+		var found struct {
+			Status
+			Meaning string `json:"last_meaning"`
+		}
+		must(t, json.Unmarshal(status(t, circuit).Data, &found))
+		equal(t, found.Totals.Failures == 1, c.meaning != "")
+		equal(t, found.State, StateClosed)
+		equal(t, found.Meaning, c.meaning)
+	}
+}

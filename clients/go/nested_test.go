@@ -1,0 +1,49 @@
+package brama
+
+import (
+	"context"
+	"testing"
+)
+
+// shedAll gives the circuit a view that admits only inner calls.
+func shedAll(circuit *Circuit, generation int64, rejection viewRejection) {
+	circuit.gate.onView(&circuitView{
+		Admit: admitAll, State: StateClosed, Generation: generation, Report: &reporting{Load: true},
+		Shedding: &shedding{0, "overload"}, Rejection: rejection,
+	}, true)
+}
+
+func TestAnOuterCallLendsItsPlaceOnlyInItsGenerationAndForFewFailures(t *testing.T) {
+	for _, c := range []struct {
+		generation int64
+		down       bool
+		err        error
+		admitted   int
+	}{{1, true, nil, 10}, {1, true, context.Canceled, 10}, {1, false, errBoom, 3}, {1, true, errBoom, 1}, {2, false, nil, 0}} {
+		circuit, admitted := limited(t, nil, true), 0
+		must(t, circuit.Do(background, func(ctx context.Context) error {
+			shedAll(circuit, c.generation, viewRejection{Down: c.down})
+			for range 10 {
+				circuit.Do(ctx, func(context.Context) error {
+					admitted++
+					return c.err
+				})
+			}
+			return nil
+		}))
+		equal(t, admitted, c.admitted)
+	}
+}
+
+func TestACallInsideOneThatLendsNothingLendsItsOwnPlace(t *testing.T) {
+	circuit := limited(t, &viewLimit{Running: 2, Share: 1}, true)
+	must(t, circuit.Do(background, func(ctx context.Context) error {
+		for range maxInnerFailures {
+			matches(t, circuit.Do(ctx, fail), errBoom)
+		}
+		middle, err := circuit.Allow(ctx)
+		must(t, err)
+		matches(t, circuit.Do(ctx, succeed), ErrRejected)
+		return circuit.Do(middle.Context(), succeed)
+	}))
+}

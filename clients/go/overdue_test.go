@@ -1,0 +1,72 @@
+package brama
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// hangingProbe begins a probe whose siblings wait. All calls are its siblings until age, however
+// busy the machine is.
+func hangingProbe(t *testing.T, circuit *Circuit) (age func()) {
+	probe, err := circuit.Allow(background)
+	must(t, err)
+	t.Cleanup(probe.Ignore)
+	setAge := func(age time.Duration) {
+		circuit.gate.update(func(now instant) {
+			probe.ticket.period.siblingsWait, probe.ticket.period.pending[0].began = true, now.add(-age)
+		})
+	}
+	setAge(-time.Hour)
+	return func() { setAge(siblingAge) }
+}
+
+func TestOnlyEightOverdueSiblingsPassBesideAHangingProbe(t *testing.T) {
+	aloneAndConnected(t, func(t *testing.T, circuit *Circuit) {
+		hangingProbe(t, circuit)
+		timed := circuit.gate.client.MustCircuit(Settings{Name: circuit.Name(), Timeout: 400 * time.Millisecond})
+		var admitted atomic.Int64
+		eventually(t, "the overdue siblings", func() bool {
+			must(t, together(30, func(ctx context.Context) error {
+				began := time.Now()
+				call, err := timed.Allow(ctx)
+				defer call.Ignore()
+				if err == nil {
+					admitted.Add(1)
+					return timed.Do(context.WithoutCancel(call.Context()), succeed)
+				} else if errors.Is(err, ErrRejected) && time.Since(began) >= timed.timeout {
+					return nil
+				}
+				return err
+			}))
+			return admitted.Load() >= maxOverdue
+		})
+		equal(t, admitted.Load(), maxOverdue)
+		equal(t, status(t, circuit).State, StateHalfOpen)
+	})
+}
+
+func TestLaterCallsDoNotPassBesideAHangingProbe(t *testing.T) {
+	aloneAndConnected(t, func(t *testing.T, circuit *Circuit) {
+		hangingProbe(t, circuit)()
+		matches(t, circuit.Do(background, succeed), ErrRejected)
+		matches(t, circuit.Do(hurried{background}, succeed), ErrRejected)
+	})
+}
+
+func TestTheRuleForSiblingsLastsUntilTheBreakerCloses(t *testing.T) {
+	var b breaker
+	waitAfterPauses := func() bool {
+		b.inherit("a failed probe", 1)
+		b.inherit("the next pause", 1)
+		b.advance(1)
+		return b.probes.siblingsWait
+	}
+	equal(t, waitAfterPauses(), false)
+	b.probes.siblingsWait = true
+	equal(t, waitAfterPauses(), true)
+	b.close()
+	equal(t, waitAfterPauses(), false)
+}

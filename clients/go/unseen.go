@@ -1,0 +1,58 @@
+package brama
+
+import (
+	"log/slog"
+	"reflect"
+	"strings"
+	"sync"
+	"sync/atomic"
+)
+
+const (
+	maxUnseenWarnings = 64
+	// A prime, because the addresses of types are aligned.
+	recentTypes = 251
+	// The kinds that a stream can have, as bits.
+	streamKinds = 1<<reflect.Pointer | 1<<reflect.Func | 1<<reflect.Chan
+)
+
+// resultTypes are the types that guarded calls have returned, and so at most those of the program.
+type resultTypes struct {
+	all sync.Map
+	// The addresses of some of them. A look-up in the map would slow each call.
+	recent   [recentTypes]atomic.Uintptr
+	warnings atomic.Int64
+}
+
+// checkResult warns once for each type of a stream, because the client cannot see how that ends.
+func (g *gate) checkResult(t reflect.Type) {
+	c, address := g.client, reflect.ValueOf(t).Pointer()
+	recent := &c.results.recent[address%recentTypes]
+	if recent.Load() == address || c.config.WarnUnseen == Off {
+		return
+	}
+	recent.CompareAndSwap(0, address)
+	if _, isKnown := c.results.all.LoadOrStore(t, nil); !isKnown && isStream(t) && c.results.warnings.Add(1) <= maxUnseenWarnings {
+		c.log(slog.LevelWarn, "a guarded call returns a stream and counts as a success, however the stream ends. "+
+			"Read it inside the call, or use Allow and call Done at its end. BRAMA_WARN_UNSEEN=false turns this warning off",
+			"circuit", g.name.String(), "type", t.String())
+	}
+}
+
+// isStream gives MethodByName only constants, for the reason that addGetters states.
+func isStream(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Chan:
+		return t.ChanDir() == reflect.RecvDir
+	case reflect.Func:
+		// An iterator that yields no errors has none to hide.
+		return t.CanSeq2() && t.In(0).In(1) == reflect.TypeFor[error]()
+	}
+	has := func(_ reflect.Method, exists bool) bool { return exists }
+	if getter, ok := t.MethodByName("GetStream"); ok && getter.Type.NumOut() == 1 {
+		return has(getter.Type.Out(0).MethodByName("Events")) // The event streams of AWS.
+	}
+	receives := has(t.MethodByName("Recv")) || has(t.MethodByName("Receive")) ||
+		(has(t.MethodByName("Next")) && has(t.MethodByName("Close")))
+	return (receives && strings.Contains(plainTypeName(t), "Stream")) || has(t.MethodByName("CloseSend"))
+}
