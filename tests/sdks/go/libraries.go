@@ -1,0 +1,121 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	brama "brama.example/brama.git/clients/go"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/google/go-github/v74/github"
+	"github.com/sashabaranov/go-openai"
+	"github.com/stripe/stripe-go/v76"
+	"github.com/stripe/stripe-go/v76/paymentintent"
+)
+
+type guardedCall func(ctx context.Context, circuit *brama.Circuit, stream bool) error
+
+var libraries = map[string]struct {
+	api     string
+	streams bool
+	connect func(address string, web *http.Client) guardedCall
+}{
+	"aws-sdk-go-v2": {api: "dynamodb", connect: connectDynamoDB},
+	"go-github":     {api: "github", connect: connectGitHub},
+	"go-openai":     {api: "openai", connect: connectOpenAI, streams: true},
+	"stripe-go":     {api: "stripe", connect: connectStripe},
+	"Transport":     {api: "plain", connect: connectTransport},
+}
+
+func guarded[T any](work func(context.Context) (T, error)) guardedCall {
+	return func(ctx context.Context, circuit *brama.Circuit, _ bool) error {
+		_, err := brama.Execute(ctx, circuit, work)
+		return err
+	}
+}
+
+// connectDynamoDB loads no configuration, so the SDK looks up no metadata.
+func connectDynamoDB(address string, web *http.Client) guardedCall {
+	client := dynamodb.New(dynamodb.Options{
+		BaseEndpoint: &address, Region: "us-east-1", HTTPClient: web, Retryer: aws.NopRetryer{},
+		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: "dummy", SecretAccessKey: "dummy"}, nil
+		}),
+	})
+	key := map[string]types.AttributeValue{"id": &types.AttributeValueMemberS{Value: "1"}}
+	return guarded(func(ctx context.Context) (*dynamodb.GetItemOutput, error) {
+		return client.GetItem(ctx, &dynamodb.GetItemInput{TableName: aws.String("orders"), Key: key})
+	})
+}
+
+func connectGitHub(address string, web *http.Client) guardedCall {
+	client := github.NewClient(web).WithAuthToken("dummy")
+	client.BaseURL = &url.URL{Scheme: "http", Host: strings.TrimPrefix(address, "http://"), Path: "/"}
+	return guarded(func(ctx context.Context) (*github.Repository, error) {
+		// After a refusal, the library would otherwise refuse all calls itself until Retry-After.
+		ctx = context.WithValue(ctx, github.BypassRateLimitCheck, true)
+		repository, _, err := client.Repositories.Get(ctx, "acme", "shop")
+		return repository, err
+	})
+}
+
+func connectOpenAI(address string, web *http.Client) guardedCall {
+	config := openai.DefaultConfig("dummy")
+	config.BaseURL, config.HTTPClient = address+"/v1", web
+	client := openai.NewClientWithConfig(config)
+	question := openai.ChatCompletionRequest{
+		Model: "model", Messages: []openai.ChatCompletionMessage{{Role: openai.ChatMessageRoleUser, Content: "Hello"}},
+	}
+	return func(ctx context.Context, circuit *brama.Circuit, stream bool) error {
+		return circuit.Do(ctx, func(ctx context.Context) error {
+			if !stream {
+				_, err := client.CreateChatCompletion(ctx, question)
+				return err
+			}
+			chunks, err := client.CreateChatCompletionStream(ctx, question)
+			if err != nil {
+				return err
+			}
+			defer chunks.Close()
+			for err == nil {
+				_, err = chunks.Recv()
+			}
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		})
+	}
+}
+
+func connectStripe(address string, web *http.Client) guardedCall {
+	client := paymentintent.Client{Key: "sk_test_dummy", B: stripe.GetBackendWithConfig(stripe.APIBackend, &stripe.BackendConfig{
+		URL: &address, HTTPClient: web, MaxNetworkRetries: stripe.Int64(0), EnableTelemetry: stripe.Bool(false),
+		LeveledLogger: &stripe.LeveledLogger{Level: stripe.LevelNull},
+	})}
+	return guarded(func(ctx context.Context) (*stripe.PaymentIntent, error) {
+		return client.New(&stripe.PaymentIntentParams{
+			Params: stripe.Params{Context: ctx}, Amount: stripe.Int64(100), Currency: stripe.String("eur"),
+		})
+	})
+}
+
+func connectTransport(address string, web *http.Client) guardedCall {
+	return func(_ context.Context, circuit *brama.Circuit, _ bool) error {
+		client := http.Client{Transport: &brama.Transport{Circuit: circuit, Base: web.Transport}, Timeout: web.Timeout}
+		response, err := client.Get(address)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if _, err = io.Copy(io.Discard, response.Body); err == nil && response.StatusCode != http.StatusOK {
+			return errors.New(response.Status)
+		}
+		return err
+	}
+}
