@@ -128,12 +128,12 @@
           <execution>
             <id>default-testCompile</id>
             <configuration>
-              <!-- The client's tests have the class that starts a node. -->
+              <!-- The client's tests have the classes that start a node and a group of tasks. -->
               <compileSourceRoots>
                 <root>${project.build.testSourceDirectory}</root>
                 <root>${project.basedir}/../../brama-client/src/test/java</root>
               </compileSourceRoots>
-              <testIncludes><file>brama/integration/*</file><file>**/LocalNode.java</file></testIncludes>
+              <testIncludes><file>brama/integration/*</file><file>**/LocalNode.java</file><file>**/FanOut.java</file></testIncludes>
             </configuration>
           </execution>
         </executions>

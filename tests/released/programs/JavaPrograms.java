@@ -14,6 +14,7 @@ import io.github.resilience4j.bulkhead.BulkheadConfig;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import io.grpc.CallOptions;
+import io.grpc.ClientCall;
 import io.grpc.Context;
 import io.grpc.ManagedChannel;
 import io.grpc.MethodDescriptor;
@@ -22,6 +23,8 @@ import io.grpc.ServerServiceDefinition;
 import io.grpc.Status;
 import io.grpc.inprocess.InProcessChannelBuilder;
 import io.grpc.inprocess.InProcessServerBuilder;
+import io.grpc.netty.shaded.io.grpc.netty.NettyChannelBuilder;
+import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
 import io.grpc.stub.ClientCalls;
 import io.grpc.stub.ServerCalls;
 import java.io.IOException;
@@ -260,7 +263,12 @@ public final class JavaPrograms {
             .build();
     ServerCalls.UnaryMethod<String, String> answer =
         (wish, response) -> {
-          if (wish.equals("cancel")) {
+          if (wish.startsWith("answer")) {
+            response.onNext("paid");
+          }
+          if (wish.endsWith("reset")) {
+            response.onNext("twice");
+          } else if (wish.endsWith("cancel")) {
             response.onError(Status.CANCELLED.withDescription("restarting").asException());
           }
         };
@@ -295,6 +303,31 @@ public final class JavaPrograms {
           context.cancel(null);
           return context.call(hang);
         });
+    program(
+        "the caller cancels an rpc with a text",
+        () -> cancel(channel.newCall(pay, CallOptions.DEFAULT), null));
+
+    var address = new InetSocketAddress("127.0.0.1", 0);
+    Server remote =
+        NettyServerBuilder.forAddress(address).addService(service.build()).build().start();
+    ManagedChannel wire =
+        NettyChannelBuilder.forAddress(remote.getListenSockets().get(0)).usePlaintext().build();
+    Callable<ClientCall<String, String>> rpc = () -> wire.newCall(pay, CallOptions.DEFAULT);
+    for (String wish : new String[] {"cancel", "answer,cancel", "answer,reset"}) {
+      program(
+          "the server ends a remote rpc by " + wish,
+          () -> circuit().call(() -> ClientCalls.futureUnaryCall(rpc.call(), wish).get()));
+    }
+    program("the caller cancels a remote rpc with a text", () -> cancel(rpc.call(), null));
+    program(
+        "the caller cancels a remote rpc for a timeout",
+        () -> cancel(rpc.call(), new SocketTimeoutException()));
+  }
+
+  private static Object cancel(ClientCall<String, String> call, Throwable cause) throws Exception {
+    var answer = ClientCalls.futureUnaryCall(call, "hang");
+    call.cancel("the user has left", cause);
+    return raise(circuit(), errorOf(answer::get));
   }
 
   private static void classes() {
@@ -331,6 +364,14 @@ public final class JavaPrograms {
     program(
         "the reason of an error with a status",
         () -> reasonAfter(new BankException(500, "the ledger is locked")));
+    String body = new String("no account of Jane Doe".getBytes(UTF_8), UTF_8);
+    program(
+        "the reason of an error with a status and a body",
+        () -> reasonAfter(new BankException(502, body)));
+    var refused = new ConnectException("refused");
+    var unreachable = new BankException(502, "the ledger: " + refused.getMessage());
+    unreachable.initCause(refused);
+    program("the reason of an error with a status and no answer", () -> reasonAfter(unreachable));
     program(
         "the reason of an error with a response",
         () -> reasonAfter(new AnswerException("PRIVATE")));
@@ -406,7 +447,7 @@ public final class JavaPrograms {
     } catch (Exception error) {
       return error;
     }
-    throw new AssertionError("the pool has a free connection");
+    throw new AssertionError("the work has not failed");
   }
 
   /**

@@ -11,7 +11,6 @@ import java.util.List;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Predicate;
-import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -27,8 +26,8 @@ enum Blame {
   /** A mistake of the caller, trouble in its process, or a rejection by a circuit. */
   CALLER;
 
-  private static final int MAX_CAUSES = 16;
-  private static final Pattern GRPC_CODE = Pattern.compile("^[A-Z_]{1,64}");
+  static final int MAX_CAUSES = 16;
+
   private static final Pattern REQUEST_BUILDERS =
       Pattern.compile(
           "^(jdk\\.internal\\.net\\.http\\.HttpRequestBuilderImpl |java\\.net\\.URI |okhttp3\\.(Headers|Request|HttpUrl))");
@@ -39,11 +38,10 @@ enum Blame {
               + "|PoolAcquirePendingLimitException|RejectedExecutionException"
               + "|VirtualMachineError)|(.*\\.)?brama\\.client\\.RejectedException");
 
-  /** What gRPC says if the caller cancels. Servers and proxies send the same code. */
-  private static final Pattern OWN_CANCELLATION =
+  private static final Pattern OF_THE_NETWORK =
       Pattern.compile(
-          "CANCELLED: (Thread interrupted|.*Context (was )?cancelled|(Call c|C)ancelled (without|by client)|GrpcFuture)");
-
+          ".*[.$](Socket|UnknownHost|UnresolvedAddress|SSL|EOF|ClosedChannel|NativeIo"
+              + "|NoHttpResponse|PrematureClose|ConnectionClosed|StreamReset)Exception");
   private static final Pattern CANCELLATIONS =
       Pattern.compile("java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception");
   private static final List<Blame> ALL = List.of(values());
@@ -74,6 +72,15 @@ enum Blame {
         }
       };
 
+  private static final ClassValue<Boolean> IS_OF_NETWORK =
+      new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+          return OF_THE_NETWORK.matcher(type.getName()).matches()
+              || (type.getSuperclass() != null && get(type.getSuperclass()));
+        }
+      };
+
   static Blame of(Throwable error) {
     return of(error, false);
   }
@@ -88,22 +95,40 @@ enum Blame {
   }
 
   private static Blame ofOne(Throwable error, boolean othersSucceeded) {
-    String code = grpcCode(error);
-    if (code != null) {
-      return code.equals("DEADLINE_EXCEEDED")
-          ? TIMEOUT
-          : OWN_CANCELLATION.matcher(messageOf(error)).lookingAt() ? CANCELLED : DEPENDENCY;
+    if (Grpc.codeOf(error) != null) {
+      return isTimeout(error) ? TIMEOUT : Grpc.isCancelledByCaller(error) ? CANCELLED : DEPENDENCY;
     } else if (isInvalidRequest(error) || isFromFullPool(error, othersSucceeded)) {
       return CALLER;
-    } else if (error instanceof InterruptedIOException
-        && messageOf(error).matches("timeout|deadline reached")) {
-      return TIMEOUT; // OkHttp
+    } else if (isTimeoutOfOkHttp(error)) {
+      return TIMEOUT;
     } else if (error instanceof IOException && "Canceled".equals(messageOf(error))) {
       return CANCELLED; // OkHttp
     } else if (error instanceof SocketException && "Closed by interrupt".equals(messageOf(error))) {
       return CANCELLED; // a virtual thread
     }
     return ALL.get(BY_TYPE.get(error.getClass()));
+  }
+
+  /** Does not look at the causes. */
+  static boolean isTimeout(Throwable error) {
+    return ALL.get(BY_TYPE.get(error.getClass())) == TIMEOUT
+        || isTimeoutOfOkHttp(error)
+        || "DEADLINE_EXCEEDED".equals(Grpc.codeOf(error));
+  }
+
+  /** Does not look at the causes. */
+  static boolean isOfNetwork(Throwable error) {
+    return IS_OF_NETWORK.get(error.getClass());
+  }
+
+  /** Returns whether the error or a cause is a timeout, or another error of the network. */
+  static boolean lacksAnswer(Throwable error) {
+    return find(error, each -> isTimeout(each) || isOfNetwork(each)) != null;
+  }
+
+  private static boolean isTimeoutOfOkHttp(Throwable error) {
+    return error instanceof InterruptedIOException
+        && messageOf(error).matches("timeout|deadline reached");
   }
 
   /** Returns the first match among the error and its causes. */
@@ -137,7 +162,7 @@ enum Blame {
   }
 
   static String classOf(Throwable error) {
-    return requireNonNullElse(grpcCode(error), typeOf(error));
+    return requireNonNullElse(Grpc.codeOf(error), typeOf(error));
   }
 
   /** Returns the type and the message, without secrets. */
@@ -151,14 +176,6 @@ enum Blame {
     } catch (Throwable broken) {
       return "";
     }
-  }
-
-  private static @Nullable String grpcCode(Throwable error) {
-    if (!error.getClass().getName().startsWith("io.grpc.Status")) {
-      return null;
-    }
-    Matcher code = GRPC_CODE.matcher(messageOf(error));
-    return code.find() ? code.group() : null;
   }
 
   /** Returns whether a pool has refused at once or, if {@code orTimedOut}, after a wait. */
@@ -191,7 +208,7 @@ enum Blame {
         && frames(error).limit(20).noneMatch(frame -> frame.contains("Redirect"));
   }
 
-  private static Stream<String> frames(Throwable error) {
+  static Stream<String> frames(Throwable error) {
     return Stream.of(error.getStackTrace()).map(at -> at.getClassName() + " " + at.getMethodName());
   }
 }

@@ -23,12 +23,18 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** Ends the call as a success. */
   Outcome succeed();
 
+  /** Is {@link #succeed}, with {@link ClientBuilder#warnUnseen a warning} for unfinished work. */
+  default Outcome succeedWith(@Nullable Object result) {
+    return succeed();
+  }
+
   /** Ends the call as a failure, with the reason and the class of {@code error}. */
   Outcome fail(Throwable error);
 
   /**
    * Is {@link #fail(Throwable)}, but ignores an error that is about this process alone, such as
-   * that of a bulkhead. Unlike {@link #endWith}, it takes a cancellation for a failure.
+   * that of a bulkhead. Unlike {@link #endWith}, it takes a cancellation for a failure, except that
+   * of a probe after the rejection of a parallel call.
    */
   default Outcome failUnlessLocal(Throwable error) {
     return fail(error);
@@ -36,6 +42,14 @@ public non-sealed interface Call extends Admission, AutoCloseable {
 
   /** Ends the call as this failure. */
   Outcome fail(Failure failure);
+
+  /**
+   * Is {@link #fail(Failure)}. If that has no class and {@code result} is an HTTP response, an
+   * adaptive policy decides by its status and its time to retry.
+   */
+  default Outcome failWith(Failure failure, Object result) {
+    return fail(failure);
+  }
 
   /** Ends the call as {@link Circuit#call} does after this error, which need not be a failure. */
   Outcome endWith(Throwable error);

@@ -11,11 +11,21 @@ import org.jspecify.annotations.Nullable;
  * @param errorClass fits into a report; empty for none
  * @param retryAfter positive
  * @param isTimeout whether lost time can excuse it, also if a rule gives it another class
+ * @param facts null if the class says all
  */
 record Cause(
-    String type, String text, String errorClass, @Nullable Duration retryAfter, boolean isTimeout) {
+    String type,
+    String text,
+    String errorClass,
+    @Nullable Duration retryAfter,
+    boolean isTimeout,
+    @Nullable Facts facts) {
   Cause(String type, String text, String errorClass, @Nullable Duration retryAfter) {
-    this(type, text, errorClass, retryAfter, errorClass.equals(Failure.TIMEOUT));
+    this(type, text, errorClass, retryAfter, errorClass.equals(Failure.TIMEOUT), null);
+  }
+
+  Cause with(@Nullable Facts found) {
+    return new Cause(type, text, errorClass, retryAfter, isTimeout, found);
   }
 
   String reason() {

@@ -9,8 +9,9 @@ import java.io.Serializable;
  * @param identifier not empty
  */
 public record CircuitName(String scope, String identifier) implements Serializable {
+  /** Is for logs, so it escapes control characters and those that set the direction of text. */
   @Override
   public String toString() {
-    return scope.isEmpty() ? identifier : scope + " / " + identifier;
+    return Log.escape(scope.isEmpty() ? identifier : scope + " / " + identifier);
   }
 }

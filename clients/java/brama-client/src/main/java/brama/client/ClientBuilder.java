@@ -40,6 +40,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
   @Nullable Duration timeout;
   Duration acquireTimeout = Duration.ofSeconds(1);
   @Nullable Boolean typeOnlyReasons;
+  @Nullable Boolean warnUnseen;
   boolean followDeployment;
   Duration reportInterval = Duration.ofSeconds(1);
   Duration unreachableAfter = Duration.ofSeconds(3);
@@ -137,6 +138,15 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
   /** Sets whether the reason of a failure is only the type of its error. */
   public ClientBuilder typeOnlyReasons(boolean on) {
     typeOnlyReasons = on;
+    return this;
+  }
+
+  /**
+   * Sets whether the client warns, once for each type, of a result whose end it cannot see, such as
+   * the stream of a model. It does by default.
+   */
+  public ClientBuilder warnUnseen(boolean on) {
+    warnUnseen = on;
     return this;
   }
 

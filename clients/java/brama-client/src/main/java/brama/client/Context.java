@@ -27,6 +27,7 @@ final class Context {
   final Set<EventStream> subscriptions = ConcurrentHashMap.newKeySet();
   final Set<Connection> connections = ConcurrentHashMap.newKeySet();
   final AtomicLong dropped = new AtomicLong();
+  final UnseenWork unseen;
   final Nodes nodes;
   final Cluster cluster;
   final Reporter reporter;
@@ -53,6 +54,7 @@ final class Context {
   Context(Settings settings) {
     this.settings = settings;
     standalone = settings.endpoints.isEmpty();
+    unseen = new UnseenWork(log, settings.warnUnseen);
     nodes = new Nodes(settings.endpoints, this::onUnreachable);
     cluster = new Cluster(this);
     reporter = new Reporter(this);

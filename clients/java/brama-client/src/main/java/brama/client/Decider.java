@@ -13,7 +13,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Admits or rejects calls: "Decide" and "Probes" in protocol.md. Needs the gate's lock. */
 final class Decider {
-  private static final long RETRY_SOON = 100 * MILLI;
+  static final long RETRY_SOON = 100 * MILLI;
 
   /** A permit waits so long for the next call, or calls that cannot wait would never get one. */
   private static final long KEEP_PERMIT = SECOND;
@@ -21,14 +21,17 @@ final class Decider {
   /** The pause between requests for a permit while the circuit is offline for lack of answers. */
   private static final long UNANSWERED_PAUSE = SECOND;
 
+  /** A sibling without a deadline waits so long for its probe. */
+  private static final long LONGEST_WAIT = 120 * SECOND;
+
   /** The request of one caller. */
   static final class Ask {
     final Judge judge;
     final long askedAt;
     final long timeout;
 
-    /** It has begun inside a running call of its circuit, whose place it shares. */
-    final boolean isInner;
+    /** The running call of its circuit in which it has begun. */
+    final @Nullable Ticket outer;
 
     /** The time that the call has, or 0 if it must not wait. */
     long deadline;
@@ -42,13 +45,14 @@ final class Decider {
     long waitsSince;
 
     boolean waitsForProbe;
+    boolean interrupted;
 
     // The cause and the explanation of the call's rejection.
     private RejectionCause cause = RejectionCause.OPEN;
     private String explanation = "";
 
-    Ask(Judge judge, long askedAt, long deadline, long timeout, boolean isInner) {
-      this.isInner = isInner;
+    Ask(Judge judge, long askedAt, long deadline, long timeout, @Nullable Ticket outer) {
+      this.outer = outer;
       this.timeout = timeout;
       this.waitsSince = askedAt;
       this.judge = judge;
@@ -69,6 +73,7 @@ final class Decider {
   long askAt;
 
   private final Gate gate;
+  private final Backlog backlog = new Backlog();
   private @Nullable Permit permit;
 
   Decider(Gate gate) {
@@ -107,14 +112,14 @@ final class Decider {
       return reject(ask, view.state, view.reason, view.retryAt, now);
     } else if (view.admit == Admit.ASK) {
       return decideProbe(ask, now);
-    } else if (ask.isInner && view.json.has("shedding")) {
+    } else if (ask.outer != null && ask.outer.lendsPlace() && view.json.has("shedding")) {
       return start(ask, gate.origin(), now);
     } else if (view.limited
         ? !gate.load.admits(now)
         : ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
       String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
       Json rejection = view.json.object("rejection"); // Older nodes do not send it.
-      long retryAt = now + Clock.millis(rejection, "retry_after_ms", RETRY_SOON);
+      long retryAt = backlog.retryAt(rejection, now);
       return reject(ask, view.state, rejection.text("reason", reason), retryAt, now);
     }
     return start(ask, gate.origin(), now);
@@ -179,15 +184,20 @@ final class Decider {
         return await(ask, waitUntil);
       }
     }
-    return rejectHalfOpen(ask, gate.view.reason, Math.max(askAt, now + RETRY_SOON), now);
+    return decideWithoutPermit(ask, gate.view.reason, Math.max(askAt, now + RETRY_SOON), now);
   }
 
-  private @Nullable Admission rejectHalfOpen(
+  private @Nullable Admission decideWithoutPermit(
       Ask ask, @Nullable String reason, long retryAt, long now) {
-    long until = ask.askedAt + Math.min(Probes.TIMEOUT, ask.deadline / 4);
-    if (now < until && gate.probes.detain(ask.askedAt)) {
-      ask.waitsForProbe = true;
-      return await(ask, until);
+    long overdueAt = ask.askedAt + Math.min(Probes.TIMEOUT, ask.deadline / 4);
+    long givesUpAt = ask.askedAt + (ask.deadline == NEVER ? LONGEST_WAIT : ask.deadline);
+    if (!ask.interrupted && gate.probes.detain(ask.askedAt, givesUpAt)) {
+      if (now >= overdueAt && gate.probes.passOverdue(ask.askedAt)) {
+        return start(ask, Origin.TOTALS, now);
+      } else if (now < givesUpAt) {
+        ask.waitsForProbe = true;
+        return await(ask, now < overdueAt ? overdueAt : givesUpAt);
+      }
     }
     gate.probes.onRejected(ask.askedAt, now);
     return reject(ask, State.HALF_OPEN, reason, retryAt, now);
@@ -207,7 +217,7 @@ final class Decider {
     } else if (breaker.state == State.OPEN) {
       return reject(ask, State.OPEN, breaker.reason, breaker.retryAt, now);
     } else if (breaker.probe != null) {
-      return rejectHalfOpen(ask, breaker.reason, now + RETRY_SOON, now);
+      return decideWithoutPermit(ask, breaker.reason, now + RETRY_SOON, now);
     }
     Ticket ticket = start(ask, Origin.TOTALS, now);
     breaker.probe = ticket;
@@ -218,7 +228,7 @@ final class Decider {
 
   private Ticket start(Ask ask, Origin origin, long now) {
     var ticket = new Ticket(gate, ask.judge, origin, now, gate.view.slow);
-    gate.load.begin(ticket, ask.timeout, ask.isInner);
+    gate.load.begin(ticket, ask.timeout, ask.outer);
     ticket.waited = now - ask.askedAt;
     if (ticket.slow > 0) {
       gate.running.add(ticket);

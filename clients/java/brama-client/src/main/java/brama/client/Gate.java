@@ -61,6 +61,9 @@ final class Gate {
   /** A call has succeeded at this time or later. */
   volatile long succeededAt = -NEVER;
 
+  /** The last failure of a call that {@link Ticket#isStray}. */
+  volatile long strayFailedAt = -NEVER;
+
   /** Whether {@link #report} is that of a stream. */
   boolean streamed;
 
@@ -199,8 +202,10 @@ final class Gate {
       if (suspension.integer("revision", 0) != lastSuspension
           && !Collections.disjoint(suspension.list("sessions"), context.sessions)) {
         lastSuspension = suspension.integer("revision", 0);
+        if (!suspended || breaker == null) {
+          breaker = new OfflineBreaker();
+        }
         suspended = true;
-        breaker = new OfflineBreaker();
         own.open(view.offline, now);
         breaker.inherit(
             suspension.text("reason"), now + Clock.millis(suspension, "remaining_ms", NEVER));

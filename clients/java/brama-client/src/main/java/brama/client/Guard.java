@@ -12,10 +12,6 @@ import org.jspecify.annotations.Nullable;
 
 /** A handle of a circuit: runs the program's calls through its gate. */
 final class Guard implements Circuit {
-  private static final String UNSEEN_END =
-      " are ignored: they return a future or a publisher, whose end the client cannot see. "
-          + "Return a CompletionStage, or use acquire()";
-
   private final Gate gate;
   private final Context context;
   private final Judge judge;
@@ -58,7 +54,7 @@ final class Guard implements Circuit {
       endLater(ticket, (CompletionStage<?>) result, deadline);
     } else if (deadline == null || !deadline.end()) {
       if (kind == Results.PENDING) {
-        context.log.warnOnce("calls of " + gate.name + UNSEEN_END);
+        judge.noteIfUnseen(result, kind);
         ticket.ignore();
       } else {
         judge.endWithResult(ticket, result, kind);
@@ -217,11 +213,11 @@ final class Guard implements Circuit {
   }
 
   private Ask ask(long now, long deadline) {
-    return new Ask(judge, now, deadline, timeout, isInner());
+    return new Ask(judge, now, deadline, timeout, outer());
   }
 
-  private boolean isInner() {
-    return gate.report.load() && Scope.isInsideCall(gate);
+  private @Nullable Ticket outer() {
+    return gate.report.load() ? Scope.outerCall(gate) : null;
   }
 
   private @Nullable Ticket takeLane(long now) {
@@ -230,7 +226,7 @@ final class Guard implements Circuit {
       return null;
     }
     var ticket = new Ticket(gate, judge, lane.origin(), now, lane.view().slow);
-    gate.load.begin(ticket, timeout, isInner());
+    gate.load.begin(ticket, timeout, outer());
     if (ticket.slow > 0) {
       gate.running.add(ticket);
     }
@@ -245,7 +241,10 @@ final class Guard implements Circuit {
       }
       var woken = new Signal();
       whenDone(requireNonNull(ask.change), (changed, error) -> woken.raise());
-      ask.deadline = woken.await(ask.until) ? ask.deadline : 0;
+      if (!woken.await(ask.until)) {
+        ask.deadline = 0;
+        ask.interrupted = true;
+      }
     }
   }
 
@@ -297,6 +296,8 @@ final class Guard implements Circuit {
     long began = context.clock.now() - Checks.nanos(duration);
     var ticket = new Ticket(gate, judge, gate.originAt(began), began, gate.view.slow);
     if (gate.report.load()) {
+      ticket.isStray = !Scope.isInsideCall(gate);
+      ticket.lender = Scope.outerCall(gate);
       Scope.onPastCall(gate);
     }
     return gate.load.resume(ticket).took(duration);

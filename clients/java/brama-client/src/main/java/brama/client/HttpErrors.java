@@ -2,10 +2,14 @@ package brama.client;
 
 import java.lang.reflect.Method;
 import java.util.List;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/** Finds the status in the errors of HTTP libraries, by the usual names of their getters. */
+/**
+ * Finds the status that decides the class and the reason of an error. Rules depend on that, so new
+ * shapes of errors belong into {@link Answer}.
+ */
 final class HttpErrors {
   private static final ClassValue<List<Method>> GETTERS =
       new ClassValue<>() {
@@ -31,6 +35,8 @@ final class HttpErrors {
         }
       };
 
+  private static final Pattern SENTENCE = Pattern.compile("[^{<]{1,1024}");
+
   private HttpErrors() {}
 
   /** Returns the first status among the error and its causes, or 0. */
@@ -38,9 +44,24 @@ final class HttpErrors {
     return statusIn(Blame.find(error, each -> statusIn(each, 3) != 0), 3);
   }
 
-  /** Returns whether the error or a cause keeps a part of a response. */
-  static boolean hasResponse(Throwable error) {
-    return Blame.find(error, each -> HAS_RESPONSE.get(each.getClass())) != null;
+  /** Returns whether the message of an error with a status can have the body of a response. */
+  static boolean canQuoteBody(Throwable error, String message) {
+    return Blame.find(error, each -> HAS_RESPONSE.get(each.getClass())) != null
+        || !(isLiteral(message) || hasNoAnswerAsCause(error));
+  }
+
+  /** An error with a status is an answer, even if its name is that of a timeout. */
+  private static boolean hasNoAnswerAsCause(Throwable error) {
+    return Blame.find(error, each -> statusOf(each) == 0 && Blame.lacksAnswer(each)) != null;
+  }
+
+  /**
+   * The JVM interns the texts of the source code, and none that a program reads or joins. Documents
+   * stay out of its table.
+   */
+  @SuppressWarnings("ReferenceEquality") // An equal text proves nothing.
+  private static boolean isLiteral(String text) {
+    return SENTENCE.matcher(text).matches() && String.valueOf(text.toCharArray()).intern() == text;
   }
 
   /** Returns whether the message can quote a body, although the error has no status. */

@@ -40,17 +40,30 @@ final class Judge {
   }
 
   void endWithResult(Ticket ticket, @Nullable Object result, Results kind) {
-    Failure failure = null;
+    noteIfUnseen(result, kind);
+    Cause cause = null;
     if (judgeResult != null && result != null) {
-      failure = context.log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
+      Failure failure =
+          context.log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
+      cause = failure == null ? null : describe(failure, result);
     } else if (kind == Results.HTTP && result != null) {
-      failure = context.log.guard("an HttpResponse", () -> Results.failureOf(result));
+      cause = context.log.guard("an HttpResponse", () -> judgeResponse(ticket, result));
     }
-    if (failure == null) {
-      ticket.succeed();
-    } else {
-      ticket.fail(failure);
+    ticket.end(cause == null ? Outcome.SUCCESS : Outcome.FAILURE, cause);
+  }
+
+  void noteIfUnseen(@Nullable Object result, Results kind) {
+    if ((kind == Results.STREAM || kind == Results.PENDING) && result != null) {
+      context.unseen.note(name, result, kind);
     }
+  }
+
+  private @Nullable Cause judgeResponse(Ticket ticket, Object response) {
+    Failure failure =
+        ticket.gate.report.load()
+            ? Results.failureOrQuotaOf(response)
+            : Results.failureOf(response);
+    return failure == null ? null : withFacts(describe(failure), response);
   }
 
   Outcome endWithError(Ticket ticket, Throwable thrown) {
@@ -96,9 +109,13 @@ final class Judge {
     }
     boolean isTimeout = chosen == null ? blame == Blame.TIMEOUT : chosen.equals(Failure.TIMEOUT);
     String text = choose("reason", reason, error);
+    Facts facts =
+        chosen != null
+            ? null
+            : Facts.of(error).beside(errorClass, !context.settings.typeOnlyReasons);
     return text != null
-        ? new Cause("", text, errorClass, null, isTimeout)
-        : new Cause(type, textOf(error, status), errorClass, null, isTimeout);
+        ? new Cause("", text, errorClass, null, isTimeout, facts)
+        : new Cause(type, textOf(error, status), errorClass, null, isTimeout, facts);
   }
 
   /** Libraries put the body of a response into the message, and wrappers repeat that. */
@@ -107,7 +124,7 @@ final class Judge {
       return "";
     }
     String message = HttpErrors.isFromParser(error) ? "" : Blame.messageOf(error);
-    return status != 0 && (message.isEmpty() || HttpErrors.hasResponse(error))
+    return status != 0 && (message.isEmpty() || HttpErrors.canQuoteBody(error, message))
         ? "HTTP status " + status
         : message;
   }
@@ -118,6 +135,16 @@ final class Judge {
         context.settings.typeOnlyReasons ? errorClass : requireNonNullElse(failure.reason(), "");
     Duration wait = failure.retryAfter();
     return new Cause("", text, errorClass, wait == null || Checks.nanos(wait) == 0 ? null : wait);
+  }
+
+  /** A class that the program has chosen wins over the facts of the result. */
+  Cause describe(Failure failure, Object result) {
+    Cause cause = describe(failure);
+    return cause.errorClass().isEmpty() ? withFacts(cause, result) : cause;
+  }
+
+  private static Cause withFacts(Cause cause, Object result) {
+    return cause.with(Facts.ofResult(result, cause.retryAfter()).beside(cause.errorClass(), false));
   }
 
   void tell(Outcome outcome, long duration) {

@@ -82,8 +82,10 @@ final class Load {
     return Math.max(young.running.sum() + old.running.sum(), 0);
   }
 
-  void begin(Ticket ticket, long limitOfCall, boolean isInner) {
+  void begin(Ticket ticket, long limitOfCall, @Nullable Ticket outer) {
     if (ticket.gate.report.load()) {
+      boolean isInner = outer != null && outer.lendsPlace();
+      ticket.lender = isInner ? outer : null;
       ticket.cohort = isInner ? SHARED_PLACE : young;
       if (!isInner) {
         ticket.cohort.running.increment();

@@ -19,6 +19,9 @@ final class OfflineBreaker {
   /** Stands for the time since the last change of the state. */
   Object period = new Object();
 
+  /** Stands for the time since it has last closed. */
+  Object outage = new Object();
+
   /** Whether a view, a hold or a suspension has opened it, and it has not closed since. */
   boolean inherited;
 
@@ -33,6 +36,7 @@ final class OfflineBreaker {
 
   void close() {
     inherited = false;
+    outage = new Object();
     enter(State.CLOSED, null, NEVER);
   }
 

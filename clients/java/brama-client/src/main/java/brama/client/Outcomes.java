@@ -29,6 +29,7 @@ final class Outcomes {
     final Tally results = new Tally();
 
     final Tally picked = new Tally();
+    final FactCounts facts = new FactCounts();
     final long generation;
     final String permit;
     long began;
@@ -61,8 +62,16 @@ final class Outcomes {
       if (kind == Kind.SUCCESSES || kind == Kind.FAILURES) {
         results.add(kind, count, errorClass);
       }
+      if (cause != null && cause.facts() != null) {
+        facts.add(results.hasClass(errorClass) ? errorClass : "", cause.facts(), count);
+      }
       hasSlow |= wasSlow || kind == Kind.SLOW;
       failure = cause != null ? cause : failure;
+    }
+
+    boolean suits(@Nullable String ruleOfCause, @Nullable Cause cause) {
+      return (ruleOfCause == null || rule == null || ruleOfCause.equals(rule))
+          && facts.hasRoomFor(cause);
     }
 
     Json encode(Reporting report, @Nullable Item period) {
@@ -78,6 +87,7 @@ final class Outcomes {
         json.put("reason", failure.reason());
         json.put("retry_after_ms", wait == null ? null : Checks.millis("retryAfter", wait));
       }
+      json.put("facts", facts.encode());
       json.put("permit_id", permit.isEmpty() ? null : permit);
       return json.put("generation", generation < 0 ? null : generation);
     }
@@ -110,17 +120,15 @@ final class Outcomes {
   }
 
   /** Returns the item that takes the next outcome. At the limit, that counts in the totals only. */
-  Item itemFor(long generation, String permit, @Nullable String rule, long now) {
+  Item itemFor(
+      long generation, String permit, @Nullable String rule, @Nullable Cause failure, long now) {
     Item last = items.peekLast();
     if (last != null
         && permit.isEmpty()
         && !last.complete
         && last.generation == generation
         && last.summary.size() < FULL
-        && (rule == null
-            || last.rule == null
-            || rule.equals(last.rule)
-            || items.size() >= MAX_ITEMS / 2)) {
+        && (last.suits(rule, failure) || items.size() >= MAX_ITEMS / 2)) {
       return last;
     } else if (items.size() >= MAX_ITEMS) {
       return old();

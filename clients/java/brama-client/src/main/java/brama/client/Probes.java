@@ -13,20 +13,28 @@ import org.jspecify.annotations.Nullable;
  * the gate's lock.
  */
 final class Probes {
-  /** After this time, a probe affects no other call. */
+  /** After this time, a probe affects only the siblings that wait for it. */
   static final long TIMEOUT = 30 * SECOND;
 
   /** A call that begins before a probe is this old is its sibling. */
   private static final long SIBLING_AGE = 100 * MILLI;
 
+  /** So many overdue siblings of a probe pass without a permit. */
+  private static final int MAX_PASSED = 8;
+
   private static final class Probe {
     final Ticket ticket;
+    final Object outage;
+    long keptUntil;
+    int passed;
     boolean hasRejectedSibling;
     boolean ended;
     boolean sent;
 
-    Probe(Ticket ticket) {
+    Probe(Ticket ticket, Object outage) {
       this.ticket = ticket;
+      this.outage = outage;
+      keptUntil = ticket.began + TIMEOUT;
     }
 
     boolean isSibling(long askedAt) {
@@ -41,7 +49,7 @@ final class Probes {
 
   private long rejectedAt = -NEVER;
 
-  /** The period in which the rejection of a sibling has cancelled a probe. */
+  /** The {@link #outage} in which the rejection of a sibling has cancelled a probe. */
   private @Nullable Object cancelledIn;
 
   private volatile boolean wide;
@@ -51,7 +59,7 @@ final class Probes {
   }
 
   void add(Ticket ticket, long askedAt) {
-    var probe = new Probe(ticket);
+    var probe = new Probe(ticket, outage());
     probe.hasRejectedSibling = rejectedAt >= askedAt;
     ticket.probe = true;
     ticket.period = period();
@@ -60,9 +68,11 @@ final class Probes {
 
   /** Returns whether a call on this thread belongs to a probe, and so needs no permit. */
   boolean includeCaller(long now) {
-    current.removeIf(
-        probe -> now >= probe.ticket.began + TIMEOUT || !period().equals(probe.ticket.period));
-    return Scope.isInsideProbe(gate) || (wide && current.stream().anyMatch(probe -> !probe.ended));
+    current.removeIf(probe -> now >= probe.keptUntil || !period().equals(probe.ticket.period));
+    return Scope.isInsideProbe(gate)
+        || (wide
+            && current.stream()
+                .anyMatch(probe -> !probe.ended && now < probe.ticket.began + TIMEOUT));
   }
 
   /**
@@ -79,9 +89,30 @@ final class Probes {
   }
 
   /** Returns whether a call waits for a probe, which its rejection would cancel. */
-  boolean detain(long askedAt) {
-    return period().equals(cancelledIn)
-        && current.stream().anyMatch(probe -> probe.isSibling(askedAt));
+  boolean detain(long askedAt, long until) {
+    boolean waits = false;
+    for (Probe probe : current) {
+      if (probe.outage.equals(cancelledIn) && probe.isSibling(askedAt)) {
+        probe.keptUntil = Math.max(probe.keptUntil, until);
+        waits = true;
+      }
+    }
+    return waits;
+  }
+
+  /** Returns whether a running probe lets one more of its overdue siblings pass. */
+  boolean passOverdue(long askedAt) {
+    for (Probe probe : current) {
+      if (!probe.ended && probe.isSibling(askedAt) && probe.passed < MAX_PASSED) {
+        probe.passed++;
+        return true;
+      }
+    }
+    return false;
+  }
+
+  boolean hasRejectedSibling(Ticket ticket) {
+    return current.stream().anyMatch(probe -> probe.ticket == ticket && probe.hasRejectedSibling);
   }
 
   void onRejected(long askedAt, long now) {
@@ -101,7 +132,7 @@ final class Probes {
     for (Probe probe : current) {
       probe.ended |= probe.ticket == ticket;
       if (probe.ticket == ticket && ticket.cancelled && probe.hasRejectedSibling) {
-        cancelledIn = ticket.period;
+        cancelledIn = probe.outage;
       }
     }
     current.removeIf(probe -> probe.ticket == ticket && !reported);
@@ -114,6 +145,11 @@ final class Probes {
   /** Returns whether the answer was that to the report of a probe. */
   boolean onReported() {
     return current.removeIf(probe -> probe.sent);
+  }
+
+  /** Unlike a period, this outlasts the pauses of the offline breaker. */
+  private Object outage() {
+    return gate.breaker == null ? gate.origin() : gate.breaker.outage;
   }
 
   /** The offline breaker has no generations. */

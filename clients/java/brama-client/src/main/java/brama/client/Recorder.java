@@ -128,6 +128,9 @@ final class Recorder {
       }
       return Outcome.IGNORED;
     }
+    if (failure != null) {
+      ticket.onFailed(now);
+    }
     if (!wasSlow || ticket.permit.isEmpty()) {
       countResult(call, failure, draw, now);
     }
@@ -313,7 +316,7 @@ final class Recorder {
         context.isAlone() || (late && calls.permit.isEmpty())
             ? outcomes.old()
             : outcomes.itemFor(
-                generation, calls.permit, failure == null ? null : ruleOf(failure), now);
+                generation, calls.permit, failure == null ? null : ruleOf(failure), failure, now);
     item.add(kind, calls.count, failure, calls.wasSlow);
     dropIfClosed(calls.wasSlow ? 0 : calls.count);
     if (!calls.permit.isEmpty()) {

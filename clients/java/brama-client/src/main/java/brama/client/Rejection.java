@@ -13,4 +13,10 @@ import org.jspecify.annotations.Nullable;
  */
 public record Rejection(
     CircuitName circuit, State state, @Nullable String reason, @Nullable Duration retryAfter)
-    implements Admission {}
+    implements Admission {
+  /** Leaves the reason out, since that can be private. */
+  @Override
+  public String toString() {
+    return "Rejection[circuit=" + circuit + ", state=" + state + ", retryAfter=" + retryAfter + "]";
+  }
+}

@@ -1,11 +1,7 @@
 package brama.client;
 
-import static java.time.format.DateTimeFormatter.RFC_1123_DATE_TIME;
-
 import java.net.http.HttpResponse;
 import java.time.Duration;
-import java.time.Instant;
-import java.time.format.DateTimeParseException;
 import java.util.List;
 import java.util.concurrent.CompletionStage;
 import java.util.regex.Pattern;
@@ -15,6 +11,8 @@ import org.jspecify.annotations.Nullable;
 /** The kinds of results that are more than a success. */
 enum Results {
   PLAIN,
+  /** A success, although an error can still come while the caller reads it. */
+  STREAM,
   STAGE,
   /** Work that ends later, and whose end the client cannot see. */
   PENDING,
@@ -27,6 +25,14 @@ enum Results {
               + "|io\\.reactivex\\..*(Observable|Single|Maybe|Completable)Source"
               + "|(io\\.vertx\\.core|scala\\.concurrent)\\.Future|io\\.smallrye\\.mutiny\\.Uni"
               + "|kotlinx\\.coroutines\\.(Job|flow\\.Flow)");
+
+  /** The streams of models and of RPCs, and requests that are not sent yet. */
+  private static final Pattern STREAMS =
+      Pattern.compile(
+          ".*[.$]((Async)?StreamResponse|(Stream|Call)ResponseSpec|BlockingClientCall"
+              + "|(Response|BlockingResponse|Server|Bidi|Iterable|Event)Stream)"
+              + "|dev\\.langchain4j\\..*TokenStream|okhttp3\\.(Call|sse\\.EventSource)"
+              + "|retrofit2\\.Call");
 
   private static final List<Results> ALL = List.of(values());
 
@@ -43,9 +49,13 @@ enum Results {
             return ALL.indexOf(PENDING);
           }
           Stream<Class<?>> parents = Stream.ofNullable(type.getSuperclass());
-          return Stream.concat(parents, Stream.of(type.getInterfaces()))
-              .map(this::get)
-              .reduce(0, Math::max);
+          Results own = STREAMS.matcher(type.getName()).matches() ? STREAM : PLAIN;
+          int kind =
+              Stream.concat(parents, Stream.of(type.getInterfaces()))
+                  .map(this::get)
+                  .reduce(ALL.indexOf(own), Math::max);
+          // The pages of Azure extend its stream.
+          return ALL.get(kind) == STREAM && type.getName().contains("Paged") ? 0 : kind;
         }
       };
 
@@ -63,22 +73,19 @@ enum Results {
     return new Failure("HTTP status " + status, String.valueOf(status), retryAfter(response));
   }
 
-  /** A date counts from the response's own {@code Date}, so a wrong clock is harmless. */
+  /** Is {@link #failureOf} for an adaptive circuit, to which a 403 can mean a quota. */
+  static @Nullable Failure failureOrQuotaOf(Object result) {
+    var response = (HttpResponse<?>) result;
+    return response.statusCode() == 403 && retryAfter(response) != null
+        ? new Failure("HTTP status 403", "403", null)
+        : failureOf(result);
+  }
+
   private static @Nullable Duration retryAfter(HttpResponse<?> response) {
     String text = response.headers().firstValue("Retry-After").orElse("").strip();
     if (text.matches("\\d{0,9}")) {
       return text.isEmpty() ? null : Duration.ofSeconds(Long.parseLong(text));
     }
-    Instant until = date(text);
-    Instant now = response.headers().firstValue("Date").map(Results::date).orElse(Instant.now());
-    return until == null ? null : Duration.between(now, until);
-  }
-
-  private static @Nullable Instant date(String text) {
-    try {
-      return RFC_1123_DATE_TIME.parse(text.strip(), Instant::from);
-    } catch (DateTimeParseException invalid) {
-      return null;
-    }
+    return RetryAfter.ofDate(text, response.headers().firstValue("Date").orElse(""));
   }
 }

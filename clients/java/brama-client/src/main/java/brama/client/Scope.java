@@ -26,7 +26,7 @@ final class Scope {
       Ticket ticket, Circuit.Work<T, E> work) throws E {
     Scope before = CURRENT.get();
     Scope around = before;
-    while (around != null && !around.lends()) {
+    while (around != null && !around.isOpen()) {
       around = around.around;
     }
     CURRENT.set(new Scope(ticket, around));
@@ -39,6 +39,12 @@ final class Scope {
 
   static boolean isInsideCall(Gate gate) {
     return find(gate) != null;
+  }
+
+  /** Returns the innermost call of the gate around the caller. */
+  static @Nullable Ticket outerCall(Gate gate) {
+    Scope scope = find(gate);
+    return scope == null ? null : scope.ticket;
   }
 
   static boolean isInsideProbe(Gate gate) {
@@ -63,13 +69,13 @@ final class Scope {
 
   private static @Nullable Scope find(Gate gate) {
     Scope scope = CURRENT.get();
-    while (scope != null && !(scope.ticket.gate == gate && scope.lends())) {
+    while (scope != null && !(scope.ticket.gate == gate && scope.isOpen())) {
       scope = scope.around;
     }
     return scope;
   }
 
-  private boolean lends() {
+  private boolean isOpen() {
     return ticket.isRunning() || (isOwn() && detached > 0);
   }
 

@@ -51,6 +51,7 @@ final class Settings {
   final boolean typeOnlyReasons;
   final boolean followDeployment;
   final boolean flushAtExit;
+  final boolean warnUnseen;
   final @Nullable CallListener onCall;
   final Consumer<Boolean> onConnectivity;
   final @Nullable Function<Throwable, @Nullable String> reason;
@@ -82,6 +83,7 @@ final class Settings {
     typeOnlyReasons = requireNonNullElse(options.typeOnlyReasons, reasons.equals("type"));
     followDeployment = options.followDeployment;
     flushAtExit = options.flushAtExit;
+    warnUnseen = requireNonNullElse(options.warnUnseen, flag(options, "WARN_UNSEEN", true));
     onCall = options.onCall;
     onConnectivity = options.onConnectivity;
     reason = options.reason;

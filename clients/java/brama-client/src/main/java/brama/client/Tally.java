@@ -44,6 +44,10 @@ final class Tally {
     return calls() + ignored + rejected;
   }
 
+  boolean hasClass(String errorClass) {
+    return classes.containsKey(errorClass);
+  }
+
   void add(Kind kind, long count, String errorClass) {
     if (count == 0) {
       return;

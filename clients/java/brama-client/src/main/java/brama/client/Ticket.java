@@ -10,6 +10,7 @@ final class Ticket implements Call {
   private static final int RUNNING = 0;
   private static final int SLOW = 1;
   private static final int ENDED = 2;
+  private static final int MAX_INNER_FAILURES = 3;
   private static final AtomicIntegerFieldUpdater<Ticket> PHASE =
       AtomicIntegerFieldUpdater.newUpdater(Ticket.class, "phase");
 
@@ -26,6 +27,12 @@ final class Ticket implements Call {
   long waited;
   Load.@Nullable Cohort cohort;
 
+  /** The call whose place it shares. */
+  @Nullable Ticket lender;
+
+  /** A past call that ends outside any call. It can have begun inside one, on another thread. */
+  boolean isStray;
+
   // Only probes use these.
   @Nullable Object period;
   volatile @Nullable Thread acquirer;
@@ -38,6 +45,9 @@ final class Ticket implements Call {
   private final Judge judge;
   private long stated = -1;
   private volatile int phase;
+
+  /** Needs the gate's lock. The lane can read an old count, but then nothing is shed. */
+  private byte innerFailures;
 
   Ticket(Gate gate, Judge judge, Origin origin, long began, long slow) {
     this.gate = gate;
@@ -53,6 +63,24 @@ final class Ticket implements Call {
 
   private boolean hasOwnPlace() {
     return cohort != null && !cohort.isShared();
+  }
+
+  /** A call can last for hours, and must not turn the guard off: "Limit" in protocol.md. */
+  boolean lendsPlace() {
+    boolean works =
+        gate.view.down
+            ? innerFailures == 0 && gate.strayFailedAt < began
+            : innerFailures < MAX_INNER_FAILURES;
+    return probe || (works && origin.equals(gate.origin()));
+  }
+
+  /** Tells its failure to the call around it. Needs the gate's lock. */
+  void onFailed(long now) {
+    if (lender != null && lender.innerFailures < MAX_INNER_FAILURES) {
+      lender.innerFailures++;
+    } else if (isStray) {
+      gate.strayFailedAt = now;
+    }
   }
 
   long duration(long now) {
@@ -99,6 +127,17 @@ final class Ticket implements Call {
   }
 
   @Override
+  public Outcome succeedWith(@Nullable Object result) {
+    judge.noteIfUnseen(result, Results.of(result));
+    return succeed();
+  }
+
+  @Override
+  public Outcome failWith(Failure failure, Object result) {
+    return end(Outcome.FAILURE, judge.describe(failure, result));
+  }
+
+  @Override
   public Outcome fail(Throwable error) {
     Throwable cause = Blame.unwrap(error);
     return judge.isRejectedInside(this, cause)
@@ -108,7 +147,10 @@ final class Ticket implements Call {
 
   @Override
   public Outcome failUnlessLocal(Throwable error) {
-    return blame(error) == Blame.CALLER ? endWith(error) : fail(error);
+    Blame blame = blame(error);
+    boolean bySibling =
+        probe && blame == Blame.CANCELLED && gate.get(() -> gate.probes.hasRejectedSibling(this));
+    return blame == Blame.CALLER || bySibling ? endWith(error) : fail(error);
   }
 
   @Override

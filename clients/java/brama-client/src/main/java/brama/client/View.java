@@ -80,6 +80,10 @@ final class View {
   final Rules offline;
   final Json json;
   final boolean limited;
+
+  /** The fleet is stopped. */
+  final boolean down;
+
   private final double shedShare;
   private final long rampFrom;
   private final long rampTime;
@@ -99,6 +103,7 @@ final class View {
     holdAfter = limit(json, "hold_after");
     shedShare = json.has("shedding") ? json.object("shedding").number("share", 0) : -1;
     limited = json.has("limit");
+    down = json.object("rejection").is("down");
     rampFrom = now - Clock.millis(json.object("ramp"), "elapsed_ms", 0);
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
     // The views that a standalone client makes for a mode have no rules either.

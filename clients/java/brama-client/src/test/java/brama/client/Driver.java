@@ -16,6 +16,7 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 
 /** The driver of this client. tests/conformance/README.md specifies its commands. */
 public final class Driver {
@@ -56,10 +57,19 @@ public final class Driver {
     switch (command.text("op", "")) {
       case "features" ->
           answer.put(
-              "features", List.of("http", "standalone", "never_fails", "ages_outcomes", "causes"));
+              "features",
+              List.of(
+                  "http",
+                  "standalone",
+                  "never_fails",
+                  "ages_outcomes",
+                  "causes",
+                  "fan_out",
+                  "inside"));
       case "create" -> create(command);
       case "register" -> register(command);
       case "calls" -> answer = makeCalls(command);
+      case "fan_out" -> answer = fanOut(command);
       case "begin" -> answer = begin(command);
       case "end" -> end(command);
       case "flush" ->
@@ -142,22 +152,51 @@ public final class Driver {
     admitted = 0;
     rejected = 0;
     message = "";
-    command
-        .text("outcomes", "")
-        .chars()
-        .forEach(letter -> call(circuit, command, letter == 'f', command.is("nested")));
+    Runnable all =
+        () ->
+            command
+                .text("outcomes", "")
+                .chars()
+                .forEach(letter -> call(circuit, command, letter == 'f', command.is("nested")));
+    if (command.is("inside")) {
+      guard(plain, all::run);
+    } else {
+      all.run();
+    }
     return Json.of("admitted", admitted, "rejected", rejected, "message", message);
   }
 
+  private Json fanOut(Json command) {
+    Circuit circuit = circuit(command).timeout(time(command, "timeout_ms")).build();
+    var begun = new AtomicLong();
+    var succeeded = new AtomicLong();
+    Circuit.Work<Long, InterruptedException> work =
+        () -> {
+          begun.incrementAndGet();
+          Thread.sleep(command.integer("takes_ms", 0));
+          return succeeded.incrementAndGet();
+        };
+    FanOut.run((int) command.integer("count", 0), () -> circuit.call(work));
+    return Json.of("admitted", begun.get(), "succeeded", succeeded.get());
+  }
+
   private boolean call(Circuit circuit, Json command, boolean fails, boolean nests) {
+    return guard(
+        circuit,
+        () -> {
+          TimeUnit.MILLISECONDS.sleep(command.integer("takes_ms", 0));
+          if ((nests && !call(circuit, command, fails, false)) || fails) {
+            throw new IOException(command.text("error", ""));
+          }
+        });
+  }
+
+  private boolean guard(Circuit circuit, Circuit.Action<Exception> work) {
     try {
       circuit.run(
           () -> {
             admitted++;
-            TimeUnit.MILLISECONDS.sleep(command.integer("takes_ms", 0));
-            if ((nests && !call(circuit, command, fails, false)) || fails) {
-              throw new IOException(command.text("error", ""));
-            }
+            work.run();
           });
       return true;
     } catch (RejectedException rejection) {

@@ -5,6 +5,7 @@ import static java.util.Objects.requireNonNull;
 import brama.client.BramaClient;
 import brama.client.Circuit;
 import brama.client.CircuitBuilder;
+import brama.client.CircuitName;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
@@ -202,7 +203,12 @@ public final class BramaCircuitBreakerRegistry
       }
       circuit = builder.build();
     } catch (IllegalArgumentException refusal) {
-      LOG.log(Level.WARNING, "CircuitBreaker '" + name + "' stays local: " + refusal.getMessage());
+      LOG.log(
+          Level.WARNING,
+          "CircuitBreaker '"
+              + new CircuitName("", name)
+              + "' stays local: "
+              + refusal.getMessage());
       return CircuitBreaker.of(name, config, tags);
     }
     return new SharedBreaker(
@@ -231,7 +237,11 @@ public final class BramaCircuitBreakerRegistry
     if (warnings.add(problem)) {
       LOG.log(
           Level.WARNING,
-          "CircuitBreaker '" + name + "', and any other with this setting: " + problem + ".");
+          "CircuitBreaker '"
+              + new CircuitName("", name)
+              + "', and any other with this setting: "
+              + problem
+              + ".");
     }
   }
 

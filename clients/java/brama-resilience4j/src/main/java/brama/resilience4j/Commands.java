@@ -4,6 +4,7 @@ import static brama.resilience4j.BramaCircuitBreakerRegistry.LOG;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import brama.client.Circuit;
+import brama.client.CircuitName;
 import brama.client.Mode;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
@@ -118,7 +119,7 @@ final class Commands {
                 LOG.log(
                     Level.WARNING,
                     "CircuitBreaker '"
-                        + name
+                        + new CircuitName("", name)
                         + "' is "
                         + target
                         + " only in this process: "

@@ -44,7 +44,7 @@ final class Gate {
     // The offline breaker of the client closes only with a probe of its own.
     if (phase.state() == State.HALF_OPEN && (circuit.snapshot().shared() || !probes.isIdle())) {
       Call probe = probes.admit(phase.meter().reachesThreshold(), this::withoutPermit);
-      return probe == null ? reject() : new Decision(true, probe);
+      return probe == null ? withoutPlace() : new Decision(true, probe);
     }
     return of(circuit.admitNow());
   }
@@ -75,7 +75,7 @@ final class Gate {
       return standIn.tryAcquirePermission() ? Decision.ADMITTED : reject();
     } else if (phase.state() == State.HALF_OPEN) {
       Call inner = probes.admitNested(this::withoutPermit);
-      return inner != null ? new Decision(true, inner) : probes.isFull() ? reject() : null;
+      return inner != null ? new Decision(true, inner) : probes.isFull() ? withoutPlace() : null;
     }
     return phase.state() == State.CLOSED && phase.meter().holds() ? reject() : null;
   }
@@ -83,6 +83,11 @@ final class Gate {
   /** A half-open circuit counts such a call like a probe. */
   private Call withoutPermit() {
     return circuit.pastCall(Duration.ZERO);
+  }
+
+  private Decision withoutPlace() {
+    Call sibling = probes.admitSibling(this::withoutPermit);
+    return sibling == null ? reject() : new Decision(true, sibling);
   }
 
   private Decision reject() {

@@ -16,8 +16,11 @@ import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnSuccessEvent;
 import io.github.resilience4j.core.functions.Either;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Objects;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -55,11 +58,11 @@ final class Outcomes {
 
   void result(@Nullable Call call, Duration took, @Nullable Object result) {
     if (result == null) {
-      end(call, took, null, null);
+      end(call, took, null, null, null);
     } else if (config.getRecordResultPredicate().test(result)) {
-      end(call, took, new ResultRecordedAsFailureException(name, result), null);
+      end(call, took, result, new ResultRecordedAsFailureException(name, result), null);
     } else {
-      end(call, took, null, pauseAfter(Either.left(result)));
+      end(call, took, result, null, pauseAfter(Either.left(result)));
     }
   }
 
@@ -71,7 +74,7 @@ final class Outcomes {
     }
     if (!config.getIgnoreExceptionPredicate().test(error)) {
       boolean failed = config.getRecordExceptionPredicate().test(error);
-      end(call, took, failed ? error : null, pauseAfter(Either.right(error)));
+      end(call, took, null, failed ? error : null, pauseAfter(Either.right(error)));
       return;
     }
     Phase phase = tracker.current();
@@ -79,7 +82,11 @@ final class Outcomes {
       phase.standIn().releasePermission();
     }
     Call ignored = find(call, took);
-    ignored.ignore();
+    if (ignored.isProbe() && causes(error).anyMatch(Outcomes::isCancellation)) {
+      ignored.forget(); // It is ignored too, and the client learns to protect the next probe.
+    } else {
+      ignored.ignore();
+    }
     probes.end(ignored, false);
     if (phase.isObserved() && events.hasConsumers()) {
       events.publish(new CircuitBreakerOnIgnoredErrorEvent(name, took, error));
@@ -87,7 +94,11 @@ final class Outcomes {
   }
 
   private void end(
-      @Nullable Call given, Duration took, @Nullable Throwable failure, @Nullable Duration pause) {
+      @Nullable Call given,
+      Duration took,
+      @Nullable Object result,
+      @Nullable Throwable failure,
+      @Nullable Duration pause) {
     Call call = find(given, took).took(took);
     Phase phase = tracker.current();
     if (phase.isObserved() && events.hasConsumers()) {
@@ -101,10 +112,11 @@ final class Outcomes {
     if (pause != null && phase.state() == State.CLOSED) {
       outcome = call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
     } else if (failure == null) {
-      outcome = call.succeed();
+      outcome = call.succeedWith(result);
     } else if (failure instanceof ResultRecordedAsFailureException) {
       // Its message has the result, which is not for the whole fleet.
-      outcome = call.fail(Failure.of("recordResult counts the result as a failure"));
+      Failure recorded = Failure.of("recordResult counts the result as a failure");
+      outcome = result == null ? call.fail(recorded) : call.failWith(recorded, result);
     } else {
       outcome = call.failUnlessLocal(failure);
     }
@@ -130,13 +142,19 @@ final class Outcomes {
   }
 
   private boolean isOwnRejection(Throwable error) {
-    Throwable cause = error;
-    for (int depth = 0; cause != null && depth < MAX_CAUSES; depth++, cause = cause.getCause()) {
-      if (cause instanceof CallNotPermittedException rejection) {
-        return name.equals(rejection.getCausingCircuitBreakerName());
-      }
-    }
-    return false;
+    return causes(error)
+        .filter(CallNotPermittedException.class::isInstance)
+        .map(CallNotPermittedException.class::cast)
+        .limit(1)
+        .anyMatch(rejection -> name.equals(rejection.getCausingCircuitBreakerName()));
+  }
+
+  private static boolean isCancellation(Throwable error) {
+    return error instanceof InterruptedException || error instanceof CancellationException;
+  }
+
+  private static Stream<Throwable> causes(Throwable error) {
+    return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(MAX_CAUSES);
   }
 
   private Call find(@Nullable Call given, Duration took) {

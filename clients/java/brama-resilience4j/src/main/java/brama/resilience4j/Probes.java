@@ -1,5 +1,6 @@
 package brama.resilience4j;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import brama.client.Call;
@@ -21,15 +22,22 @@ final class Probes {
   /** The cluster's default probe_timeout. A caller that throws an Error never ends its call. */
   private static final long LIFETIME = SECONDS.toNanos(30);
 
+  // "Siblings" in protocol.md. Those of an event loop cannot wait, so they are overdue at once.
+  private static final long SIBLING_AGE = MILLISECONDS.toNanos(100);
+  private static final int MAX_SIBLINGS = 8;
+
   private static final class Probe {
     final long admitted = System.nanoTime();
     final Call call;
 
-    /** It is taken for a call inside another probe, and has no place. */
+    /** It is taken for a call inside or beside another probe, and has no place. */
     final boolean nested;
 
     /** Its caller has the call, and ends that itself. */
     boolean owned = true;
+
+    int siblings;
+    boolean hasRejectedSibling;
 
     Probe(Call call, boolean nested) {
       this.call = call;
@@ -52,6 +60,9 @@ final class Probes {
   private long takenAt;
   private boolean hasRejected;
   private boolean wide;
+
+  /** A probe was cancelled after the rejection of a sibling. */
+  private boolean admitsSiblings;
 
   /** {@code wait} is the time for which the breaker stays open. */
   Probes(CircuitBreakerConfig config, Duration wait) {
@@ -98,6 +109,24 @@ final class Probes {
     Call probe = call.get();
     add(probe);
     return probe;
+  }
+
+  /** Returns a call that has no place if its rejection would cancel a probe, and else null. */
+  synchronized @Nullable Call admitSibling(Supplier<Call> call) {
+    List<Probe> young =
+        running.stream()
+            .filter(probe -> !probe.nested && age(probe.admitted) < SIBLING_AGE)
+            .toList();
+    for (Probe probe : young) {
+      if (admitsSiblings && probe.siblings < MAX_SIBLINGS) {
+        probe.siblings++;
+        Call sibling = call.get();
+        running.add(new Probe(sibling, true));
+        return sibling;
+      }
+    }
+    young.forEach(probe -> probe.hasRejectedSibling = true);
+    return null;
   }
 
   /** The breaker has rejected a call inside its own probe, so it must admit such calls. */
@@ -175,7 +204,11 @@ final class Probes {
         running.stream()
             .filter(probe -> !probe.owned)
             .findFirst()
-            .ifPresent(probe -> abandon(probe.call));
+            .ifPresent(
+                probe -> {
+                  admitsSiblings |= probe.hasRejectedSibling;
+                  abandon(probe.call);
+                });
       }
     }
   }
@@ -187,6 +220,7 @@ final class Probes {
     taken = 0;
     hasRejected = false;
     wide = false;
+    admitsSiblings = false;
     inUse = false;
   }
 

@@ -64,6 +64,7 @@ public class BramaClientAutoConfiguration {
       Optional.ofNullable(properties.acquireTimeout()).ifPresent(builder::acquireTimeout);
       Optional.ofNullable(properties.unreachableAfter()).ifPresent(builder::unreachableAfter);
       Optional.ofNullable(properties.stream()).ifPresent(builder::stream);
+      Optional.ofNullable(properties.warnUnseen()).ifPresent(builder::warnUnseen);
       setCredentials(builder, properties);
       customizers.orderedStream().forEach(customizer -> customizer.customize(builder));
       return builder.build();

@@ -30,6 +30,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param stream whether a stream brings the states; false for proxies that buffer
  * @param standalone true keeps all breakers local, as if there were no endpoints
  * @param transitions which transitions by hand change the fleet
+ * @param warnUnseen whether a result whose end the client cannot see causes a warning
  */
 @ConfigurationProperties(prefix = "brama", ignoreUnknownFields = false)
 public record BramaProperties(
@@ -50,7 +51,8 @@ public record BramaProperties(
     @Nullable Reasons reasons,
     @Nullable Boolean stream,
     @Nullable Boolean standalone,
-    @DefaultValue("after-start") Transitions transitions) {
+    @DefaultValue("after-start") Transitions transitions,
+    @Nullable Boolean warnUnseen) {
 
   /** Which calls of {@code transitionTo..} and {@code reset} change the fleet. */
   public enum Transitions {

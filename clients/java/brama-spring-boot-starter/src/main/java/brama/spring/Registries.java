@@ -1,6 +1,7 @@
 package brama.spring;
 
 import brama.client.BramaClient;
+import brama.client.CircuitName;
 import brama.resilience4j.BramaCircuitBreakerRegistry;
 import brama.resilience4j.Sharing;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
@@ -116,7 +117,7 @@ final class Registries {
     if (sharing != Sharing.LOCAL && failsHealth && !warnedOfHealth.getAndSet(true)) {
       LOG.warn(
           "CircuitBreaker '"
-              + name
+              + new CircuitName("", name)
               + "', and any other with this setting: allowHealthIndicatorToFail marks all replicas"
               + " as DOWN at once when the shared circuit opens. Turn it off, or keep the breaker"
               + " local.");

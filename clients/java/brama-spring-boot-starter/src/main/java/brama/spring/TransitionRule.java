@@ -1,5 +1,6 @@
 package brama.spring;
 
+import brama.client.CircuitName;
 import brama.spring.BramaProperties.Transitions;
 import java.util.function.Predicate;
 import org.apache.commons.logging.LogFactory;
@@ -33,7 +34,7 @@ final class TransitionRule
     LogFactory.getLog("brama.spring")
         .warn(
             "CircuitBreaker '"
-                + breaker
+                + new CircuitName("", breaker)
                 + "': a transition while Spring creates its beans holds only in this process. Set"
                 + " brama.transitions to shared or local to choose for all transitions.");
     return false;
