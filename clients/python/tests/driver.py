@@ -60,7 +60,8 @@ class Driver:
         return self._client.circuit(name["identifier"], policy, scope=name.get("scope"), **options)
 
     def features(self) -> Json:
-        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork", "causes"]}
+        features = ["http", "standalone", "never_fails", "ages_outcomes", "fork", "causes", "inside"]
+        return {"features": features + ["fan_out"] * (sys.version_info >= (3, 11))}
 
     def create(self, **settings: Any) -> None:
         self._patience: float = settings.get("acquire_timeout_ms", 1000) / 1000
@@ -87,6 +88,12 @@ class Driver:
         return None
 
     def calls(self, name: Json, outcomes: str, nested: bool = False, **fields: Any) -> Json:
+        if fields.pop("inside", False):
+            try:
+                counts = self._circuit(name).call(self.calls, name, outcomes, nested, **fields)
+            except brama.Rejected as rejected:
+                return {"admitted": 0, "rejected": 1, "message": str(rejected)}
+            return counts | {"admitted": counts["admitted"] + 1}
         fields = in_seconds(fields)
         timeout = fields.pop("timeout", None)
         calls = Calls(self._circuit(name, timeout=timeout), **fields)
@@ -96,6 +103,27 @@ class Driver:
             with suppress(OSError):
                 asyncio.run(calls.make_async(letter, nested)) if timeout else calls.make(letter, nested)
         return calls.counts
+
+    def fan_out(self, name: Json, count: int, takes_ms: int, timeout_ms: int) -> Json:
+        import asyncio
+
+        counts = {"admitted": 0, "succeeded": 0}
+
+        @self._circuit(name, timeout=timeout_ms / 1000)
+        async def call() -> None:
+            counts["admitted"] += 1
+            await asyncio.sleep(takes_ms / 1000)
+            counts["succeeded"] += 1
+
+        async def request() -> None:
+            if sys.version_info >= (3, 11):
+                with suppress(ExceptionGroup):  # noqa: F821
+                    async with asyncio.TaskGroup() as group:
+                        for _ in range(count):
+                            group.create_task(call())
+
+        asyncio.run(request())
+        return counts
 
     def begin(self, name: Json, call: str) -> Json:
         try:

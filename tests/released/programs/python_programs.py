@@ -5,14 +5,17 @@ The arguments are VERSION=FOLDER. Each version gets a child process, with the pa
 
 import asyncio
 import errno
+import gzip
 import logging
 import os
 import runpy
 import smtplib
 import socket
 import sqlite3
+import ssl
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
@@ -20,6 +23,7 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from logging.handlers import BufferingHandler
 from typing import Any
+from unittest.mock import patch
 
 import aiohttp
 import asyncpg
@@ -27,6 +31,7 @@ import botocore.exceptions
 import gevent
 import grpc
 import httpx
+import psycopg
 import pybreaker
 import pymongo.errors
 import pymysql
@@ -35,6 +40,7 @@ import requests
 import sqlalchemy.pool
 import urllib3
 from sqlalchemy.ext.asyncio import create_async_engine
+from starlette.exceptions import HTTPException
 from tortoise import Model, Tortoise, fields
 
 import brama
@@ -100,6 +106,14 @@ def reason_after(work: Callable[[], object]) -> object:
     with suppress(Exception):
         guard.call(work)
     return guard.with_fallback(lambda rejected: rejected.reason)(int)()
+
+
+@contextmanager
+def leaping_time() -> Iterator[Callable[[float], None]]:
+    """Yields a function that lets seconds pass at once."""
+    leaps, monotonic = list[float](), time.monotonic
+    with patch("time.monotonic", lambda: monotonic() + sum(leaps)):
+        yield leaps.append
 
 
 async def database(port: int) -> Any:
@@ -214,6 +228,49 @@ async def an_awaited_pool_hangs() -> None:
     await acquire(timeout=HANG_SECONDS)
 
 
+class Transaction:
+    """As with asyncpg, its exit waits for the server."""
+
+    committed = False
+
+    async def __aenter__(self) -> None:
+        pass
+
+    async def __aexit__(self, *_: object) -> None:
+        await asyncio.sleep(0.01)
+        self.committed = True
+
+
+@program
+async def an_entered_pool_hangs() -> None:
+    async with circuit(timeout=0.02).call((await database(world.silent)).acquire, timeout=HANG_SECONDS):
+        pass
+
+
+@program
+async def a_block_outlasts_the_timeout() -> object:
+    transaction = Transaction()
+    with leaping_time() as leap:
+        async with circuit(timeout=600).call(lambda: transaction):
+            leap(601)
+    return transaction.committed
+
+
+@program
+async def the_block_of_a_generator_outlasts_the_timeout() -> object:
+    transaction = Transaction()
+
+    @asynccontextmanager
+    async def session() -> AsyncIterator[None]:
+        async with transaction:
+            yield
+
+    with leaping_time() as leap:
+        async with circuit(timeout=600).call(session):
+            leap(601)
+    return transaction.committed
+
+
 @program
 async def an_awaited_probe_fails() -> object:
     guard = circuit()
@@ -240,6 +297,36 @@ async def a_gathered_fallback() -> object:
     await asyncio.gather(orders(), Order.all().count())
     guard.open()
     return [*await asyncio.gather(orders(), orders()), await asyncio.wait_for(orders(), 60)]
+
+
+def falling_back(value: object) -> Any:
+    (guard := circuit()).open()
+    return guard.with_fallback(lambda _: value)(lambda: value)
+
+
+@program
+async def fallbacks_that_asyncio_awaits() -> object:
+    get = falling_back(1)
+    gathered = await asyncio.gather(get(), get(), return_exceptions=True)
+    return [
+        *gathered,
+        await asyncio.wait_for(get(), timeout=60),
+        await asyncio.wait_for(timeout=60, fut=get()),
+    ]
+
+
+@program
+async def a_fallback_is_the_timeout_of_asyncio() -> object:
+    limit = falling_back(60)
+    work = asyncio.create_task(asyncio.sleep(0, 1))
+    first = await asyncio.wait_for(work, timeout=limit())
+    return [first, await asyncio.wait_for(asyncio.sleep(0, 2), limit())]
+
+
+@program
+async def a_fallback_is_unpacked_for_asyncio() -> object:
+    jobs = falling_back([])
+    return await asyncio.gather(*jobs())
 
 
 @program
@@ -286,6 +373,26 @@ def a_mail_server_hangs_up_in_a_block() -> None:
 
 
 @program
+def a_refused_recipient_in_a_block() -> None:
+    in_a_block(lambda: throw(smtplib.SMTPRecipientsRefused({"nobody": (550, b"unknown")})))
+
+
+@program
+def a_bad_upload_in_a_block() -> None:
+    in_a_block(lambda: gzip.decompress(b"no archive"))
+
+
+@program
+def a_full_disk_in_a_block() -> None:
+    in_a_block(lambda: throw(OSError(errno.ENOSPC, "No space left on device")))
+
+
+@program
+def tls_breaks_in_a_block() -> None:
+    in_a_block(lambda: throw(ssl.SSLEOFError(ssl.SSL_ERROR_EOF, "EOF occurred in violation of protocol")))
+
+
+@program
 def no_route_in_a_block() -> None:
     in_a_block(lambda: throw(OSError(errno.EHOSTUNREACH, "No route to host")))
 
@@ -293,6 +400,21 @@ def no_route_in_a_block() -> None:
 @program
 def mysql_is_lost_in_a_block() -> None:
     in_a_block(lambda: throw(pymysql.OperationalError(2013, "Lost connection to MySQL server during query")))
+
+
+@program
+def a_violated_check_of_mysql_in_a_block() -> None:
+    in_a_block(lambda: throw(pymysql.OperationalError(3819, "Check constraint 'positive' is violated.")))
+
+
+@program
+def psycopg_is_lost_in_a_block() -> None:
+    in_a_block(lambda: psycopg.connect(host="127.0.0.1", port=world.refusing, gssencmode="disable"))
+
+
+@program
+def a_locked_row_of_psycopg_in_a_block() -> None:
+    in_a_block(lambda: throw(psycopg.errors.LockNotAvailable("could not obtain lock on row")))
 
 
 @program
@@ -536,6 +658,17 @@ def the_reason_of_an_error_with_a_status() -> object:
     error = BankError("the ledger is locked")
     error.status = 500
     return reason_after(lambda: throw(error))
+
+
+@program
+def the_reason_of_a_status_for_a_network_error() -> object:
+    (error := HTTPException(502, detail="the bank is unreachable")).__cause__ = ConnectionRefusedError()
+    return reason_after(lambda: throw(error))
+
+
+@program
+def the_reason_of_a_status_with_a_copied_body() -> object:
+    return reason_after(lambda: throw(HTTPException(502, detail=requests.get(f"{world.url}/500").text)))
 
 
 @program

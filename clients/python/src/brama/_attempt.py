@@ -26,11 +26,14 @@ from ._reason import Failure
 from ._rules import Outcome, Rules
 from ._runtime import Runtime
 from ._shared import Shared
-from ._ticket import Patience, Running, Ticket
+from ._ticket import OVERDUE, Patience, Running, Ticket
 
 # The shares of a deadline for which a call waits.
 _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
-_LONGEST_SIBLING_WAIT = 30
+# The seconds after which the sibling of a probe is overdue, and gives up if it has no deadline.
+_OVERDUE_AFTER, _LONGEST_SIBLING_WAIT = 30, 120
+# So many failures of its inner calls end the lending of a place. One does if the fleet is stopped.
+_MAX_FAILURES_INSIDE = 3
 _OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
 _UNLIMITED = nullcontext()
 # The calls inside which the current code runs, if they lend a permit or a place.
@@ -51,7 +54,8 @@ def patience_of(gate: Gate, deadline: float, now: float) -> Patience:
         began=now,
         until=now + min(limit, deadline * _VIEW_SHARE),
         permit_until=now + min(limit, deadline * _PERMIT_SHARE),
-        probe_until=now + min(_LONGEST_SIBLING_WAIT, deadline * _PERMIT_SHARE),
+        probe_until=now + (deadline if deadline < inf else _LONGEST_SIBLING_WAIT),
+        overdue_at=now + min(_OVERDUE_AFTER, deadline * _PERMIT_SHARE),
         view_seconds=limit if deadline < inf else view_seconds(gate.shared),
     )
 
@@ -72,7 +76,7 @@ class Attempt(Running):
     """Admit it once. Then end it; only its first end counts."""
 
     ended = False
-    # Whether it is a probe or has a place of its own. A shared place is not passed on.
+    # Whether it is a probe, has passed beside one, or has a place of its own.
     lends = False
     # The mark of the recorder when it was admitted.
     success_mark = 0
@@ -100,7 +104,7 @@ class Attempt(Running):
                 self._start_timers()
             return True
         if self._join_outer_calls():
-            self.cohort = None
+            self.cohort = self.lender = None
             return True
         if not gate.watched:
             self._runtime.watch(gate)
@@ -120,10 +124,20 @@ class Attempt(Running):
         """Shares the place of a running call of its circuit. Returns whether that is a probe."""
         for call in _outer.get():
             if call.gate is self.gate and not call.ended:
-                self.cohort = SHARED_PLACE
-                if call.ticket.probe:
+                # A rejection inside an overdue sibling would cancel the probe, too.
+                if call.ticket.probe or (call.ticket is OVERDUE and self.gate.is_probing()):
+                    self.cohort = SHARED_PLACE
                     return True
+                if call._has_a_place_to_lend():
+                    self.cohort, self.lender = SHARED_PLACE, call
         return False
+
+    def _has_a_place_to_lend(self) -> bool:
+        """A call can last for hours, and must not turn the guard off for the calls inside it."""
+        standing = self.gate.standing
+        return self.failures_inside < (1 if standing.view.down else _MAX_FAILURES_INSIDE) and (
+            self.ticket is standing.ticket or standing.is_current(self.ticket)
+        )
 
     def resume(self, ticket: Ticket, began: float, success_mark: int) -> "Attempt":
         """Takes over a call that the fast path of a decorator has admitted."""
@@ -161,7 +175,7 @@ class Attempt(Running):
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
-        self.ticket, self.began, self.lends = answer, now, answer.probe
+        self.ticket, self.began, self.lends = answer, now, answer.probe or answer is OVERDUE
         self.success_mark = gate.recorder.success_mark
         if gate.standing.report.load:
             self._count_as_running()
@@ -216,6 +230,13 @@ class Attempt(Running):
         left = max(self.timeout - self.duration(), 0)
         error = CallTimeout(f"no result from the circuit {self.gate} within {self.timeout:g} s")
         return (cancel_after if awaits else interrupt_after)(left, error)
+
+    def stop_timers(self) -> None:
+        """From now on, time alone makes the call neither slow nor a failure."""
+        if self.timed:
+            with self.gate.shared.lock:
+                self.gate.timers.check(self, self.gate.shared.now())
+                self.slow_at = self.fail_at = inf
 
     def duration(self) -> float:
         return self.gate.shared.now() - self.began

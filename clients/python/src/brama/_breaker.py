@@ -48,7 +48,7 @@ class Breaker:
         if state != self.state:
             self._on_change(self.state, state, reason)
         self.state, self.reason, self.retry_at, self.probe = state, reason, retry_at, None
-        self.window, self.half_open = Window(), HalfOpen()
+        self.window, self.half_open = Window(), HalfOpen(self.half_open.siblings_wait and state != "closed")
         self.inherited &= state != "closed"
 
     def inherit(self, reason: str | None, retry_at: float) -> None:

@@ -73,6 +73,7 @@ class Client:
         drop_limit: float | None = None,
         on_call: Callable[[Circuit, Outcome, float], object] | None = None,
         on_connectivity: Callable[[bool], object] | None = None,
+        warn_unseen: bool | None = None,
     ) -> None:
         if standalone is None:
             standalone = variable("STANDALONE") in ("1", "true")
@@ -101,6 +102,7 @@ class Client:
             on_unreachable=on_unreachable,
             stream=variable("STREAM") not in ("0", "false") if stream is None else stream,
             on_connectivity=on_connectivity,
+            warn_unseen=variable("WARN_UNSEEN") not in ("0", "false") if warn_unseen is None else warn_unseen,
         )
         self._settings.check()
         _check_functions(reason=reason, classify=classify, on_call=on_call, on_connectivity=on_connectivity)

@@ -11,10 +11,11 @@ from typing import Any, Protocol
 from ._attempt import Attempt
 from ._errors import Rejected
 from ._gate import Gate
-from ._later import FINISHED, Deferred, Followed, follow, goes_to_await, resolved, run_async
+from ._later import FINISHED, Deferred, Followed, follow, resolved, run_async
 from ._loops import asyncio_loop, in_task
 from ._rules import Rules
 from ._runtime import Runtime
+from ._takers import goes_to_await
 
 Function = Callable[..., Any]
 _UNARY_RPC = re.compile(r"grpc\.aio\..*UnaryMultiCallable")

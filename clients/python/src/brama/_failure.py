@@ -3,6 +3,7 @@
 Their properties and `__str__` are code of others, so these functions can raise any `Exception`.
 """
 
+import errno
 import re
 import time
 from collections.abc import Iterator
@@ -47,11 +48,30 @@ _POOL_TIMEOUTS = {"sqlalchemy": "TimeoutError", "pymongo": "WaitQueueTimeoutErro
 _POOL_TIMEOUTS |= dict.fromkeys(_HTTPX, "PoolTimeout") | {"urllib3": "EmptyPoolError"}
 # How http.client and aiohttp refuse a header.
 _INVALID_HEADER = re.compile("Invalid header (name|value) |Newline or carriage return|Forbidden control char")
-_FILE_ERRORS = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
 # The attributes in which SDKs keep a part of a response.
 _OF_A_RESPONSE = re.compile("resp|body|content|header|hdrs|request_id|^_?(data|text|json|error)$")
 _TIMEOUT_NAME = re.compile("Timeout|TimeLimitExceeded|TooSlowError|DeadlineExceeded")
 _BROKEN_NAME = re.compile("Connection|NetworkError|RemoteProtocolError|IncompleteRead|PayloadError|gaierror")
+_BROKEN_OS_NAME = re.compile("Disconnected|ConnectError|SSLError|ProxyError|ChunkedEncodingError|herror")
+# asyncio, paramiko, amqp and http.client raise these without an `errno`.
+_BROKEN_OS_TEXT = re.compile(
+    "Multiple exceptions: |Socket (is )?closed|Server unexpectedly closed|Tunnel connection failed"
+)
+_NETWORK_ERRNOS = (
+    *(errno.ENETDOWN, errno.ENETUNREACH, errno.ENETRESET, errno.EHOSTDOWN, errno.EHOSTUNREACH),
+    *(errno.ECONNABORTED, errno.ECONNREFUSED, errno.ECONNRESET, errno.ENOTCONN, errno.EPIPE),
+    *(errno.EADDRNOTAVAIL, errno.ETIMEDOUT),
+)
+_SMTP_CLOSES = 421
+# Connections, resources, shutdowns and system errors.
+_FAILED_SQL_CLASSES = ("08", "53", "57", "58")
+_MYSQL_DRIVERS = ("pymysql", "mysqldb", "mysql", "asyncmy", "mariadb")
+_FAILED_MYSQL_CODES = {
+    *(1021, 1037, 1040, 1041, 1114, 1135, 1203, 1226),  # The server lacks a resource.
+    *(1045, 1047, 1053, 1129, 1290, 1836, 1969, 3024),  # It serves nobody, or not in time.
+    *(*range(1154, 1162), 1152, 1184, 1927, 4031),  # It has ended the connection.
+    *range(2000, 2100),  # The driver has no answer.
+}
 _FAILED_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "INTERNAL", "UNKNOWN", "DATA_LOSS")
 _WRAPPING_PACKAGES = ("requests", "urllib", "urllib3", "aiohttp", "botocore")
 _RETRIED_STATUS = re.compile(r"too many (\d{3}) error responses")
@@ -67,6 +87,8 @@ class _Traits(NamedTuple):
     kind: type
     # The names of the type and its bases.
     names: frozenset[str]
+    # The names of its public attributes.
+    attributes: frozenset[str]
     is_timeout: bool
     # The class of an exception that wraps no other. Empty if the type leaves that open.
     plain_class: str
@@ -78,7 +100,7 @@ _traits: dict[int, _Traits] = {}
 def plain_failure(error: BaseException) -> Failure | None:
     """The failure for an exception that has only a type and a text. A shortcut for most of them."""
     kind = type(error)
-    error_class = (_traits.get(id(kind)) or _traits_of(kind)).plain_class
+    error_class = (_traits.get(id(kind)) or traits_of(kind)).plain_class
     if not error_class or error.__cause__ is not None or not _TELLING.isdisjoint(error.__dict__):
         return None
     for argument in error.args[:2]:
@@ -109,7 +131,7 @@ def is_the_callers(error: BaseException, works: bool) -> bool:
         or (type(cause).__name__ in _MISTAKES.get(_package(type(cause)), ()) and not _is_answer(error))
         or (_is_pool_timeout(cause) and (works or _had_no_time(cause)))
         or (type(cause) is ValueError and _INVALID_HEADER.match(str(cause)))
-        or (_grpc_code(cause) == "CANCELLED" and _details(cause).startswith(("Locally", "Channel closed")))
+        or (grpc_code(cause) == "CANCELLED" and _details(cause).startswith(("Locally", "Channel closed")))
         for cause in _causes(error)
     )
 
@@ -139,20 +161,45 @@ def _had_no_time(error: BaseException) -> bool:
 def is_the_dependencys(error: BaseException) -> bool:
     """Whether the error is or wraps a timeout, a failed status, or an error of a connection."""
     *_, root = causes = list(_causes(error))
-    # SQLite is in the process, and Tortoise derives `DoesNotExist` from this type.
-    if _is_a(root, "OperationalError") and _package(type(root)) not in ("sqlite3", "tortoise"):
-        return True
-    return any(
-        (traits := _traits_of(type(cause))).is_timeout
-        or any(map(_BROKEN_NAME.search, traits.names))
+    return _is_lost_database(root) or any(
+        is_of_the_network(cause)
         or _is_pool_timeout(cause)
         or getattr(cause, "connection_invalidated", False)
-        # The classes of SQL for connections, resources, shutdowns and system errors.
-        or str(getattr(cause, "sqlstate", ""))[:2] in ("08", "53", "57", "58")
-        or _grpc_code(cause) in _FAILED_CODES
-        or is_failure_status(status := _any_status(cause))
-        or (isinstance(cause, OSError) and not (status or cause.filename or isinstance(cause, _FILE_ERRORS)))
+        or str(getattr(cause, "sqlstate", ""))[:2] in _FAILED_SQL_CLASSES
+        or grpc_code(cause) in _FAILED_CODES
+        or is_failure_status(_any_status(cause))
         for cause in causes
+    )
+
+
+def _is_lost_database(error: BaseException) -> bool:
+    """Drivers also raise `OperationalError` for a lock or a violated check, so its code decides."""
+    package = _package(type(error)).lower()
+    # SQLite is in the process, and Tortoise derives `DoesNotExist` from this type.
+    if not _is_a(error, "OperationalError") or package in ("sqlite3", "tortoise"):
+        return False
+    code = getattr(error, "errno", None) or next(iter(error.args), None)
+    if package in _MYSQL_DRIVERS and isinstance(code, int):
+        return code in _FAILED_MYSQL_CODES
+    state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+    return not state or str(state)[:2] in _FAILED_SQL_CLASSES
+
+
+def is_timeout(error: BaseException) -> bool:
+    # In urllib3, a refused connection inherits from a timeout.
+    return traits_of(type(error)).is_timeout and not _is_a(error, "NewConnectionError")
+
+
+def is_of_the_network(error: BaseException) -> bool:
+    """Whether it is a timeout, or says that a connection has failed. `OSError` alone does not."""
+    traits = traits_of(type(error))
+    if traits.is_timeout or any(map(_BROKEN_NAME.search, traits.names)):
+        return True
+    return isinstance(error, OSError) and (
+        (error.errno in _NETWORK_ERRNOS and not error.filename)
+        or any(map(_BROKEN_OS_NAME.search, traits.names))
+        or getattr(error, "smtp_code", None) == _SMTP_CLOSES
+        or (type(error) is OSError and bool(_BROKEN_OS_TEXT.match(str(error))))
     )
 
 
@@ -170,19 +217,25 @@ def members(error: BaseException) -> list[BaseException]:
 
 
 def text_of(error: BaseException) -> str:
-    """SDKs copy the body of a response into their messages, and wrappers copy those messages."""
+    """SDKs copy the body of a response into their messages, and wrappers copy those messages.
+
+    So an error with a status keeps its message only if the network has failed before an answer.
+    """
     name = type(error).__name__
     for cause in _causes(error):
-        if (status := _any_status(cause)) and (_has_response(cause) or not str(error)):
+        if (status := _any_status(cause)) and (_can_have_a_body(cause) or not str(error)):
             return f"{name}: HTTP status {status}"
         if getattr(cause, "body", None):  # Such as an error event in a stream.
             return name
-    code = _grpc_code(error)
+    code = grpc_code(error)
     text = f"{code}: {_details(error)}" if code else str(error).lstrip()[:READ_CHARACTERS]
     return f"{name}: {text}".removesuffix(": ")
 
 
-def _has_response(error: BaseException) -> bool:
+def _can_have_a_body(error: BaseException) -> bool:
+    _, *wrapped = _causes(error)
+    if not any(map(is_of_the_network, wrapped)):
+        return True
     parts = (getattr(error, name, None) for name in dir(error) if _OF_A_RESPONSE.search(name))
     return _package(type(error)) == "urllib3" or any(part is not None for part in parts)
 
@@ -190,12 +243,12 @@ def _has_response(error: BaseException) -> bool:
 def class_of(error: BaseException) -> tuple[str, float | None]:
     """The class of a failure, and the seconds for which the dependency asks to wait."""
     for cause in _causes(error):
-        if code := _grpc_code(cause):
+        if code := grpc_code(cause):
             return TIMEOUT if code == "DEADLINE_EXCEEDED" else code, None
         # In urllib3, a refused connection inherits from a timeout.
         if _is_a(cause, "NewConnectionError"):
             break
-        if _traits_of(type(cause)).is_timeout:
+        if traits_of(type(cause)).is_timeout:
             return TIMEOUT, None
         found, headers = _http_response(cause)
         if status := _valid(found):
@@ -234,10 +287,16 @@ def _http_response(error: BaseException) -> tuple[object, Any]:
     if isinstance(response, dict):  # botocore
         metadata = response.get("ResponseMetadata", {})
         return metadata.get("HTTPStatusCode"), metadata.get("HTTPHeaders", {})
-    if _package(type(error)) == "urllib3" and (retried := _RETRIED_STATUS.fullmatch(str(error))):
-        return int(retried[1]), {}
+    if retried := retried_status(error):
+        return retried, {}
     status = getattr(response, "status_code", None) or getattr(response, "status", None)
     return status, getattr(response, "headers", None) or {}
+
+
+def retried_status(error: BaseException) -> int:
+    """The status after which urllib3 has given up its retries, or 0."""
+    retried = _package(type(error)) == "urllib3" and _RETRIED_STATUS.fullmatch(str(error))
+    return int(retried[1]) if retried else 0
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
@@ -250,7 +309,7 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
         error = causes[0]
 
 
-def _grpc_code(error: Any) -> str | None:
+def grpc_code(error: Any) -> str | None:
     return str(error.code().name) if _is_a(error, "RpcError") and hasattr(error, "details") else None
 
 
@@ -259,10 +318,10 @@ def _details(error: Any) -> str:
 
 
 def _is_a(error: object, name: str) -> bool:
-    return name in _traits_of(type(error)).names
+    return name in traits_of(type(error)).names
 
 
-def _traits_of(kind: type) -> _Traits:
+def traits_of(kind: type) -> _Traits:
     if traits := _traits.get(id(kind)):
         return traits
     names, package = frozenset(base.__name__ for base in kind.__mro__), _package(kind)
@@ -278,7 +337,8 @@ def _traits_of(kind: type) -> _Traits:
     # Some libraries make types while they run.
     if len(_traits) >= _MAX_TYPES:
         _traits.clear()
-    traits = _traits[id(kind)] = _Traits(kind, names, is_timeout, plain_class if is_plain else "")
+    attributes = frozenset(name for base in kind.__mro__ for name in vars(base) if name[:1] != "_")
+    traits = _traits[id(kind)] = _Traits(kind, names, attributes, is_timeout, plain_class if is_plain else "")
     return traits
 
 

@@ -1,12 +1,14 @@
 """Decides about the calls of one circuit in one process: "Decide" in docs/internals/protocol.md.
 
-`decide`, `end`, `fail_quietly` and `succeed` take the lock of the client. All else needs it held.
+`decide`, `is_probing`, `end`, `fail_quietly` and `succeed` take the lock of the client. All else
+needs it held.
 """
 
 import os
 from collections.abc import Callable
 from math import inf
 
+from ._backlog import Backlog
 from ._breaker import Breaker
 from ._errors import Rejected, explain
 from ._failure import TIMEOUT
@@ -22,7 +24,7 @@ from ._registration import Registration
 from ._rejection_log import Rejections
 from ._shared import Shared
 from ._standing import Standing
-from ._ticket import UNCOUNTED, Patience, Running, Ticket
+from ._ticket import OVERDUE, UNCOUNTED, Patience, Running, Ticket
 from ._timers import Timers
 from ._view import Reporting, View
 
@@ -48,6 +50,7 @@ class Gate:
         self.fast: Ticket | None = None
         self.waiters: set[Callable[[], None]] = set()
         self._rejections = Rejections(str(self))
+        self._backlog = Backlog()
 
     def __str__(self) -> str:
         return " / ".join(self.name.values())
@@ -88,6 +91,10 @@ class Gate:
                     raise self._shed(now)
                 raise self._reject(view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
             return standing.ticket
+
+    def is_probing(self) -> bool:
+        with self.shared.lock:
+            return (self.standing.breaker or self.standing).half_open.is_probing()
 
     def awaits_view(self, patience: Patience, now: float) -> float:
         """The time until which a call waits for a view."""
@@ -148,13 +155,16 @@ class Gate:
         if half_open.admits_all():
             return UNCOUNTED
         if now < until and half_open.delays(patience):
-            return until
+            if now < patience.overdue_at:
+                return min(until, patience.overdue_at)
+            return OVERDUE if half_open.passes_overdue(patience) else until
         half_open.on_rejection(patience, now)
         raise self._reject(self.standing.state(now), reason, max(wait, _RETRY_SOON), now)
 
     def _shed(self, now: float) -> Rejected:
         view = self.standing.view
-        return self._reject(view.state, view.shed_failure, view.shed_wait or _RETRY_SOON, now, "shedding")
+        wait = self._backlog.add(view, self.shared.random(), now)
+        return self._reject(view.state, view.shed_failure, wait or _RETRY_SOON, now, "shedding")
 
     def _reject(self, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
         """`cause` is that of a rejection by the view, unless it is the state."""
@@ -215,7 +225,7 @@ class Gate:
         """
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
-        if failure and not (call.timed or call.counted):
+        if failure and not (call.timed or call.counted or call.lender):
             # Only the general path knows the waits of a call, and the stalls of its event loop.
             excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
             if not excusable and self.fail_quietly(call.ticket, call.began, failure, draw):

@@ -11,6 +11,8 @@ from ._ticket import Patience, Running, Ticket
 
 # A call that begins before a probe is this old is its sibling.
 _SIBLING_SECONDS = 0.1
+# The siblings of one probe that pass without a permit.
+_MAX_OVERDUE = 8
 
 
 @dataclass(slots=True)
@@ -19,15 +21,16 @@ class _Probe:
     thread: int
     lost_a_sibling: bool
     ended: bool = False
+    passed_siblings: int = 0
 
 
 class HalfOpen:
-    def __init__(self) -> None:
+    def __init__(self, siblings_wait: bool = False) -> None:
         # A probe stays here until it has ended, or with a permit until its report is answered.
         self.probes: dict[Ticket, _Probe] = {}
         self.rejected_at = self.answered_at = -inf
         # The rejection of a sibling has cancelled a probe, as in a `TaskGroup`.
-        self.siblings_wait = False
+        self.siblings_wait = siblings_wait
         # A probe has made a call where its context does not reach, as in a pool of threads.
         self._hides_calls = False
 
@@ -39,7 +42,19 @@ class HalfOpen:
         return ticket
 
     def admits_all(self) -> bool:
-        return self._hides_calls and not all(probe.ended for probe in self.probes.values())
+        return self._hides_calls and self.is_probing()
+
+    def is_probing(self) -> bool:
+        return not all(probe.ended for probe in self.probes.values())
+
+    def passes_overdue(self, patience: Patience) -> bool:
+        """Whether an overdue sibling passes. If so, it is counted."""
+        for probe in self.probes.values():
+            is_sibling = patience.began < probe.siblings_until
+            if is_sibling and not probe.ended and probe.passed_siblings < _MAX_OVERDUE:
+                probe.passed_siblings += 1
+                return True
+        return False
 
     def delays(self, patience: Patience) -> bool:
         """Whether a call waits for a probe. It must not block the thread that the probe needs."""

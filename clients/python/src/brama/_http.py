@@ -5,7 +5,9 @@ from contextlib import contextmanager
 from typing import Any
 
 from ._attempt import Attempt
-from ._failure import parse_retry_after
+from ._facts import retry_ms_of
+from ._failure import is_failure_status, parse_retry_after
+from ._reason import Facts
 
 
 def judge_headers(attempt: Attempt, request: Any, response: Any, is_failure: Callable[[int], bool]) -> None:
@@ -16,8 +18,21 @@ def judge_headers(attempt: Attempt, request: Any, response: Any, is_failure: Cal
     if challenged and "Authorization" not in request.headers:
         attempt.end("ignored")  # As a success, it would separate the failures of the real requests.
     elif is_failure(status):
-        retry_after = parse_retry_after(headers)
-        attempt.end("failures", attempt.rules.failure(f"HTTP status {status}", str(status), retry_after))
+        _fail(attempt, status, headers, parse_retry_after(headers))
+    elif status == 403 and is_failure is is_failure_status and _is_throttled(attempt, headers):
+        _fail(attempt, status, headers, None)
+
+
+def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
+    """Only an adaptive circuit can tell such a 403 from an outage."""
+    return attempt.gate.standing.report.load and "Retry-After" in headers and retry_ms_of(headers) is not None
+
+
+def _fail(attempt: Attempt, status: int, headers: Mapping[str, str], retry_after: float | None) -> None:
+    failure = attempt.rules.failure(f"HTTP status {status}", str(status), retry_after)
+    if 100 <= status < 600 and (ms := retry_ms_of(headers)) is not None:
+        failure.facts = Facts(status, retry_after_ms=ms)
+    attempt.end("failures", failure)
 
 
 class Upload:

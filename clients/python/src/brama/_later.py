@@ -8,23 +8,19 @@ import inspect
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from contextlib import _GeneratorContextManagerBase
-from functools import cached_property, lru_cache, partial
-from itertools import accumulate
-from math import inf
-from types import AsyncGeneratorType, CodeType, CoroutineType, GeneratorType
+from functools import cached_property, partial
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 from weakref import proxy
 
 from ._attempt import Attempt
 from ._failure import is_failure_status
 from ._outcomes import Kind
+from ._takers import goes_to_await
+from ._unseen import AWAIT_IT
 
 # The results of most calls, for a quick check.
 FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})
-_UNSEEN_END = "the circuit %s cannot see the end of a returned {}: await it inside a guarded `async def`"
-_AWAITS = {"GET_AWAITABLE": "await", "BEFORE_ASYNC_WITH": "await", "RETURN_VALUE": "return"}
-_OF_ASYNCIO = ("gather", "wait_for", "shield", "ensure_future")
-_PREFIXES = ("EXTENDED_ARG", "KW_NAMES", "NOP", "PRECALL")
 
 
 class Owner:
@@ -53,42 +49,17 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
         return Followed(attempt, result)
     elif str(kind.__module__).startswith("grpc.") and hasattr(kind, "add_done_callback"):
         return _follow_rpc(attempt, result)
-    elif all(hasattr(kind, name) for name in ("add_done_callback", "exception", "cancelled")):
+    elif hasattr(kind, "add_done_callback") and hasattr(kind, "exception") and hasattr(kind, "cancelled"):
         result.add_done_callback(partial(_end_with, attempt))
     elif (hasattr(kind, "__await__") or hasattr(kind, "__aenter__")) and (awaited or goes_to_await()):
         return Followed(attempt, result)
     else:
         attempt.succeed()
+        if id(kind) not in (unseen := attempt.gate.shared.unseen).examined:
+            unseen.examine(kind, attempt.gate)
         if hasattr(kind, "__await__"):
-            attempt.gate.shared.warn(_UNSEEN_END.format(kind.__name__), attempt.gate, gap=inf)
+            unseen.warn(kind, attempt.gate, AWAIT_IT)
     return result
-
-
-def goes_to_await() -> bool:
-    """Whether the result goes straight to `await`, `async with` or asyncio, unseen by callers."""
-    frame = sys._getframe(1)
-    while frame.f_back and frame.f_globals.get("__package__") == __package__:
-        frame = frame.f_back
-    while (names := _takers(frame.f_code, frame.f_lasti))[0] == "return" and frame.f_back:
-        frame = frame.f_back
-    imported = getattr(frame.f_globals.get(names[0]), "__module__", "") == "asyncio.tasks"
-    name = names[1] if names[0] == "asyncio" else imported and names[0]
-    return names[0] == "await" or name in _OF_ASYNCIO
-
-
-@lru_cache(maxsize=1024)
-def _takers(code: CodeType, offset: int) -> list[str]:
-    """What takes the result of the call at `offset`: `await`, `return`, or a function's names."""
-    steps = list(dis.get_instructions(code))
-    # The height of the stack after each step.
-    heights = accumulate(dis.stack_effect(step.opcode, step.arg, jump=False) for step in steps)
-    path = [pair for pair in zip(steps, heights, strict=True) if pair[0].opname not in _PREFIXES]
-    at = sum(step.offset <= offset for step, _ in path) - 1
-    taker, height = next((pair for pair in path[at + 1 :] if pair[1] <= path[at][1]), path[at])
-    if taker.opname.startswith("CALL") and height < path[at][1]:
-        start = max((index + 1 for index in range(at) if path[index][1] < height), default=0)
-        return [str(step.argval) for step, _ in path[start : at + 1] if step.opname != "PUSH_NULL"]
-    return [_AWAITS.get(step.opname, "") for step, _ in path[at + 1 : at + 2]] or [""]
 
 
 def _has_started(generator: Any) -> bool:
@@ -159,6 +130,8 @@ async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends:
         attempt.leave()
     if ends:
         attempt.succeed()
+        if id(type(result)) not in attempt.gate.shared.unseen.examined:
+            attempt.gate.shared.unseen.examine(type(result), attempt.gate)
     return result
 
 
@@ -203,6 +176,8 @@ async def _iterated_async(
         while True:
             with attempt.limit(awaits=True):
                 value = await (generator.asend(sent) if thrown is None else generator.athrow(thrown))
+            if is_block:
+                attempt.timeout = None  # The next step is the exit, which must not be cancelled.
             try:
                 sent, thrown = (yield value), None
             except GeneratorExit:
@@ -276,6 +251,11 @@ class Followed(_Awaitable):
         self._attempt.join_task()
         entered = await run_async(self._attempt, self._target.__aenter__, ends=False)
         self._attempt.enter()
+        # A cancelled exit can have committed a transaction, or can lose a connection.
+        self._attempt.timeout = None
+        # The block of a request reads its response. In any other, the time is the caller's own.
+        if not isinstance(self._target, Coroutine):
+            self._attempt.stop_timers()
         # After a failed status of aiohttp, each error of the block counts.
         self._has_failed = type(entered).__name__ == "ClientResponse" and is_failure_status(entered.status)
         return entered

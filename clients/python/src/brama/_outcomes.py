@@ -7,14 +7,14 @@ from math import inf
 from typing import Literal
 
 from ._json import Json
-from ._reason import Failure
+from ._reason import Facts, Failure
 from ._view import Reporting
 
 Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
 KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
 MAX_ITEMS = 128
 _MAX_COUNT = 1_000_000_000
-_MAX_CLASSES = 16
+_MAX_CLASSES = _MAX_FACTS = 16
 _MAX_RUNS = 256
 SUCCEEDED, FAILED = 0, 1
 _RUN_CODES = {"successes": SUCCEEDED, "failures": FAILED, "slow": 2}
@@ -93,10 +93,43 @@ class Tally:
         return fields
 
 
+class FactList:
+    """The failures of an item that have facts, grouped by those. The newest group comes last."""
+
+    def __init__(self, room: int = _MAX_FACTS) -> None:
+        self._room = room
+        self._groups: dict[object, tuple[str, Facts, int]] = {}
+
+    def __len__(self) -> int:
+        return len(self._groups)
+
+    def has_room_for(self, failure: Failure) -> bool:
+        if len(self._groups) < self._room or not failure.facts:
+            return True
+        return self._key(failure.error_class, failure.facts) in self._groups
+
+    def add(self, failure: Failure, count: int) -> None:
+        if (facts := failure.facts) and count and self.has_room_for(failure):
+            earlier = self._groups.pop(key := self._key(failure.error_class, facts), None)
+            self._groups[key] = failure.error_class, facts, count + (earlier[2] if earlier else 0)
+
+    def to_json(self) -> list[Json]:
+        return [
+            {"class": error_class, "failures": min(count, _MAX_COUNT)}
+            | {name: value for name, value in facts._asdict().items() if value != facts._field_defaults[name]}
+            for error_class, facts, count in self._groups.values()
+        ]
+
+    @staticmethod
+    def _key(error_class: str, facts: Facts) -> object:
+        return error_class, facts[:-1], facts.retry_after_ms is None
+
+
 class Item:
     def __init__(self, generation: int | None = 0, began: float = inf, permit: str = "") -> None:
         self.generation, self.began, self.permit = generation, began, permit
         self.summary, self.results, self.picked = Tally(), Tally(), Tally()
+        self.facts = FactList()
         self.has_slow = False
         self.complete = bool(permit)
         self.failure: Failure | None = None
@@ -122,6 +155,8 @@ class Item:
             item["generation"] = self.generation
         if self.permit:
             item["permit_id"] = self.permit
+        if self.facts:
+            item["facts"] = self.facts.to_json()
         if self.failure:
             item |= {"reason": self.failure.reason, "retry_after_ms": self.failure.retry_after_ms}
         return item
@@ -138,16 +173,21 @@ class Outcomes:
     def is_empty(self) -> bool:
         return not (self.items or self.old.summary.counts or self.old.has_slow or self.period.began < inf)
 
-    def item_for(self, generation: int | None, permit: str, rule: str | None, now: float) -> Item:
+    def item_for(
+        self, generation: int | None, permit: str, failure: Failure | None, rule: str, now: float
+    ) -> Item:
         """The item that takes the next outcome. At the limit, it counts in the totals only."""
+        is_crowded = len(self.items) >= MAX_ITEMS // 2
         if self.items and not permit:
             last = self.items[-1]
-            same_rule = rule is None or last.rule in (None, rule) or len(self.items) >= MAX_ITEMS // 2
-            if last.generation == generation and same_rule and not last.complete:
+            fits = not failure or (last.rule in (None, rule) and last.facts.has_room_for(failure))
+            if last.generation == generation and (fits or is_crowded) and not last.complete:
                 return last
         if len(self.items) >= MAX_ITEMS:
             return self.old
         self.items.append(Item(generation, now, permit))
+        if is_crowded:  # All items of a circuit must fit into one request.
+            self.items[-1].facts = FactList(room=2)
         return self.items[-1]
 
     def expire(self, before: float) -> None:

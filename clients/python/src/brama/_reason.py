@@ -3,12 +3,13 @@
 import re
 from functools import cache
 from string import ascii_letters, digits
+from typing import NamedTuple
 
 CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_LINE, _MAX_REASON, _MAX_CLASS = 2048, 1024, 64
 # A reason depends on only so much of a text, after its leading blanks.
 READ_CHARACTERS = _MAX_LINE + 1
-_MAX_RETRY_SECONDS = 30 * 86_400
+MAX_RETRY_SECONDS = 30 * 86_400
 _AUTHORITY = re.compile(r"[^/?#]*")
 _HOST = re.compile(r"(\[[^\]]*\]|[^:]*)(:[0-9]*)?")
 _ESCAPE = re.compile(r"%(2[35F]|3[ABDF]|40)|\\/", re.IGNORECASE)
@@ -31,6 +32,16 @@ _LABELS = (
 )
 
 
+class Facts(NamedTuple):
+    """What the dependency has said with a failure. The fields are those of a report."""
+
+    status: int = 0
+    codes: tuple[str, ...] = ()
+    timeout: bool = False
+    network: bool = False
+    retry_after_ms: int | None = None
+
+
 class Failure:
     """A failed call, as the fleet sees it.
 
@@ -38,7 +49,7 @@ class Failure:
     It is a short copy: an exception can change, and its traceback keeps frames alive.
     """
 
-    __slots__ = ("error_class", "retry_after_ms", "text", "types")
+    __slots__ = ("error_class", "facts", "retry_after_ms", "text", "types")
 
     def __init__(
         self, text: str, error_class: str, retry_after_ms: int | None, types: tuple[str, ...] = ()
@@ -46,6 +57,7 @@ class Failure:
         self.text, self.error_class, self.retry_after_ms = text, error_class, retry_after_ms
         # The names of types that replace the class, if the circuit has a rule for them.
         self.types = types
+        self.facts: Facts | None = None
 
     @property
     def reason(self) -> str:
@@ -53,7 +65,7 @@ class Failure:
 
 
 def describe(text: str, error_class: str = "", retry_after: float | None = None) -> Failure:
-    ms = round(min(retry_after, _MAX_RETRY_SECONDS) * 1000) if retry_after and retry_after > 0 else None
+    ms = round(min(retry_after, MAX_RETRY_SECONDS) * 1000) if retry_after and retry_after > 0 else None
     return Failure(text.lstrip(" \t\r\n")[:READ_CHARACTERS], class_name(error_class), ms)
 
 

@@ -94,6 +94,7 @@ class Recorder:
         for tally in tallies:
             tally.extend(calls, streak.failure.error_class, report.order)
         item.failure = streak.failure
+        item.facts.add(streak.failure, calls.count(FAILED))
         if SUCCEEDED in calls:
             self._standing.own.close()
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
@@ -147,6 +148,8 @@ class Recorder:
         elif kind == "successes":
             self.success_mark += 1
         call.counted = kind
+        if kind == "failures" and call.lender:
+            call.lender.failures_inside += 1
         if kind == "ignored":
             if standing.breaker and standing.breaker.probe is call.ticket:
                 standing.breaker.probe = None
@@ -277,8 +280,11 @@ class Recorder:
         if shared.alone or (late and not ticket.permit and not (failure and failure.retry_after_ms)):
             item = outcomes.old
         else:
-            item = outcomes.item_for(generation, ticket.permit, self._rule(failure) if failure else None, now)
+            rule = self._rule(failure) if failure else ""
+            item = outcomes.item_for(generation, ticket.permit, failure, rule, now)
         item.add(kind, count, failure, was_slow)
+        if failure:
+            item.facts.add(failure, count)
         if shared.alone and not shared.standalone:
             shared.dropped += count
         elif ticket.permit:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._errors import log
+from ._facts import can_have_facts, facts_of
 from ._failure import (
     TIMEOUT,
     class_of,
@@ -50,7 +51,8 @@ class Rules:
         """
         if not (self.reason or self.classify or in_block) and self.reasons == "text":
             try:
-                failure = plain_failure(error)
+                if (failure := plain_failure(error)) and can_have_facts(error):
+                    failure.facts = facts_of(error, failure.error_class, with_codes=True)
             except Exception:
                 failure = None
             if failure:
@@ -102,7 +104,9 @@ class Rules:
             elif self.reasons == "text":
                 text = text_of(error)
         failure = describe(text, named or error_class, retry_after)
-        failure.types = () if named else (class_name(name),)
+        if not named:
+            failure.types = (class_name(name),)
+            failure.facts = facts_of(error, failure.error_class, with_codes=self.reasons == "text")
         return failure
 
 

@@ -64,6 +64,7 @@ class Settings:
     on_unreachable: OnUnreachable
     stream: bool
     on_connectivity: Callable[[bool], object] | None
+    warn_unseen: bool = True
 
     def check(self) -> None:
         limits = {"timeout": 60, "acquire_timeout": 60, "report_interval": 60, "unreachable_after": 3600}

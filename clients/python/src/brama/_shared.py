@@ -16,6 +16,7 @@ from ._nodes import Nodes, jitter
 from ._rejection_log import RejectionLog
 from ._settings import Settings
 from ._stalls import Ticker
+from ._unseen import Unseen
 
 _WARNING_GAP = 10
 
@@ -44,6 +45,7 @@ class Shared:
         self.nodes = Nodes(settings.endpoints, on_down)
         self.agenda = Agenda(self.lock, real_time() + jitter.random() * settings.report_interval)
         self.rejection_log = RejectionLog(self.agenda.reporter.notify_all)
+        self.unseen = Unseen(settings.warn_unseen)
         self.listeners: set[Listener] = set()
         # The previous session and the current one.
         self.sessions = deque([os.urandom(16).hex()], maxlen=2)
@@ -77,8 +79,8 @@ class Shared:
                 self.rejection_log.check(now)
             self.rejection_log.write()
 
-    def warn(self, message: str, *arguments: object, gap: float = _WARNING_GAP) -> None:
-        """Logs a message at most once in `gap` seconds. Handlers can block, so hold no lock."""
+    def warn(self, message: str, *arguments: object) -> None:
+        """Logs a message at most once in ten seconds. Handlers can block, so hold no lock."""
         if real_time() >= self._quiet_until.get(message, -inf):
-            self._quiet_until[message] = real_time() + gap
+            self._quiet_until[message] = real_time() + _WARNING_GAP
             log.warning(message, *arguments)

@@ -10,7 +10,7 @@ class Streak:
     """Ordinary calls after a failure, as long as they change no decision and hasten no report.
 
     Each is one byte here, until the recorder adds them to the item of that failure. All failures
-    have its class.
+    have its class and its facts.
     """
 
     __slots__ = (
@@ -59,6 +59,7 @@ class Streak:
         if (
             failure.error_class != self.failure.error_class
             or failure.retry_after_ms
+            or failure.facts != self.failure.facts
             or (run.failures if run else 0) + 1 >= self._limit
             or draw < self._shares[FAILED]
             or len(self.calls) >= self._room

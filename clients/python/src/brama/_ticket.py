@@ -20,6 +20,8 @@ class Patience(NamedTuple):
     until: float
     permit_until: float
     probe_until: float
+    # From then on, it can pass beside that probe.
+    overdue_at: float
     # It waits for a view only in so many seconds after the circuit has asked for it.
     view_seconds: float
     # The id of the thread that its wait blocks.
@@ -39,6 +41,8 @@ class Ticket:
 
 # For calls that count in the totals only.
 UNCOUNTED = Ticket(0, "")
+# For the siblings that pass beside a probe. They count in the totals only, too.
+OVERDUE = Ticket(0, "")
 
 
 class Running:
@@ -56,6 +60,9 @@ class Running:
     counted: Kind | None = None
     # Set if it counts as running, or shares the place of an outer call.
     cohort: Cohort | None = None
+    # The outer call whose place it shares, and the failures of the calls that share its own.
+    lender: "Running | None" = None
+    failures_inside = 0
     # The event loop of the call, and the id of its task.
     loop: Ticks | None = None
     task = 0

@@ -63,6 +63,9 @@ class View:
         rejection = view.get("rejection", {})
         self.shed_failure: str | None = rejection.get("reason", self.shed_reason)
         self.shed_wait = seconds(rejection, "retry_after_ms")
+        self.shed_spacing = seconds(rejection, "spacing_ms")
+        self.max_backlog = seconds(rejection, "max_backlog_ms")
+        self.down = bool(rejection.get("down"))
         self.limit: Json | None = view.get("limit")
         self.slow = seconds(view, "slow_ms")
         self.hold_after = int(view.get("hold_after", 0)) or inf

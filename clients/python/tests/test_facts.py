@@ -1,0 +1,219 @@
+"""The facts of failures, in the items of a report. tests/sdks has more SDKs, and a real node."""
+
+import asyncio
+import sys
+import urllib.request
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import timedelta
+from enum import Enum
+from http import HTTPStatus
+from types import SimpleNamespace
+from typing import Any
+
+import aiohttp
+import botocore.exceptions
+import grpc
+import httpx
+import pymongo.errors
+import pytest
+import requests
+import urllib3
+from starlette.exceptions import HTTPException
+from test_fast_paths import gate_with, unconnected
+
+import brama.httpx
+from brama import Circuit, Client
+from brama._json import Json, encode
+from support import throw
+
+Code = Enum("Code", {"NOT_FOUND": "not_found", "DEADLINE_EXCEEDED": "deadline_exceeded"})
+
+
+class ApiError(Exception):
+    def __init__(self, **fields: object) -> None:
+        vars(self).update(fields)
+
+
+def caused(error: Exception, cause: Exception) -> Exception:
+    error.__cause__ = cause
+    return error
+
+
+def declined() -> Exception:
+    return ApiError(http_status=402, code="expired_card", json_body={"error": {"type": "card_error"}})
+
+
+def unreported(load: bool = True, **settings: Any) -> Circuit:
+    """A circuit whose items wait. Its time stands still."""
+    circuit = Client(standalone=True, **settings).circuit("a")
+    shared = circuit._runtime().shared = unconnected()
+    shared.now = lambda: 1.0
+    circuit._cached = gate_with(shared, {"failures": True, "load": load}, hold_after=0)
+    return circuit
+
+
+def items_of(circuit: Circuit) -> list[Json]:
+    with (gate := circuit._gate()).shared.lock:
+        return [item for _, item in gate.recorder.take(True, gate.shared.now())]
+
+
+def facts_after(work: Callable[[], object], **settings: Any) -> str:
+    circuit = unreported(**settings)
+    with suppress(Exception):
+        circuit.call(work)
+    [item] = items_of(circuit)
+    assert item["summary"]["failures"] == 1
+    [facts] = item.get("facts", [{}])
+    flags = [flag for flag in ("timeout", "network") if facts.get(flag)]
+    words = [facts.get("status"), *facts.get("codes", ()), *flags, facts.get("retry_after_ms")]
+    return " ".join(str(word) for word in words if word is not None)
+
+
+DECLINED = "402 expired_card card_error ApiError"
+AWS = {"Error": {"Code": "Throttling"}, "ResponseMetadata": {"HTTPStatusCode": 400}}
+RPC = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, None, None)
+SHAPES = [
+    (declined(), DECLINED),
+    (botocore.exceptions.ClientError(AWS, "GetItem"), "400 Throttling ClientError"),
+    (ApiError(code=HTTPStatus(403), errors=[{"reason": "quota"}]), "403 quota ApiError"),
+    (ApiError(response=SimpleNamespace(status_code=200, data={"error": "busy"})), "200 busy ApiError"),
+    (ApiError(code=Code.NOT_FOUND), "not_found NOT_FOUND"),
+    (ApiError(status=429, headers={"RETRY-AFTER": "9", "Retry-After-Ms": "250"}), "429 ApiError 250"),
+    (ApiError(status=403, headers=[(b"retry-after", b"1.5")], retry_after=9), "403 ApiError 1500"),
+    (ApiError(status=403, headers={"Retry-After": "nan"}, retry_after=0), "403 ApiError"),
+    (ApiError(retry_after=timedelta(seconds=2)), "2000"),
+    (ApiError(status=400, code="a", reason="b", type="c", error="d"), "400 a b c ApiError"),
+    (ApiError(status=400, code="card 4242", reason="x" * 65, type="line\n"), "400 ApiError"),
+    (caused(HTTPException(502), declined()), DECLINED),
+    (caused(ApiError(status=404, code="not_found"), HTTPException(503)), "503 HTTPException"),
+    (caused(ApiError(status=400, code="Throttling"), HTTPException(400)), "400 Throttling HTTPException"),
+    (caused(HTTPException(404), RPC), "UNAVAILABLE"),
+    (caused(HTTPException(404), ConnectionRefusedError()), "404 HTTPException network"),
+    (caused(ApiError(), TimeoutError()), "timeout"),
+    # These say no more than their classes, or have numbers that are no status.
+    (caused(ApiError(), ConnectionRefusedError()), ""),
+    (TimeoutError(), ""),
+    (RPC, ""),
+    (ApiError(status=128), ""),
+    (OSError(113, "No route to host"), ""),
+    (pymongo.errors.OperationFailure("failed", 404, {"code": 404}), ""),
+]
+
+
+@pytest.mark.parametrize(("error", "facts"), SHAPES)
+def test_facts_are_found_by_shape(error: Exception, facts: str) -> None:
+    assert facts_after(lambda: throw(error)) == facts
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs ExceptionGroup")
+def test_a_group_has_the_facts_of_its_first_failure() -> None:
+    if sys.version_info >= (3, 11):
+        group = ExceptionGroup("", [declined(), HTTPException(404)])  # noqa: F821
+        assert facts_after(lambda: throw(group)) == DECLINED
+        assert facts_after(lambda: throw(caused(ApiError(), group))) == DECLINED
+
+
+def test_the_errors_of_http_libraries_have_facts(url: str, recwarn: pytest.WarningsRecorder) -> None:
+    async def with_aiohttp() -> None:
+        async with aiohttp.ClientSession(raise_for_status=True) as session:
+            await session.get(f"{url}/429")
+
+    assert facts_after(requests.get(f"{url}/429").raise_for_status) == "429 HTTPError 300000"
+    assert facts_after(httpx.get(f"{url}/late-clock").raise_for_status) == "503 HTTPStatusError 300000"
+    assert facts_after(lambda: urllib.request.urlopen(f"{url}/429")) == "429 HTTPError 300000"
+    assert facts_after(lambda: asyncio.run(with_aiohttp())) == "429 ClientResponseError 300000"
+    assert DeprecationWarning not in [warning.category for warning in recwarn]
+
+
+def test_only_a_handler_that_replaces_an_error_passes_its_facts_on(url: str) -> None:
+    def replaces() -> None:
+        try:
+            throw(declined())
+        except ApiError:
+            raise RuntimeError  # noqa: B904
+
+    def calls_again() -> None:
+        try:
+            throw(declined())
+        except ApiError:
+            httpx.get(f"{url}/503").raise_for_status()
+
+    assert facts_after(replaces) == DECLINED
+    assert facts_after(calls_again) == "503 HTTPStatusError"
+    try:
+        throw(declined())
+    except ApiError:
+        assert facts_after(lambda: int("input")) == ""
+
+
+def test_no_body_is_read_and_no_getter_breaks_the_search() -> None:
+    class Endless:
+        def __getattr__(self, name: str) -> object:
+            if "code" in name:
+                raise LookupError
+            return Endless()
+
+    with open(__file__, "rb") as body:
+        error = ApiError(
+            response=urllib3.HTTPResponse(body, status=404, preload_content=False), error=Endless()
+        )
+        assert facts_after(lambda: throw(caused(error, error))) == "404 ApiError"
+        assert body.tell() == 0
+
+
+def test_the_options_of_the_program_win() -> None:
+    assert facts_after(lambda: throw(declined()), reasons="type") == "402"
+    assert facts_after(lambda: throw(declined()), classify=lambda _: "own") == ""
+    assert facts_after(lambda: throw(declined()), classify=lambda _: None) == DECLINED
+
+
+@pytest.mark.parametrize("load", [False, True])
+def test_equal_facts_share_an_entry_also_on_the_fast_paths(load: bool) -> None:
+    guarded = (circuit := unreported(load))(throw)
+    for code, wait in [*3 * [("a", 1)], (None, 0), *2 * [("b", 0)], *2 * [("a", 2)]]:
+        with suppress(ApiError):
+            guarded(ApiError(code=code, retry_after=wait))
+    assert items_of(circuit)[0]["facts"] == [
+        {"class": "ApiError", "failures": 2, "codes": ("b",)},
+        {"class": "ApiError", "failures": 5, "codes": ("a",), "retry_after_ms": 2000},
+    ]
+
+
+def test_many_different_facts_are_bounded() -> None:
+    guarded = (circuit := unreported())(throw)
+    for number in range(1100):
+        with suppress(ApiError):
+            guarded(ApiError(**{name: f"{name}{number:058}" for name in ("code", "reason", "type", "error")}))
+    items = items_of(circuit)
+    assert [len(item["facts"]) for item in items] == 64 * [16]
+    assert sum(item["summary"]["failures"] for item in items) == 1100
+    assert len(encode(items)) < 500_000
+
+
+@pytest.mark.parametrize(
+    ("load", "headers", "options", "fails"),
+    [
+        (True, {"retry-after": "2"}, {}, True),
+        (False, {"retry-after": "2"}, {}, False),
+        (True, {}, {}, False),
+        (True, {"retry-after": "2"}, {"is_failure": lambda status: status >= 500}, False),
+    ],
+)
+def test_a_403_with_a_time_fails_an_adaptive_circuit(
+    load: bool, headers: Json, options: Json, fails: bool
+) -> None:
+    def application(_: object, respond: Any) -> list[bytes]:
+        respond("403 Forbidden", list(headers.items()))
+        return [b"slow down"]
+
+    circuit = unreported(load)
+    with brama.httpx.guard(
+        httpx.Client(transport=httpx.WSGITransport(application)), circuit, **options
+    ) as http:
+        assert http.get("http://127.0.0.1/").text == "slow down"
+    [item] = items_of(circuit)
+    assert (item["summary"]["failures"], item.get("retry_after_ms")) == (fails, None)
+    assert item.get("facts", []) == fails * [
+        {"class": "403", "failures": 1, "status": 403, "retry_after_ms": 2000}
+    ]
