@@ -33,12 +33,13 @@ export interface Thrown {
 
 const MAX_CAUSES = 8;
 const MAX_GROUP_DEPTH = 3;
-const GRPC_CODES = [
+export const GRPC_CODES = [
   ...["OK", "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS"],
   ...["PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE"],
   ...["UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED"],
 ];
 const ABORT_TYPES = new Set<unknown>(["AbortError", "CanceledError", "CancelError", "APIUserAbortError"]);
+const ABORT_TEXT = /abort|cancel/i;
 const TIMEOUT_TEXT = /time(?:d |d|-| )?out(?!=)|deadline/i;
 const MISTAKE_CODES = new Set<unknown>([
   ...["ERR_INVALID_CHAR", "ERR_INVALID_HTTP_TOKEN", "ERR_HTTP_INVALID_HEADER_VALUE", "ERR_INVALID_URL"],
@@ -68,7 +69,7 @@ const NETWORK_CODES = /^(?:ECONN|EHOST|ENET|EAI_|ENOTFOUND|EPIPE|UND_ERR_SOCKET)
 const ILLEGAL_HEADER = "is not a legal HTTP header";
 /** The error of node-fetch lacks the reason of its signal, but it is made in the signal's timer. */
 const SIGNAL_TIMER = "_onTimeout (node:internal/abort_controller";
-/** `fetch` gives all that it rejects with a new stack, which begins with this frame. */
+/** Before Node.js 24, `fetch` gives all that it rejects with a stack that begins in this way. */
 const FETCH_FRAME =
   /^ {4}at (?:async )?(?:node:internal\/deps\/undici\/undici:|[\w.]*fetch \(.*undici[\w/\\]*[/\\](?:index\.js|undici):)/;
 
@@ -111,6 +112,16 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
   return "dependency";
 }
 
+/**
+ * Whether an aborted signal explains an error of an unknown type, as a minified bundle has them.
+ * An action need not obey a signal among its arguments, so other errors remain failures.
+ */
+export function speaksOfAbort(error: unknown): boolean {
+  const chain = chainOf(error);
+  if (chain.some((link) => responseStatus(link) ?? link.code)) return false;
+  return chain.some((link) => ABORT_TEXT.test(messageOf(link).slice(0, 100)));
+}
+
 /** Whether the error is that of a function that blocks, such as `execFileSync`. */
 export function isFromBlockingCall(error: unknown): boolean {
   return chainOf(error).some(({ syscall }) => isText(syscall) && syscall.startsWith("spawnSync"));
@@ -134,13 +145,16 @@ export function responseStatus({ response, $metadata, status, statusCode }: Thro
  * suggests a response, unless an error of the network has caused the error with that status.
  */
 export function canHaveBody(chain: Thrown[]): boolean {
-  const isOfNetwork = (link: Thrown): boolean =>
-    isTimeout(link) || (isText(link.code) && NETWORK_CODES.test(link.code));
+  const isOfNetwork = (link: Thrown): boolean => isTimeout(link) || isNetworkCode(link.code);
   return chain.some(
     (link, index) =>
       responseStatus(link) &&
       (!!(link.response ?? link.headers) || !chain.slice(index + 1).some(isOfNetwork)),
   );
+}
+
+export function isNetworkCode(code: unknown): boolean {
+  return isText(code) && NETWORK_CODES.test(code);
 }
 
 export function isStatus(value: unknown): value is number {
@@ -177,7 +191,7 @@ export function isAbort(error: Thrown): boolean {
   return ABORT_TYPES.has(typeOf(error)) || error.code === "ERR_CANCELED";
 }
 
-function isTimeout(error: Thrown): boolean {
+export function isTimeout(error: Thrown): boolean {
   const { code, type } = error;
   if (code === "ETIMEDOUT" || code === "ESOCKETTIMEDOUT" || typeOf(error)?.includes("Timeout")) return true;
   if (type === "request-timeout" || type === "body-timeout") return true;

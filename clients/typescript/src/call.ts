@@ -31,7 +31,7 @@ export class Call {
   /** Counts a failure. `reason` is a text or an error. */
   fail(reason: unknown, { errorClass, retryAfter }: FailureDetails = {}): void {
     if (!this.#ticket.running) return;
-    this.#judge.fail(this.#gate, this.#ticket, reason, errorClass?.toString(), retryAfter);
+    this.#judge.fail(this.#gate, this.#ticket, reason, { errorClass: errorClass?.toString(), retryAfter });
   }
 
   /** Counts the call as one that says nothing about the dependency. */

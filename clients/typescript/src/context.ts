@@ -8,6 +8,7 @@ import type { Log } from "./log.js";
 import { Nodes } from "./nodes.js";
 import { RejectionLog } from "./rejection-log.js";
 import type { Settings } from "./settings.js";
+import { UnseenWork } from "./unseen.js";
 
 const ATTEMPT_TIMEOUT = 2000;
 
@@ -19,6 +20,7 @@ export function randomId(): string {
 export class Context {
   readonly log: Log;
   readonly rejectionLog: RejectionLog;
+  readonly unseen: UnseenWork | undefined;
   readonly clock: Clock;
   readonly nodes: Nodes;
   readonly standalone: boolean;
@@ -46,6 +48,7 @@ export class Context {
   ) {
     this.log = settings.log;
     this.rejectionLog = new RejectionLog(this.log);
+    this.unseen = settings.warnUnseen ? new UnseenWork(this.log) : undefined;
     this.nodes = new Nodes(settings.endpoints);
     this.standalone = this.alone = alone || this.nodes.count === 0;
     this.clock = new Clock(this.standalone);

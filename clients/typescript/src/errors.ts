@@ -122,6 +122,15 @@ export function messageOf(error: unknown): string {
   }
 }
 
+/** @internal Getters are code of others. */
+export function attempt<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch {
+    return undefined;
+  }
+}
+
 /** @internal A misspelt option would have no effect otherwise. */
 export function refuseUnknown(options: object, known: readonly string[], owner: string): void {
   const unknown = Object.keys(options).find((key) => !known.includes(key));

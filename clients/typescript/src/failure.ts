@@ -1,4 +1,4 @@
-/** Describes a failed call to the fleet: a reason without secrets, and a class. */
+/** Describes a failed call to the fleet: a reason without secrets, a class, and facts. */
 
 import {
   canHaveBody,
@@ -12,8 +12,13 @@ import {
   typeOf,
 } from "./blame.js";
 import { messageOf } from "./errors.js";
+import { beyondClass, findFacts } from "./facts.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";
+import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
 import type { ClassRules } from "./view.js";
+import type { Facts } from "./wire.js";
+
+export { parseRetryAfter };
 
 /** The class of a call that has passed a deadline. */
 export const TIMEOUT = "timeout";
@@ -32,6 +37,7 @@ export class Failure {
     readonly retryAfter?: number,
     /** Lost time excuses it, also if a rule has given it another class. */
     readonly isTimeout = errorClass === TIMEOUT,
+    readonly facts?: Facts,
   ) {
     this.#text = text;
   }
@@ -60,13 +66,14 @@ export interface Choices {
   readonly retryAfter?: number | undefined;
   readonly isTimeout?: boolean;
   readonly rules?: ClassRules;
-  /** The reason is the type of the error, or else the class. */
+  /** The reason is the type of the error, or else the class. The facts have no codes. */
   readonly typeOnly?: boolean;
+  /** The error or the response that has the facts. Without it, the failure has none. */
+  readonly evidence?: unknown;
 }
 
 const MAX_CLASS = 64;
 const LARGE_TEXT = 16_384;
-const MAX_RETRY_AFTER = 30 * 86_400_000;
 
 /** Works for all that can be thrown. */
 export function describeError(error: unknown, choices: Choices = {}): Failure {
@@ -78,24 +85,23 @@ export function describeError(error: unknown, choices: Choices = {}): Failure {
   const errorClass = names?.find((name) => choices.rules?.has(name)) ?? className(derived);
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
   const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
-  const wait = retryAfter > 0 ? Math.ceil(Math.min(retryAfter, MAX_RETRY_AFTER)) : undefined;
-  return new Failure(choices.reason ?? text, errorClass, wait, derived === TIMEOUT);
+  const wait = retryAfter > 0 ? boundRetryAfter(retryAfter) : undefined;
+  const facts = choices.evidence === undefined ? undefined : factsOf(choices, errorClass);
+  return new Failure(choices.reason ?? text, errorClass, wait, derived === TIMEOUT, facts);
+}
+
+function factsOf(
+  { evidence, isTimeout, retryAfter = 0, typeOnly }: Choices,
+  errorClass: string,
+): Facts | undefined {
+  const facts = isTimeout ? { timeout: true } : findFacts(evidence);
+  if (retryAfter > 0) facts.retry_after_ms ??= boundRetryAfter(retryAfter);
+  if (typeOnly) facts.codes = [];
+  return beyondClass(facts, errorClass);
 }
 
 function className(text: string): string {
   return /^[ -~]{0,64}$/.test(text) ? text : cut(text, MAX_CLASS).replace(NO_TEXT, " ");
-}
-
-/** The milliseconds of a `Retry-After` header. A date counts from the response's `Date`. */
-export function parseRetryAfter(header: unknown, date?: unknown): number | undefined {
-  if (isText(header) && /^\d+$/.test(header)) return Number(header) * 1000;
-  const until = parseDate(header);
-  return until === undefined ? undefined : until - (parseDate(date) ?? Date.now());
-}
-
-function parseDate(header: unknown): number | undefined {
-  const time = isText(header) && header.endsWith(" GMT") ? Date.parse(header) : NaN;
-  return Number.isNaN(time) ? undefined : time;
 }
 
 function examine(error: unknown): Choices & { text: string; type?: string | undefined; names?: string[] } {

@@ -5,13 +5,17 @@ import { isErrored, Readable } from "node:stream";
 import { inspect } from "./blame.js";
 import { Circuit } from "./circuit.js";
 import { refuseUnknown } from "./errors.js";
-import { parseRetryAfter } from "./failure.js";
+import { findFacts } from "./facts.js";
 import type { ResultFailure } from "./guard.js";
+import { parseRetryAfter } from "./retry-after.js";
 
 export interface FetchOptions {
   /** Sends the requests. Default: the global `fetch`. */
   fetch?: typeof fetch | undefined;
-  /** Which responses are failures. Default: the statuses 429, and 500 and above. */
+  /**
+   * Which responses are failures. Default: the statuses 429, and 500 and above. For an adaptive
+   * circuit, also 403 with `Retry-After`.
+   */
   isFailure?: ((response: Response) => boolean) | undefined;
   /**
    * The call ends when the whole body has arrived, so that a body that breaks off or hangs is a
@@ -69,12 +73,24 @@ export function guardFetch(
       }
     };
     const failureIn = ({ status, headers }: Response): ResultFailure | undefined => {
-      if (!failed) return undefined;
-      const retryAfter = parseRetryAfter(headers.get("retry-after"), headers.get("date"));
-      return { text: `HTTP status ${status}`, errorClass: `${status}`, retryAfter };
+      if (failed)
+        return describe(status, headers, parseRetryAfter(headers.get("retry-after"), headers.get("date")));
+      if (status !== 403 || isFailure !== hasFailureStatus || !chosen.gate.state.report.load)
+        return undefined;
+      // Only the facts have the time, so that `honorRetryAfter` does not open the circuit for it.
+      return findFacts({ headers }).retry_after_ms === undefined ? undefined : describe(status, headers);
     };
     const job = { action: exchange, wantsSignal: chosen.hasTimeout, failureIn, isMistake: () => mistaken };
     return chosen.run(job, { signal });
+  };
+}
+
+function describe(status: number, headers: Headers, retryAfter?: number): ResultFailure {
+  return {
+    text: `HTTP status ${status}`,
+    errorClass: `${status}`,
+    retryAfter,
+    response: { status, headers },
   };
 }
 

@@ -4,7 +4,7 @@ import { RejectedError, type TimeoutError } from "./errors.js";
 import type { Decision } from "./gate/admission.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
-import { type Circumstances, isCausedBy, type Judge, type Verdict } from "./judge.js";
+import { type Circumstances, isCausedBy, type Judge, type Stated, type Verdict } from "./judge.js";
 import type { Running, Timeouts } from "./timeouts.js";
 
 /** What the calls of one breaker have in common. */
@@ -23,10 +23,8 @@ export interface Plan<Result> {
   readonly isMistake?: (() => boolean) | undefined;
 }
 
-export interface ResultFailure {
+export interface ResultFailure extends Stated {
   readonly text: string;
-  readonly errorClass: string;
-  readonly retryAfter: number | undefined;
 }
 
 /** All its methods run in the async context of the caller, also after a timeout. */
@@ -79,11 +77,14 @@ function obey<Result>(
   return outcome.then(
     (result) => {
       if (running) timeouts?.remove(running);
-      if (isAsyncGenerator(result) && !started.has(result)) {
-        return follow(result, gate, ticket, plan, { args, signal, tooLate, obeysSignal });
+      if (typeof result === "object" && result !== null) {
+        if (!isAsyncGenerator(result)) gate.context.unseen?.check(result, gate.name);
+        else if (!started.has(result)) {
+          return follow<Result>(result, gate, ticket, plan, { args, signal, tooLate, obeysSignal });
+        }
       }
       const failure = plan.failureIn?.(result);
-      if (failure) judge.fail(gate, ticket, failure.text, failure.errorClass, failure.retryAfter);
+      if (failure) judge.fail(gate, ticket, failure.text, failure);
       else judge.end(gate, ticket, "success");
       observer?.onSuccess(result, ticket.endedAt - ticket.began);
       return result;
@@ -129,8 +130,7 @@ function either(own: AbortSignal, other: AbortSignal | false | undefined): Abort
   return other ? AbortSignal.any([own, other]) : own;
 }
 
-function isAsyncGenerator<Result>(result: Result): result is Result & AsyncGenerator {
-  if (typeof result !== "object" || result === null) return false;
+function isAsyncGenerator(result: object): result is AsyncGenerator {
   try {
     const tag = (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag];
     // The end of a frozen one would never be seen.

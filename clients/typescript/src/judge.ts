@@ -2,8 +2,8 @@
 
 import { isPromise } from "node:util/types";
 
-import { blame, type Blame, chainOf, inspect, isAbort, isFromBlockingCall } from "./blame.js";
-import { messageOf, RejectedError } from "./errors.js";
+import { blame, type Blame, chainOf, inspect, isAbort, isFromBlockingCall, speaksOfAbort } from "./blame.js";
+import { attempt, messageOf, RejectedError } from "./errors.js";
 import { describeError, Failure, TIMEOUT } from "./failure.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
@@ -38,6 +38,14 @@ export interface Circumstances {
   readonly mistaken?: boolean;
 }
 
+/** What the program or an adapter says about a failure. */
+export interface Stated {
+  readonly errorClass?: string | undefined;
+  readonly retryAfter?: number | undefined;
+  /** An adapter has taken the class from this response, which has the facts. */
+  readonly response?: object;
+}
+
 /** No method throws, whatever the error or the functions of the program do. */
 export class Judge {
   private readonly options: JudgeOptions;
@@ -55,6 +63,7 @@ export class Judge {
   end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
     if (ticket.lends) gate.admission.nesting.end();
     const recorded = gate.recorder.end(ticket, outcome);
+    if (ticket.lender && recorded === "failure") ticket.lender.innerFailures++;
     if (ticket.probes) {
       ticket.probes.onEnd(ticket);
       gate.state.changed();
@@ -68,15 +77,9 @@ export class Judge {
     if (onCall) context.log.guard("onCall", () => onCall(this.circuit, outcome, duration));
   }
 
-  fail(gate: Gate, ticket: Ticket, error: unknown, errorClass?: string, retryAfter?: number): Outcome {
+  fail(gate: Gate, ticket: Ticket, error: unknown, stated: Stated): Outcome {
     if (learnFromProbe(gate, ticket, error)) return this.end(gate, ticket, "ignored");
-    const failure = this.describe(
-      gate,
-      error,
-      errorClass,
-      errorClass ? undefined : findBlame(error),
-      retryAfter,
-    );
+    const failure = this.describe(gate, error, stated.errorClass ? undefined : findBlame(error), stated);
     return this.end(gate, ticket, failure);
   }
 
@@ -94,7 +97,9 @@ export class Judge {
     const { args, signal, tooLate, obeysSignal, mistaken } = circumstances;
     learnFromProbe(gate, ticket, error, signal);
     let found = mistaken ? "caller" : findBlame(error, signal);
-    if (found === "dependency" && obeysSignal && signal?.aborted) found = findBlame(signal.reason, signal);
+    if (found === "dependency" && signal?.aborted && (obeysSignal || attempt(() => speaksOfAbort(error)))) {
+      found = findBlame(signal.reason, signal);
+    }
     // A timeout is what a stall by others causes. Other errors follow the call's own blocking.
     if (found !== "timeout" || attempt(() => isFromBlockingCall(error))) gate.recorder.excuseBlocking(ticket);
     if (found === "cancelled" && attempt(() => inspect(error).name === "AbortError")) {
@@ -113,7 +118,7 @@ export class Judge {
       this.end(gate, ticket, "ignored");
       return "ignored";
     }
-    this.end(gate, ticket, this.describe(gate, error, undefined, found));
+    this.end(gate, ticket, this.describe(gate, error, found));
     return "failure";
   }
 
@@ -127,19 +132,22 @@ export class Judge {
     return undefined;
   }
 
-  private describe(gate: Gate, error: unknown, named?: string, found?: Blame, retryAfter?: number): Failure {
-    const { settings, log } = gate.context;
+  private describe(gate: Gate, error: unknown, found: Blame | undefined, stated: Stated = {}): Failure {
+    const { settings, log, alone } = gate.context;
     const choose = (name: "reason" | "classify"): string | undefined => {
       const chooser = this.options[name] ?? settings.failures[name];
       const choice = chooser && log.guard(name, () => chooser(error));
       return typeof choice === "string" || typeof choice === "number" ? String(choice) : undefined;
     };
+    const [reason, errorClass] = [choose("reason"), stated.errorClass ?? choose("classify")];
+    const evidence = errorClass === undefined ? error : stated.response;
     return describeError(error, {
-      reason: choose("reason"),
-      errorClass: named ?? choose("classify"),
+      reason,
+      errorClass,
+      evidence: alone ? undefined : evidence,
       isTimeout: found === "timeout",
       rules: gate.view.classes,
-      retryAfter,
+      retryAfter: stated.retryAfter,
       typeOnly: settings.reasons === "type",
     });
   }
@@ -163,15 +171,6 @@ export function isCausedBy(error: unknown, cause: unknown): boolean {
 
 function findBlame(error: unknown, signal?: AbortSignal): Blame {
   return attempt(() => blame(error, signal)) ?? "dependency";
-}
-
-/** Getters are code of others. */
-function attempt<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch {
-    return undefined;
-  }
 }
 
 function holds(filter: Filter | undefined, error: unknown, args: unknown[]): boolean {

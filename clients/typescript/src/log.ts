@@ -14,12 +14,18 @@ export interface Logger {
 }
 
 const WARNING_GAP = 10_000;
+/** These could forge a line of the log, or reorder it. */
+const UNPRINTABLE = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
 const debug = debuglog("brama");
 const standardError: Logger = {
   debug: (message) => debug("%s", message),
   info: (message) => console.warn("brama: %s", message),
   warn: (message) => console.warn("brama: %s", message),
 };
+
+function escaped(character: string): string {
+  return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
+}
 
 /** @internal */
 export class Log {
@@ -29,7 +35,7 @@ export class Log {
 
   write(level: keyof Logger, message: string): void {
     try {
-      this.logger[level](message);
+      this.logger[level](message.replace(UNPRINTABLE, escaped));
     } catch {
       // A broken logger must stop neither a call nor the client.
     }

@@ -55,6 +55,8 @@ export interface ClientOptions extends FailureOptions {
   logger?: Logger | undefined;
   /** `"type"`: the reason of a failure is only the type of its error. `BRAMA_REASONS`. */
   reasons?: "text" | "type" | undefined;
+  /** `false`: no warning if a call returns a stream whose end is unseen. `BRAMA_WARN_UNSEEN=0`. */
+  warnUnseen?: boolean | undefined;
   /**
    * Runs in the caller of each guarded call, after its outcome is recorded. `duration` is in
    * milliseconds, without a wait for the cluster. Its errors are logged.
@@ -75,7 +77,7 @@ export interface Endpoint {
 const OPTIONS = [
   ...["endpoints", "standalone", "stream", "service", "ca", "cert", "key", "token", "tokenFile", "timeout"],
   ...["acquireTimeout", "reportInterval", "unreachableAfter", "onUnreachable", "logger"],
-  ...["reasons", "onCall", "onConnectivity", ...FAILURE_OPTIONS],
+  ...["reasons", "warnUnseen", "onCall", "onConnectivity", ...FAILURE_OPTIONS],
 ];
 /**
  * A caller can have a deadline that the client does not see. If the cluster hangs at the start,
@@ -98,6 +100,7 @@ export class Settings {
   readonly unreachableAfter: number;
   readonly onUnreachable: "local" | "allow" | "reject";
   readonly reasons: "text" | "type";
+  readonly warnUnseen: boolean;
   readonly failures: FailureOptions;
   readonly onCall: ClientOptions["onCall"];
   readonly onConnectivity: ClientOptions["onConnectivity"];
@@ -126,7 +129,8 @@ export class Settings {
           "pass { standalone: true } or set BRAMA_STANDALONE=1",
       );
     }
-    this.stream = options.stream ?? !["0", "false"].includes(variable("STREAM") ?? "");
+    this.stream = options.stream ?? !isOff("STREAM");
+    this.warnUnseen = options.warnUnseen ?? !isOff("WARN_UNSEEN");
     this.service = options.service ?? variable("SERVICE") ?? basename(process.argv[1] ?? "node");
     this.timeout = checkNumber("timeout", options.timeout ?? defaultTimeout(), 1, 60_000);
     this.acquireTimeout = checkNumber("acquireTimeout", options.acquireTimeout ?? 1000, 1, 60_000);
@@ -182,6 +186,10 @@ export class Settings {
 function variable(name: string): string | undefined {
   const value = process.env[`BRAMA_${name}`];
   return value === "" ? undefined : value;
+}
+
+function isOff(name: string): boolean {
+  return ["0", "false"].includes(variable(name) ?? "");
 }
 
 function absolute(file: string | undefined): string | undefined {

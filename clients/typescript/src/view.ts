@@ -15,8 +15,10 @@ export interface Shedding {
   readonly explanation: string | undefined;
   /** The fleet is stopped, and only a trickle of calls passes. */
   readonly isDown: boolean;
-  /** These two are for the rejections. */
+  /** The rest is for the rejections. */
   readonly retryAfter: number;
+  readonly spacing: number;
+  readonly maxBacklog: number;
   readonly reason: string | undefined;
 }
 
@@ -122,6 +124,8 @@ export class View {
       explanation: view.shedding.reason,
       isDown: this.admit === "all" && !!view.rejection?.down,
       retryAfter: view.rejection?.retry_after_ms ?? RETRY_SOON,
+      spacing: view.rejection?.spacing_ms ?? 0,
+      maxBacklog: view.rejection?.max_backlog_ms ?? 0,
       reason: view.rejection?.reason ?? view.shedding.reason,
     };
     this.slow = view.slow_ms ?? 0;

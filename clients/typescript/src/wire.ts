@@ -103,7 +103,13 @@ export interface View {
   mode?: { remaining_ms?: number };
   ramp?: { elapsed_ms?: number; total_ms?: number; min?: number };
   shedding?: { share?: number; reason?: string };
-  rejection?: { down?: boolean; retry_after_ms?: number; reason?: string };
+  rejection?: {
+    down?: boolean;
+    retry_after_ms?: number;
+    reason?: string;
+    spacing_ms?: number;
+    max_backlog_ms?: number;
+  };
   limit?: Limit;
   suspension?: Suspension;
   hold_after?: number;
@@ -124,6 +130,19 @@ export interface Tally {
   order?: number[];
 }
 
+export interface Facts {
+  status?: number | undefined;
+  codes?: string[];
+  timeout?: boolean;
+  network?: boolean;
+  retry_after_ms?: number | undefined;
+}
+
+export interface FailureFacts extends Facts {
+  class: string;
+  failures: number;
+}
+
 export interface Item extends Tally {
   name: Name;
   generation?: number;
@@ -131,6 +150,7 @@ export interface Item extends Tally {
   results?: Tally;
   load?: Load;
   consecutive?: Counts;
+  facts?: FailureFacts[];
   reason?: string;
   retry_after_ms?: number | undefined;
 }

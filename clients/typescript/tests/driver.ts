@@ -28,6 +28,8 @@ interface Command {
   policy: Record<string, number | undefined> & { adaptive?: boolean };
   follow_deployment?: boolean;
   nested?: boolean;
+  inside?: boolean;
+  count: number;
   takes_ms?: number;
   outcomes: string;
   error?: string;
@@ -84,7 +86,8 @@ async function register(command: Command): Promise<void> {
   declared.add(key);
 }
 
-async function makeCalls({ name, outcomes, error, nested, timeout_ms, takes_ms }: Command): Promise<object> {
+async function makeCalls(command: Command): Promise<object> {
+  const { name, outcomes, error, nested, inside, timeout_ms, takes_ms } = command;
   const counts = { admitted: 0, rejected: 0, message: "" };
   const work = async (signal: AbortSignal | undefined, letter: string, isOuter: boolean): Promise<void> => {
     counts.admitted++;
@@ -100,7 +103,30 @@ async function makeCalls({ name, outcomes, error, nested, timeout_ms, takes_ms }
     counts.rejected++;
     counts.message = rejection.message;
   });
-  for (const letter of outcomes) await breaker.fire(letter, !!nested).catch(() => undefined);
+  const makeEach = async (): Promise<void> => {
+    for (const letter of outcomes) await breaker.fire(letter, !!nested).catch(() => undefined);
+  };
+  if (inside)
+    await breaker.circuit.call(makeEach).then(
+      () => counts.admitted++,
+      () => counts.rejected++,
+    );
+  else await makeEach();
+  return counts;
+}
+
+async function fanOut(command: Command): Promise<object> {
+  const [counts, group] = [{ admitted: 0, succeeded: 0 }, new AbortController()];
+  const work = async (signal: AbortSignal): Promise<void> => {
+    counts.admitted++;
+    await sleep(command.takes_ms, undefined, { signal });
+    counts.succeeded++;
+  };
+  const call = (): Promise<void> =>
+    circuit(command)
+      .callWithSignal(work, { timeout: command.timeout_ms, signal: group.signal })
+      .catch(() => group.abort());
+  await Promise.all(Array.from({ length: command.count }, call));
   return counts;
 }
 
@@ -127,7 +153,9 @@ function end({ call: key, outcome, reason = "", class: errorClass, retry_after_m
 async function run(command: Command): Promise<object> {
   switch (command.op) {
     case "features":
-      return { features: ["http", "standalone", "never_fails", "ages_outcomes", "causes"] };
+      return {
+        features: ["http", "standalone", "never_fails", "ages_outcomes", "causes", "fan_out", "inside"],
+      };
     case "create":
       create(command);
       return {};
@@ -136,6 +164,8 @@ async function run(command: Command): Promise<object> {
       return {};
     case "calls":
       return makeCalls(command);
+    case "fan_out":
+      return fanOut(command);
     case "begin":
       return begin(command);
     case "end":

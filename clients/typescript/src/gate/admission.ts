@@ -5,6 +5,7 @@ import { RejectedError, type RejectionCause, type State } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { awaited } from "../time.js";
 import { RETRY_SOON } from "../view.js";
+import { Backlog } from "./backlog.js";
 import type { LocalBreaker } from "./local-breaker.js";
 import { Nesting } from "./nesting.js";
 import type { Permits } from "./permits.js";
@@ -19,16 +20,23 @@ const SIGNAL_DEADLINE = 500;
 /** The parts of its deadline for which a call waits at most. */
 const VIEW_PART = 0.1;
 const PERMIT_PART = 0.25;
+/** The longest wait of a sibling that has no timeout. */
+const SIBLING_PATIENCE = 120_000;
+/** A sibling outlasts an equal timeout of its probe, which then fails and is not cancelled. */
+const SIBLING_GRACE = 20;
 
 export type Decision = Ticket | RejectedError;
 
 /** A call that asks for admission. */
 interface Caller {
   readonly askedAt: number;
-  /** It has begun inside a running call of its circuit, whose place it shares. */
-  readonly isInner: boolean;
-  /** It waits for a probe of which it is a sibling until this time at most. */
+  readonly timeout: number;
+  /** The running call of its circuit inside which it has begun. */
+  readonly outer: Ticket | undefined;
+  /** It waits for probes until this time at most. The first such wait sets it. */
   patientUntil: number;
+  /** The end of its last wait for a probe. */
+  detainedUntil: number;
   /** When the call's waits begin, except that for a probe. They are parts of `deadline`. */
   since: number;
   deadline: number;
@@ -36,6 +44,7 @@ interface Caller {
 
 export class Admission {
   readonly nesting = new Nesting();
+  private readonly backlog = new Backlog();
 
   constructor(
     private readonly context: Context,
@@ -57,11 +66,19 @@ export class Admission {
   ): Decision | Promise<Decision> {
     const now = this.context.clock.now();
     const { outer } = this.nesting;
-    if (outer?.probes) return this.start(true, 0, "", now);
+    if (outer?.isOfProbe) return this.start(new Ticket(0, "", now), outer);
     if (timeout < Infinity) this.recorder.load.timeout = timeout;
     const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
-    const patientUntil = signal?.aborted ? now : now + Math.min(timeout * PERMIT_PART, PROBE_PATIENCE);
-    const caller = { askedAt: now, isInner: !!outer, patientUntil, since: now, deadline };
+    const patientUntil = signal?.aborted ? now : Infinity;
+    const caller = {
+      askedAt: now,
+      timeout,
+      outer,
+      patientUntil,
+      detainedUntil: -Infinity,
+      since: now,
+      deadline,
+    };
     const answer = this.decide(now, caller);
     if (typeof answer !== "number") return answer;
     return awaited(this.wait(answer, caller, signal, obeysSignal));
@@ -75,6 +92,7 @@ export class Admission {
   ): Promise<Decision> {
     const { changes } = this.state;
     const { clock } = this.context;
+    const { deadline } = caller;
     const forget = signal && onAbort(signal, () => changes.notify());
     try {
       let answer: Decision | number = until;
@@ -82,10 +100,10 @@ export class Admission {
         await changes.wait(answer - clock.now());
         if (signal?.aborted && obeysSignal) throw signal.reason;
         const now = clock.now();
-        if (answer === caller.patientUntil) {
+        if (answer === caller.detainedUntil) {
           // It is decided again, and can need a permit of its own.
           caller.since = now;
-          caller.deadline = Math.min(caller.deadline, (answer - now) / PERMIT_PART);
+          caller.deadline = Math.min(deadline, (answer - now) / PERMIT_PART);
         }
         if (signal?.aborted) caller.patientUntil = 0;
         answer = this.decide(now, caller);
@@ -114,8 +132,9 @@ export class Admission {
       const until = Math.min(waitUntil, view.missing ? registration.awaitUntil : freshAt);
       if (now < until) return until;
     }
+    const lender = caller.outer?.lendsPlace(view, state.cluster) ? caller.outer : undefined;
     const breaker = state.localBreaker(now);
-    if (breaker) return this.decideLocally(breaker, now, caller);
+    if (breaker) return this.decideLocally(breaker, now, caller, lender);
     if (state.hold) {
       if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
       return this.reject(now, view.state, state.hold.reason, RETRY_SOON, "hold");
@@ -129,36 +148,31 @@ export class Admission {
         view.modeUntil ? "forced" : undefined,
       );
     }
-    if (view.admit === "ask") return this.decideProbe(now, caller);
-    if (view.shedding) {
-      const { share, reason, retryAfter, isDown } = view.shedding;
-      if (isDown) state.endSilence(now);
-      if (!caller.isInner && !this.recorder.load.admits(now, share))
-        return this.reject(now, view.state, reason, retryAfter, "shedding");
+    if (view.admit === "ask") return this.decideProbe(now, caller, lender);
+    const { shedding } = view;
+    if (shedding) {
+      if (shedding.isDown) state.endSilence(now);
+      if (!lender && !this.recorder.load.admits(now, shedding.share))
+        return this.reject(now, view.state, shedding.reason, this.backlog.add(shedding, now), "shedding");
     } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
       return this.reject(now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
     }
-    return this.start(caller.isInner, view.generation, state.cluster, now);
+    return this.start(new Ticket(view.generation, state.cluster, now), lender);
   }
 
-  private decideProbe(now: number, caller: Caller): Decision | number {
+  private decideProbe(now: number, caller: Caller, lender: Ticket | undefined): Decision | number {
     const { permits } = this;
     const { view, probes } = this.state;
-    if (probes.coversCall(now)) return this.start(caller.isInner, 0, "", now);
+    if (probes.coversCall(now)) return this.start(new Ticket(0, "", now), lender);
     const grant = permits.take();
-    if (grant)
-      return this.start(
-        caller.isInner,
-        grant.generation,
-        grant.cluster,
-        now,
-        grant.permit,
-        grant.permit ? probes : undefined,
-      );
+    if (grant) {
+      const { generation, cluster, permit } = grant;
+      return this.start(new Ticket(generation, cluster, now, permit), lender, permit ? probes : undefined);
+    }
     const waitUntil = this.endOfWait(caller, PERMIT_PART);
     if (now < permits.askAt || now >= waitUntil) {
       const canWait = now < caller.patientUntil && !this.context.nodes.unreachable;
-      if (probes.detains(caller.askedAt, canWait)) return caller.patientUntil;
+      if (probes.detains(caller.askedAt, canWait)) return this.decideSibling(probes, now, caller);
       return this.reject(now, view.state, view.reason, Math.max(permits.askAt - now, RETRY_SOON));
     }
     permits.ask();
@@ -168,7 +182,8 @@ export class Admission {
   private decideLocally(
     breaker: LocalBreaker,
     now: number,
-    { askedAt, isInner, patientUntil }: Caller,
+    caller: Caller,
+    lender: Ticket | undefined,
   ): Decision | number {
     const { view, cluster, suspended, unansweredAt } = this.state;
     // The call does not wait for the answer.
@@ -179,29 +194,38 @@ export class Admission {
     }
     const state = this.state.at(now);
     const cause = suspended ? "suspended" : this.context.standalone ? undefined : "offline";
-    if (choice === "allow" || state === "closed") return this.start(isInner, view.generation, cluster, now);
+    if (choice === "allow" || state === "closed")
+      return this.start(new Ticket(view.generation, cluster, now), lender);
     if (state === "open") return this.reject(now, state, breaker.reason, breaker.retryAt - now, cause);
-    if (breaker.probes.coversCall(now)) return this.start(isInner, 0, "", now);
+    if (breaker.probes.coversCall(now)) return this.start(new Ticket(0, "", now), lender);
     if (breaker.probe) {
-      if (breaker.probes.detains(askedAt, now < patientUntil)) return patientUntil;
+      if (breaker.probes.detains(caller.askedAt, now < caller.patientUntil))
+        return this.decideSibling(breaker.probes, now, caller);
       return this.reject(now, state, breaker.reason, RETRY_SOON, cause);
     }
     breaker.retryAt = now + PROBE_PATIENCE;
-    return (breaker.probe = this.start(isInner, 0, "", now, "", breaker.probes));
+    return (breaker.probe = this.start(new Ticket(0, "", now), lender, breaker.probes));
   }
 
-  private start(
-    isInner: boolean,
-    generation: number | undefined,
-    cluster: string,
-    now: number,
-    permit?: string,
-    probes?: Probes,
-  ): Ticket {
-    const ticket = new Ticket(generation, cluster, now, permit);
+  /** Its rejection would cancel a probe, so it waits or passes. */
+  private decideSibling(probes: Probes, now: number, caller: Caller): Ticket | number {
+    const { askedAt, timeout } = caller;
+    const patience = timeout < Infinity ? timeout + SIBLING_GRACE : SIBLING_PATIENCE;
+    caller.patientUntil = Math.min(caller.patientUntil, now + patience);
+    const overdueAt = askedAt + Math.min(timeout * PERMIT_PART, PROBE_PATIENCE);
+    if (now < overdueAt) return (caller.detainedUntil = overdueAt);
+    const probe = probes.letPass(askedAt);
+    if (!probe) return (caller.detainedUntil = caller.patientUntil);
+    const ticket = new Ticket(0, "", now);
+    ticket.beside = probe;
+    return this.start(ticket, undefined);
+  }
+
+  private start(ticket: Ticket, lender: Ticket | undefined, probes?: Probes): Ticket {
+    ticket.lender = lender;
     ticket.probes = probes;
     probes?.begin(ticket);
-    this.recorder.begin(ticket, isInner);
+    this.recorder.begin(ticket);
     if (ticket.lends) this.nesting.begin();
     return ticket;
   }

@@ -56,9 +56,9 @@ export class Load {
     return this.drawn && this.hasRoom(now);
   }
 
-  begin(ticket: Ticket, isInner: boolean): void {
-    ticket.cohort = isInner ? SHARED_PLACE : this.young;
-    if (!isInner) this.young.running++;
+  begin(ticket: Ticket): void {
+    ticket.cohort = ticket.lender ? SHARED_PLACE : this.young;
+    if (!ticket.lender) this.young.running++;
   }
 
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): void {

@@ -20,7 +20,7 @@ export class LocalBreaker {
     this.reason = reason;
     this.retryAt = retryAt;
     this.probe = undefined;
-    this.probes = new Probes();
+    this.probes = state === "closed" ? new Probes() : this.probes.next();
     this.window.clear();
     if (state === "closed") this.inherited = false;
   }

@@ -5,6 +5,7 @@
 import type { Failure } from "../failure.js";
 import type { Reporting } from "../view.js";
 import type * as wire from "../wire.js";
+import { FactCounts } from "./fact-counts.js";
 
 export const KINDS = ["failures", "successes", "slow", "ignored", "rejected"] as const;
 export type Kind = (typeof KINDS)[number];
@@ -96,6 +97,7 @@ export class Item {
   /** It takes no further outcome. */
   complete: boolean;
   failure: Failure | undefined;
+  facts: FactCounts | undefined;
   /** The class or range whose rule counts the failures, or "" for the rule of the circuit. */
   rule: string | undefined;
 
@@ -136,6 +138,7 @@ export class Item {
     }
     if (this.generation !== undefined) item.generation = this.generation;
     if (this.permit) item.permit_id = this.permit;
+    if (this.facts) item.facts = this.facts.encode((item.results ?? item).classes);
     if (this.failure) {
       item.reason = this.failure.reason;
       item.retry_after_ms = this.failure.retryAfter;
@@ -179,17 +182,31 @@ export class Outcomes {
   }
 
   /** The item that takes the next outcome. At the limit, that counts in the totals only. */
-  itemFor(generation: number | undefined, permit: string, rule: string | undefined, now: number): Item {
+  itemFor(
+    generation: number | undefined,
+    permit: string,
+    rule: string | undefined,
+    now: number,
+    failure?: Failure,
+  ): Item {
     const { items } = this;
     const last = items.length > 0 ? items[items.length - 1] : undefined;
     if (last && !permit && !last.complete && last.generation === generation) {
-      if (rule === undefined || (last.rule ?? rule) === rule || items.length >= MAX_ITEMS / 2) return last;
+      const hasRule = rule === undefined || (last.rule ?? rule) === rule;
+      const hasRoom = !failure || !last.facts || last.facts.fits(failure);
+      if ((hasRule && hasRoom) || items.length >= MAX_ITEMS / 2) return last;
     }
     if (items.length >= MAX_ITEMS) return this.old;
     last?.shorten();
     const item = new Item(generation, now, permit);
     items.push(item);
     return item;
+  }
+
+  /** The later items have room for one entry, so that all of them fit into a request. */
+  addFacts(item: Item, failure: Failure): void {
+    item.facts ??= this.items.length > MAX_ITEMS / 2 ? new FactCounts(1) : new FactCounts();
+    item.facts.add(failure);
   }
 
   /** Gives old outcomes generation 0. Probes stay: the node knows if their permits are valid. */

@@ -2,7 +2,9 @@
 
 /** A call that begins before a probe is this old is its sibling. */
 const SIBLING_AGE = 100;
-/** For so long, a probe makes its siblings wait, and keeps its place in the local breaker. */
+/** So many overdue siblings of a probe pass without a permit. */
+const MAX_OVERDUE = 8;
+/** After this time, a probe's siblings are overdue, and it loses its place in the local breaker. */
 export const PROBE_PATIENCE = 30_000;
 
 /** The ticket of a probe. */
@@ -15,6 +17,7 @@ interface Ticket {
 
 interface Probe {
   hasRejectedSibling: boolean;
+  passedSiblings: number;
   /** Whether the probe's outcome is in the batch in flight. */
   sent: boolean;
 }
@@ -22,15 +25,23 @@ interface Probe {
 export class Probes {
   /** A probe has ended with a rejection by its own circuit, so its inner calls lack its context. */
   hidesInnerCalls = false;
-  /** A probe was cancelled after the rejection of a sibling, and so would be the next one. */
-  private siblingsWait = false;
   /** The probes that run, or whose report has no answer yet. */
   private readonly pending = new Map<Ticket, Probe>();
+
+  constructor(
+    /** They wait once a probe was cancelled after the rejection of one, as the next would be. */
+    private readonly siblings = { wait: false },
+  ) {}
+
+  /** The probes of the same breaker after another pause. */
+  next(): Probes {
+    return new Probes(this.siblings);
+  }
 
   begin(ticket: Ticket): void {
     // A program can forget to end a probe.
     this.forget((other) => other.began + SIBLING_AGE + PROBE_PATIENCE < ticket.began);
-    this.pending.set(ticket, { hasRejectedSibling: false, sent: false });
+    this.pending.set(ticket, { hasRejectedSibling: false, passedSiblings: 0, sent: false });
   }
 
   /** Whether a call must be taken for one inside a probe. */
@@ -43,14 +54,25 @@ export class Probes {
   detains(askedAt: number, canWait: boolean): boolean {
     for (const [{ began }, probe] of this.pending) {
       if (askedAt >= began + SIBLING_AGE) continue;
-      if (this.siblingsWait && canWait) return true;
+      if (this.siblings.wait && canWait) return true;
       probe.hasRejectedSibling = true;
     }
     return false;
   }
 
+  /** Takes a place for an overdue call that `detains`. Returns the probe that has one left. */
+  letPass(askedAt: number): Ticket | undefined {
+    for (const [ticket, probe] of this.pending) {
+      if (!ticket.running || askedAt >= ticket.began + SIBLING_AGE || probe.passedSiblings >= MAX_OVERDUE)
+        continue;
+      probe.passedSiblings++;
+      return ticket;
+    }
+    return undefined;
+  }
+
   onCancelled(ticket: Ticket): void {
-    if (this.pending.get(ticket)?.hasRejectedSibling) this.siblingsWait = true;
+    if (this.pending.get(ticket)?.hasRejectedSibling) this.siblings.wait = true;
   }
 
   onEnd(ticket: Ticket): void {

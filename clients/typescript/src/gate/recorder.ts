@@ -47,14 +47,14 @@ export class Recorder {
     this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
   }
 
-  begin(ticket: Ticket, isInner = false): void {
+  begin(ticket: Ticket): void {
     const { clock } = this.context;
     const { slow } = this.state.view;
     ticket.running = true;
     ticket.stalledBefore = clock.stalled;
     ticket.successesBefore = this.successes;
     clock.beginCall();
-    if (this.state.report.load) this.load.begin(ticket, isInner);
+    if (this.state.report.load) this.load.begin(ticket);
     if (slow) this.slowCalls.add(ticket, slow);
   }
 
@@ -219,8 +219,15 @@ export class Recorder {
     const item =
       context.alone || (late && !permit && !(generation && failure?.retryAfter))
         ? outcomes.old
-        : outcomes.itemFor(generation, permit, failure && view.classes.ruleOf(failure.errorClass), now);
+        : outcomes.itemFor(
+            generation,
+            permit,
+            failure && view.classes.ruleOf(failure.errorClass),
+            now,
+            failure,
+          );
     item.add(kind, failure, wasSlow);
+    if (failure?.facts) outcomes.addFacts(item, failure);
     // Without a cluster, no report would ever take the text away.
     if (context.alone) item.failure = undefined;
     if (permit) {

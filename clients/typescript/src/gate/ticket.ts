@@ -1,15 +1,23 @@
 /** What a gate knows about an admitted call. */
 
+import type { View } from "../view.js";
 import type { Probes } from "./probes.js";
 
 /** The cohort of a call inside another one. It is timed, but does not count as running. */
 export const SHARED_PLACE = { running: 0 };
+/** After so many failures of its inner calls, a call no longer lends its place. */
+const MAX_INNER_FAILURES = 3;
 
 export class Ticket {
   /** From its admission until its end. */
   running = false;
   /** Set if it tests the dependency, for the cluster or for the local breaker. */
   probes: Probes | undefined;
+  /** The probe for whose sake it has passed, as an overdue sibling. */
+  beside: { readonly running: boolean } | undefined;
+  /** The outer call whose place it shares. */
+  lender: Ticket | undefined;
+  innerFailures = 0;
   /** How long it has waited for the client before `began`. */
   waited = 0;
   /** `Clock.stalled` at `began`, plus the time for which its own code has blocked. */
@@ -30,8 +38,19 @@ export class Ticket {
     readonly permit = "",
   ) {}
 
-  /** Whether it runs as a probe or with a place of its own. A shared place is not passed on. */
+  /** Whether it runs as a probe, beside one, or with a place that is not shared. */
   get lends(): boolean {
-    return this.running && (!!this.probes || (!!this.cohort && this.cohort !== SHARED_PLACE));
+    return this.running && (!!this.probes || !!this.beside || (!!this.cohort && !this.lender));
+  }
+
+  /** Whether the rejection of a call inside it would end a probe. */
+  get isOfProbe(): boolean {
+    return !!this.probes || !!this.beside?.running;
+  }
+
+  /** For a call that `lends`. It can last for hours, and must not turn the guard off. */
+  lendsPlace({ generation, shedding }: View, cluster: string): boolean {
+    const isCurrent = this.running && this.generation === generation && this.cluster === cluster;
+    return isCurrent && this.innerFailures < (shedding?.isDown ? 1 : MAX_INNER_FAILURES);
   }
 }

@@ -1,0 +1,143 @@
+/** The facts of failures: where the client finds them, and what it reports. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { describeError } from "../src/failure.js";
+import { type Circuit, Client, type ClientOptions, RejectedError } from "../src/index.js";
+import type { Facts, Item } from "../src/wire.js";
+import { HOST, reservePort } from "./support.js";
+
+function error(fields: object, message = "boom"): Error {
+  return Object.assign(new Error(message), fields);
+}
+
+function factsOf(thrown: unknown): Facts | undefined {
+  return describeError(thrown, { evidence: thrown }).facts;
+}
+
+/** The items that wait after these calls, since no node answers. */
+async function itemsOf(
+  calls: (circuit: Circuit) => Promise<unknown>,
+  options: ClientOptions = {},
+): Promise<Item[]> {
+  const logger = { debug: String, info: String, warn: String };
+  const endpoints = `${HOST}:${await reservePort()}`;
+  const client = new Client({
+    endpoints,
+    logger,
+    reportInterval: 60_000,
+    onUnreachable: "allow",
+    ...options,
+  });
+  const circuit = client.circuit("pay");
+  await calls(circuit).catch(String);
+  const items = circuit.gate.recorder.take(circuit.gate.name, true).map(({ item }) => item);
+  await client.close(1);
+  return items;
+}
+
+test("facts are found by their shapes", () => {
+  const refused = error({ code: "ECONNREFUSED" });
+  const quota = { error: { status: "PERMISSION_DENIED", errors: [{ reason: "rateLimitExceeded" }] } };
+  const cases: [object, Facts][] = [
+    [
+      { statusCode: 402, code: "lost", raw: { type: "card_error" } },
+      { status: 402, codes: ["lost", "card_error"] },
+    ],
+    [
+      { response: { status: 403, data: quota }, code: "ERR_BAD_REQUEST" },
+      { status: 403, codes: ["rateLimitExceeded", "PERMISSION_DENIED"] },
+    ],
+    [
+      { code: 404, headers: {}, body: '{"reason":"NotFound"}' },
+      { status: 404, codes: ["NotFound"] },
+    ],
+    [
+      { status: 400, name: "Own", code: "a", reason: "b", error: "c", type: "d" },
+      { status: 400, codes: ["a", "b", "c", "Own"] },
+    ],
+    [{ name: "ThrottlingException", $fault: "client" }, { codes: ["ThrottlingException"] }],
+    [
+      { data: { error: "ratelimited" }, retryAfter: 2 },
+      { codes: ["ratelimited"], retry_after_ms: 2000 },
+    ],
+    [
+      { status: 429, headers: { "Retry-After": "1", "Retry-After-Ms": ["2.5"] } },
+      { status: 429, retry_after_ms: 3 },
+    ],
+    [{ status: 502, cause: error({ status: 404 }) }, { status: 404 }],
+    [{ status: 404, cause: error({ code: 14, details: "", metadata: {} }) }, { codes: ["UNAVAILABLE"] }],
+    [
+      { status: 404, originalError: refused },
+      { status: 404, network: true },
+    ],
+    [
+      { status: 404, cause: error({}, "Request timed out.") },
+      { status: 404, timeout: true },
+    ],
+    [{ detail: error({ code: "ETIMEDOUT" }) }, { timeout: true }],
+    [{ errors: [error({ status: 404 }), error({ status: 503 })] }, { status: 503 }],
+  ];
+  for (const [fields, facts] of cases) assert.deepEqual(factsOf(error(fields)), facts);
+});
+
+test("other numbers, texts, and what the class says are no facts", () => {
+  const errors = [
+    ...[{ status: 127 }, { code: 404 }, { errno: 404 }, { code: 5 }, { code: "the card of Ann" }].map(
+      (each) => error(each),
+    ),
+    ...[error({ code: "ECONNREFUSED" }), error({ code: 5, details: "", metadata: {} })],
+    ...[error({ status: 400 }, "the session has timed out"), error({}, "the timeout must be positive")],
+    ...[new RejectedError("other", "open", "NotFound", 100), "boom", null],
+  ];
+  for (const each of errors) assert.equal(factsOf(each), undefined, JSON.stringify(each));
+});
+
+test("hostile errors do no harm", () => {
+  const endless = (): object => new Proxy({}, { get: endless });
+  const { proxy, revoke } = Proxy.revocable({}, {});
+  revoke();
+  for (const each of [endless(), proxy, error({ cause: proxy })]) assert.equal(factsOf(each), undefined);
+  const odd = Object.defineProperty(error({ status: 400, code: "a" }), "body", { get: () => assert.fail() });
+  assert.deepEqual(factsOf(Object.assign(odd, { cause: odd, error: odd })), { status: 400, codes: ["a"] });
+});
+
+test("a class of the program has no facts, and reasons by type have no codes", async () => {
+  const declined = error({ status: 402, code: "lost", retryAfterMs: 5 });
+  const call = (circuit: Circuit): Promise<never> => circuit.call(() => Promise.reject(declined));
+  const entry = { class: "402", failures: 1, status: 402, retry_after_ms: 5 };
+  const cases: [Item[], unknown][] = [
+    [await itemsOf(call), [{ ...entry, codes: ["lost"] }]],
+    [
+      await itemsOf(async (circuit) => (await circuit.acquire()).fail(declined), { reasons: "type" }),
+      [entry],
+    ],
+    [await itemsOf(call, { classify: () => "own" }), undefined],
+    [
+      await itemsOf(async (circuit) => (await circuit.acquire()).fail(declined, { errorClass: 402 })),
+      undefined,
+    ],
+  ];
+  for (const [[item], facts] of cases)
+    assert.deepEqual([item?.facts, item?.retry_after_ms], [facts, undefined]);
+});
+
+test("equal facts share an entry, the newest comes last, and entries are bounded", async () => {
+  const fail = (codes: string[]): Promise<Item[]> =>
+    itemsOf(async (circuit) => {
+      const calls = await Promise.all(codes.map(() => circuit.acquire()));
+      calls.forEach((call, index) => call.fail({ status: 400, code: codes[index], retryAfterMs: index }));
+    });
+  const [item] = await fail(["a", "b", "a"]);
+  assert.deepEqual(
+    item?.facts?.map((each) => [each.codes, each.failures, each.retry_after_ms].join()),
+    ["b,1,1", "a,2,2"],
+  );
+  const items = await fail(Array.from({ length: 1100 }, (_, index) => `c${index}`));
+  assert(items.length <= 65 && items.every(({ facts = [] }) => facts.length <= 16));
+  assert.equal(
+    items.reduce((sum, { summary }) => sum + (summary.failures ?? 0), 0),
+    1100,
+  );
+});
