@@ -120,14 +120,19 @@ defmodule Brama.FactsTest do
 
   test "the node learns the meaning on each path", %{id: id} do
     error = stripe(:card_error, %{http_status: 402})
-    crash = fn -> spawn_link(fn -> exit(error) end) && Process.sleep(:infinity) end
+
+    crash = fn ->
+      # Only a monitor that precedes the exit learns its reason.
+      :sys.get_state(Brama.Callers, :infinity)
+      spawn_link(fn -> exit(error) end)
+      Process.sleep(:infinity)
+    end
 
     for {path, fail} <- [
           result: &Brama.call(&1, fn -> {:error, error} end),
           exit: &catch_exit(Brama.call(&1, fn -> exit(error) end)),
           permit: &Brama.release(elem(Brama.acquire(&1), 1), {:failure, error}),
-          crash:
-            &spawn(fn -> Brama.call(&1, fn -> :sys.get_state(Brama.Callers) && crash.() end) end)
+          crash: &spawn(fn -> Brama.call(&1, crash) end)
         ] do
       Brama.register("#{id}-#{path}", adaptive: true)
       fail.("#{id}-#{path}")

@@ -6,7 +6,7 @@ defmodule Brama.Circuit.Outbox do
   # Items that began before `cutoff` count in the totals only, so they get no newer outcomes.
   #
   # The reason of an item can be a `Brama.Reason`, which holds an error of any size. Only the newest
-  # items keep theirs. The `facts` of an item are entries of the protocol by their keys, newest first.
+  # items keep theirs. The `facts` of an item are pairs of a key and an entry, newest first.
 
   alias Brama.{Clock, Outcome, Reason}
   alias Brama.Circuit.View
