@@ -36,6 +36,8 @@ class Transport(httpx.BaseTransport):
     which `is_failure` holds: 429, and 500 and above. Such responses are still returned. Other calls
     end with the body of the response. Prefer `guard`: a client that is given a transport ignores
     the proxies of the environment, and its `proxy` passes the transport by.
+
+    Without `is_failure`, a 403 with `Retry-After` is also a failure of an adaptive circuit.
     """
 
     def __init__(

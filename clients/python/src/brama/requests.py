@@ -28,6 +28,8 @@ class Adapter(BaseAdapter):
     `circuit` can be a function of the request. Exceptions are failures, and so are the statuses for
     which `is_failure` holds: 429, and 500 and above. Such responses are still returned. Other calls
     end with the body of the response, or with its headers if the request has `stream=True`.
+
+    Without `is_failure`, a 403 with `Retry-After` is also a failure of an adaptive circuit.
     """
 
     def __init__(
