@@ -171,6 +171,6 @@ func (g *gate) takePlace(ctx context.Context, t *ticket, outer *outerCall, timeo
 	}
 	g.load.begin(ctx, t, timeout)
 	if isProbe := t.probing.Load() || t.grant == overdueGrant; isProbe || (t.cohort != nil && t.cohort != sharedPlace) {
-		t.outer = &outerCall{Context: ctx, gate: g, isProbe: isProbe, generation: t.generation}
+		t.outer = &outerCall{Context: ctx, terms: g.terms.Load(), isProbe: isProbe}
 	}
 }

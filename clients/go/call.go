@@ -38,7 +38,7 @@ func ExecuteWithFallback[T any](
 	}
 	result, err = work(call.ctx)
 	call.Done(err)
-	if t := reflect.TypeOf(result); t != nil && streamKinds>>t.Kind()&1 != 0 && err == nil {
+	if t := reflect.TypeOf(result); t != nil && streamKinds>>t.Kind()&1 != 0 && err == nil && !circuit.gate.results.has(t) {
 		circuit.gate.checkResult(t)
 	}
 	return result, err
@@ -140,10 +140,14 @@ func (c *Call) Context() context.Context { return c.ctx }
 func (c *Call) Done(err error) {
 	if circuit := c.circuit; circuit == nil {
 		return
-	} else if err == nil && circuit.isExcluded == nil && circuit.isSuccessful == nil {
+	} else if err != nil || circuit.isExcluded != nil || circuit.isSuccessful != nil {
+		c.end(c.judge(err, nil))
+	} else if c.limit != nil {
 		c.end(outcome{kind: succeeded})
 	} else {
-		c.end(c.judge(err, nil))
+		// This saves most calls a copy of their outcome.
+		c.circuit = nil
+		circuit.afterCall(circuit.gate.end(&c.ticket, outcome{kind: succeeded}), c.ticket.admittedAt)
 	}
 }
 

@@ -73,7 +73,7 @@ func (s *statement) around(inner statement) statement {
 	return inner
 }
 
-// A search reads a tree of errors. Unlike findings, it decides no class, so it may learn new shapes.
+// A search reads a tree of errors. Unlike findings, it decides no class.
 type search struct {
 	timeout, network bool
 	// A connection or a body has ended. An empty body causes that, too.
@@ -83,7 +83,7 @@ type search struct {
 
 // factsOf returns nil if the facts say no more than the class, which the client has derived.
 func factsOf(err error, found *findings, class string, reasons Reasons) *facts {
-	if class == classTimeout || found.frozen != nil || reflect.TypeOf(err) == plainType {
+	if err = withoutWrappers(err); class == classTimeout || found.frozen != nil || reflect.TypeOf(err) == plainType {
 		return nil
 	}
 	var s search
@@ -118,16 +118,21 @@ func involvesDependency(err error) bool {
 	return said.isAnswer() || s.timeout || s.network || s.eof
 }
 
+// withoutWrappers skips the errors of fmt.Errorf, which alone can form no cycle.
+func withoutWrappers(err error) error {
+	for reflect.TypeOf(err) == wrapperType {
+		err = errors.Unwrap(err)
+	}
+	return err
+}
+
 func (s *search) step() bool {
 	s.steps++
 	return s.steps <= maxSearched
 }
 
 func (s *search) visit(err error) statement {
-	for reflect.TypeOf(err) == wrapperType && s.step() {
-		err = errors.Unwrap(err)
-	}
-	if err == nil || reflect.TypeOf(err) == plainType || !s.step() {
+	if err = withoutWrappers(err); err == nil || reflect.TypeOf(err) == plainType || !s.step() {
 		s.eof = s.eof || err == io.EOF || err == io.ErrUnexpectedEOF
 		return statement{}
 	}

@@ -112,6 +112,7 @@ func TestFactsAreFoundByShapeAndThroughCauses(t *testing.T) {
 		{connectError{}, "0 [resource_exhausted]"},
 		{bodyError{statusCode: 400, Body: []byte(`{"error": {"type": "b", "code": "a", "reason": "a text"}}`)}, "400 [a b bodyError]"},
 		{bodyError{statusCode: 400, Body: `{"code": "a", "reason": "b", "type": "c", "error": "d"}`}, "400 [a b c bodyError]"},
+		{bodyError{statusCode: 400, Body: `{"error": {"status": "b", "details": [{"reason": "a"}]}}`}, "400 [a b bodyError]"},
 		{bodyError{statusCode: 400, Body: unread}, "400 [bodyError]"},
 		{&Failure{Err: &StatusError{503}, RetryAfter: time.Second}, "503 [StatusError] 1000"},
 

@@ -33,13 +33,16 @@ type reading struct {
 	search *search
 	// It serves if no header has a time.
 	retryOfField retryTime
-	cause        error
+	// The least specific code: Google has INVALID_ARGUMENT there for an invalid key.
+	state string
+	cause error
 }
 
 // readError also returns the cause that err has in a field or a getter.
 func (s *search) readError(err error) (statement, error) {
 	r, value := reading{search: s}, reflect.ValueOf(err)
 	r.readMembers(value, 0)
+	r.codes.add(r.state)
 	if r.retry = cmp.Or(r.retry, r.retryOfField); r.status != 0 {
 		r.typeName = plainTypeName(value.Type())
 	} else if shapeOf(value.Type()).isGRPC {
@@ -85,6 +88,8 @@ func (r *reading) read(role role, member reflect.Value, isAboutHTTP bool, depth 
 		r.readRetry(value, time.Millisecond)
 	case role == roleRetrySeconds:
 		r.readRetry(value, time.Second)
+	case role == roleState && value.Kind() == reflect.String:
+		r.state = cmp.Or(r.state, value.String())
 	case role != rolePart && value.Kind() == reflect.String:
 		r.codes.add(value.String())
 	case role == rolePart || role == roleCause:

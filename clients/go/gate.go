@@ -29,7 +29,8 @@ type gate struct {
 	// The last pause of the process that the fast paths have taken into account.
 	lastPause  atomic.Pointer[pause]
 	goroutines markedGoroutines
-	lending    atomic.Pointer[lendingTerms] // nil before the first view.
+	terms      atomic.Pointer[lendingTerms]
+	results    checkedTypes
 
 	mu sync.Mutex
 	// The calls that have succeeded in this process. Reading it needs no lock.
@@ -126,12 +127,14 @@ func newProbe(generation int64, epoch uint64, permit string) *grant {
 }
 
 func newGate(client *Client, circuit name, declared registration) *gate {
-	return &gate{
+	g := &gate{
 		client: client, name: circuit, registration: declared, logged: loggedCircuit{name: circuit},
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, client.config.Standalone, 0),
 		probes: &ownProbes{}, holdUntil: never, unansweredAt: never,
 		state: StateClosed, settledPause: client.stalls.lastPause.Load(),
 	}
+	g.terms.Store(&lendingTerms{gate: g})
+	return g
 }
 
 func (g *gate) currentState() State {

@@ -31,7 +31,7 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		t.probing.Store(false)
 	}
 	if t.outer != nil {
-		t.outer.ended.Store(true)
+		t.outer.progress.Store(outerEnded)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -57,7 +57,7 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		}
 	}
 	if t.lender != nil && o.kind == failed && !g.view.ignores(o.class) {
-		t.lender.innerFailures.Add(1)
+		t.lender.progress.Add(1)
 	}
 	draw := 0.0
 	if g.share > 0 {

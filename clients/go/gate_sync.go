@@ -184,7 +184,7 @@ func (g *gate) replaceView(v view, now instant) {
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
 		g.askAt = now.add(jitter(g.client.crowdDelay(), 0, 1))
 	}
-	g.lending.Store(v.lendingTerms())
+	g.renewTerms(isNew, v.rejection.Down)
 	if g.view = v; !v.missing() {
 		g.seen = v.revision
 	}

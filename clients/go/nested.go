@@ -13,50 +13,58 @@ import (
 // A call inside a probe of the same circuit needs no permit, and one inside a call that counts as
 // running needs no place. If it were rejected, the outer call could never succeed.
 
-// An outerCall is a probe, or a call with a place of its own. It is the context of its work.
+const (
+	// So many attempts of a loop of retries share the place of their outer call.
+	maxInnerFailures = 3
+	outerEnded       = 1 << 30
+)
+
+// An outerCall is a probe, or a call with a place of its own. It is the context of its work. Each
+// call of an adaptive circuit allocates one, so it is kept at 32 bytes.
 type outerCall struct {
 	context.Context
-	gate    *gate
+	terms   *lendingTerms
 	isProbe bool
 	// Whether its goroutine is marked. That takes microseconds, so it needs a probe or shedding.
-	hasGoroutine  bool
-	ended         atomic.Bool
-	generation    int64
-	innerFailures atomic.Int64
+	hasGoroutine bool
+	// The failures of its inner calls, or at least outerEnded after its end.
+	progress atomic.Int32
 }
 
-// So many attempts of a loop of retries share the place of their outer call.
-const maxInnerFailures = 3
+// lendingTerms belong to the outer calls of one generation. Such a call can last for hours, and
+// must not turn the guard off.
+type lendingTerms struct {
+	gate        *gate
+	maxFailures atomic.Int32 // 0 after that generation.
+}
 
-// lendingTerms are those of the view. A call can last for hours, and must not turn the guard off.
-type lendingTerms struct{ generation, maxFailures int64 }
-
-func (v *view) lendingTerms() *lendingTerms {
-	if v.rejection.Down {
-		return &lendingTerms{v.generation, 1}
+// renewTerms follows each view, and needs the lock.
+func (g *gate) renewTerms(isNewGeneration, isDown bool) {
+	if isNewGeneration {
+		g.terms.Swap(&lendingTerms{gate: g}).maxFailures.Store(0)
 	}
-	return &lendingTerms{v.generation, maxInnerFailures}
+	if terms := g.terms.Load(); isDown {
+		terms.maxFailures.Store(1)
+	} else {
+		terms.maxFailures.Store(maxInnerFailures)
+	}
 }
 
 // The value of an outerKey in a context is the innermost *outerCall of that gate.
 type outerKey struct{ gate *gate }
 
 func (o *outerCall) Value(key any) any {
-	if key == (outerKey{o.gate}) {
+	if key == (outerKey{o.terms.gate}) {
 		return o
 	}
 	return o.Context.Value(key)
 }
 
-func (o *outerCall) isRunning() bool { return o != nil && !o.ended.Load() }
+func (o *outerCall) isRunning() bool { return o != nil && o.progress.Load() < outerEnded }
 
 // lends reports whether the calls inside o share its place now. It needs no lock.
 func (o *outerCall) lends() bool {
-	if !o.isRunning() {
-		return false
-	}
-	terms := o.gate.lending.Load()
-	return terms != nil && o.generation == terms.generation && o.innerFailures.Load() < terms.maxFailures
+	return o != nil && o.progress.Load() < o.terms.maxFailures.Load()
 }
 
 // nestedGrant belongs to no epoch, so its calls count in the totals only.
@@ -86,7 +94,7 @@ func (g *gate) outerOf(ctx context.Context) *outerCall {
 // markGoroutine makes the calls of this goroutine a part of o, until unmark. So a function that
 // does not pass its context on is covered, too.
 func (o *outerCall) markGoroutine() (unmark func()) {
-	marked, id := &o.gate.goroutines, any(goroutineID())
+	marked, id := &o.terms.gate.goroutines, any(goroutineID())
 	marked.count.Add(1)
 	before, wasMarked := marked.calls.Swap(id, o)
 	return func() {

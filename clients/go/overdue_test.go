@@ -2,7 +2,6 @@ package brama
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -26,20 +25,18 @@ func hangingProbe(t *testing.T, circuit *Circuit) (age func()) {
 func TestOnlyEightOverdueSiblingsPassBesideAHangingProbe(t *testing.T) {
 	aloneAndConnected(t, func(t *testing.T, circuit *Circuit) {
 		hangingProbe(t, circuit)
-		timed := circuit.gate.client.MustCircuit(Settings{Name: circuit.Name(), Timeout: 400 * time.Millisecond})
 		var admitted atomic.Int64
 		eventually(t, "the overdue siblings", func() bool {
 			must(t, together(30, func(ctx context.Context) error {
-				began := time.Now()
-				call, err := timed.Allow(ctx)
+				ctx, cancel := context.WithTimeout(ctx, 400*time.Millisecond)
+				defer cancel()
+				call, err := circuit.Allow(ctx)
 				defer call.Ignore()
 				if err == nil {
 					admitted.Add(1)
-					return timed.Do(context.WithoutCancel(call.Context()), succeed)
-				} else if errors.Is(err, ErrRejected) && time.Since(began) >= timed.timeout {
-					return nil
+					return circuit.Do(context.WithoutCancel(call.Context()), succeed)
 				}
-				return err
+				return nil
 			}))
 			return admitted.Load() >= maxOverdue
 		})

@@ -10,28 +10,44 @@ import (
 
 const (
 	maxUnseenWarnings = 64
-	// A prime, because the addresses of types are aligned.
-	recentTypes = 251
 	// The kinds that a stream can have, as bits.
 	streamKinds = 1<<reflect.Pointer | 1<<reflect.Func | 1<<reflect.Chan
 )
 
 // resultTypes are the types that guarded calls have returned, and so at most those of the program.
 type resultTypes struct {
-	all sync.Map
-	// The addresses of some of them. A look-up in the map would slow each call.
-	recent   [recentTypes]atomic.Uintptr
+	all      sync.Map
 	warnings atomic.Int64
+}
+
+// checkedTypes are the first result types of one circuit. They save the look-up in the map.
+type checkedTypes [4]atomic.Pointer[reflect.Type]
+
+func (c *checkedTypes) has(t reflect.Type) bool {
+	for index := range c {
+		if known := c[index].Load(); known != nil && *known == t {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *checkedTypes) add(t reflect.Type) {
+	for index := range c {
+		if c[index].Load() == nil {
+			known := t
+			c[index].Store(&known)
+			return
+		}
+	}
 }
 
 // checkResult warns once for each type of a stream, because the client cannot see how that ends.
 func (g *gate) checkResult(t reflect.Type) {
-	c, address := g.client, reflect.ValueOf(t).Pointer()
-	recent := &c.results.recent[address%recentTypes]
-	if recent.Load() == address || c.config.WarnUnseen == Off {
+	c := g.client
+	if g.results.add(t); c.config.WarnUnseen == Off {
 		return
 	}
-	recent.CompareAndSwap(0, address)
 	if _, isKnown := c.results.all.LoadOrStore(t, nil); !isKnown && isStream(t) && c.results.warnings.Add(1) <= maxUnseenWarnings {
 		c.log(slog.LevelWarn, "a guarded call returns a stream and counts as a success, however the stream ends. "+
 			"Read it inside the call, or use Allow and call Done at its end. BRAMA_WARN_UNSEEN=false turns this warning off",
