@@ -29,7 +29,7 @@ final class RunningCalls {
     if (array == null) {
       slots.compareAndSet(null, new AtomicReferenceArray<>(SLOTS * SPACING));
     }
-    ticket.slot = (Thread.currentThread().hashCode() & (SLOTS - 1)) * SPACING;
+    ticket.slot = (short) ((Thread.currentThread().hashCode() & (SLOTS - 1)) * SPACING);
     if (array == null
         || array.get(ticket.slot) != null
         || !array.compareAndSet(ticket.slot, null, ticket)) {

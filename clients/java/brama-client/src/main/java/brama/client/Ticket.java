@@ -39,8 +39,8 @@ final class Ticket implements Call {
   volatile boolean sawRejection;
   boolean cancelled;
 
-  /** The call's place among the {@link RunningCalls}. */
-  int slot = RunningCalls.NONE;
+  /** The call's place among the {@link RunningCalls}. An int would enlarge each ticket. */
+  short slot = RunningCalls.NONE;
 
   private final Judge judge;
   private long stated = -1;
