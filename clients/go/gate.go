@@ -207,7 +207,7 @@ func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
 // decideBesideProbe is for a call that cannot be a probe.
 func (g *gate) decideBesideProbe(probes *ownProbes, now instant, call *caller, canWait bool) (*grant, instant) {
 	until := call.overdueAt
-	if canWait && now >= until {
+	if !canWait || now >= until {
 		if probes.passesOverdue(call.askedAt) {
 			return overdueGrant, 0
 		}

@@ -45,6 +45,16 @@ func TestOnlyEightOverdueSiblingsPassBesideAHangingProbe(t *testing.T) {
 	})
 }
 
+func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
+	g, probes := standalone(t, Settings{}).gate, ownProbes{siblingsWait: true}
+	probes.begin(&grant{}, 0)
+	for passed := range maxOverdue + 1 {
+		granted, until := g.decideBesideProbe(&probes, 1, &caller{overdueAt: never, giveUpAt: never}, false)
+		equal(t, granted != nil, passed < maxOverdue)
+		equal(t, until, 0)
+	}
+}
+
 func TestLaterCallsDoNotPassBesideAHangingProbe(t *testing.T) {
 	aloneAndConnected(t, func(t *testing.T, circuit *Circuit) {
 		hangingProbe(t, circuit)()
