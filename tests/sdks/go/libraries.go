@@ -39,10 +39,19 @@ func guarded[T any](work func(context.Context) (T, error)) guardedCall {
 	}
 }
 
+// plainBodies hides the method WriteTo of AWS's request bodies. It fails once the response has
+// begun, so after a very quick answer net/http would close the connection.
+type plainBodies struct{ web *http.Client }
+
+func (p plainBodies) Do(request *http.Request) (*http.Response, error) {
+	request.Body = struct{ io.ReadCloser }{request.Body}
+	return p.web.Do(request)
+}
+
 // connectDynamoDB loads no configuration, so the SDK looks up no metadata.
 func connectDynamoDB(address string, web *http.Client) guardedCall {
 	client := dynamodb.New(dynamodb.Options{
-		BaseEndpoint: &address, Region: "us-east-1", HTTPClient: web, Retryer: aws.NopRetryer{},
+		BaseEndpoint: &address, Region: "us-east-1", HTTPClient: plainBodies{web}, Retryer: aws.NopRetryer{},
 		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 			return aws.Credentials{AccessKeyID: "dummy", SecretAccessKey: "dummy"}, nil
 		}),
