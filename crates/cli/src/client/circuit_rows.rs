@@ -27,6 +27,7 @@ pub(super) struct CircuitLine {
 pub(super) struct Cells {
     columns: [String; 5],
     details: String,
+    state: v1::State,
     condition: Condition,
 }
 
@@ -134,6 +135,7 @@ impl<'a> Row<'a> {
         Cells {
             columns: [name, condition.name().to_owned(), self.since(now), calls, failed],
             details: self.details(now),
+            state: self.circuit.state(),
             condition,
         }
     }
@@ -188,6 +190,17 @@ pub(super) fn lines(rows: &[Cells], width: Option<usize>) -> (Option<String>, Ve
         }
     }
     ((!rows.is_empty()).then(|| aligned(COLUMNS) + LAST_COLUMN), lines)
+}
+
+/// The lines for a pipe: one for each row, with the state in a last column.
+pub(super) fn piped_lines(rows: &[Cells]) -> (Option<String>, Vec<CircuitLine>) {
+    let (columns, mut lines) = lines(rows, None);
+    let texts = columns.iter().chain(lines.iter().map(|line| &line.text));
+    let width = texts.map(|text| text.width()).max().unwrap_or(0) + 2;
+    for (line, row) in lines.iter_mut().zip(rows) {
+        line.text = pad(&line.text, width) + format::state(row.state);
+    }
+    (columns.map(|columns| pad(&columns, width) + "STATE"), lines)
 }
 
 fn rate(per_second: f64) -> String {

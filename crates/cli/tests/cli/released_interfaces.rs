@@ -11,6 +11,8 @@
 //! The transcripts cover the exit codes 0 to 5, 9 and 12. The tests in `commands.rs` cover 6 to 8,
 //! and those in `security` cover 10 and 11.
 
+mod piped;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -199,7 +201,13 @@ struct Session {
 impl Session {
     fn start(release: &Path) -> Self {
         let files = tempfile::tempdir().expect("a folder");
-        let paths = ["backup_file", "restored_dir", "backup_copy", "empty_dir"];
+        let paths = [
+            "backup_file",
+            "restored_dir",
+            "backup_copy",
+            "empty_dir",
+            "cluster_dir",
+        ];
         let paths = paths.map(|name| (name.to_owned(), files.path().join(name).display().to_string()));
         let mut values = BTreeMap::from(paths);
         values.insert("receiver_url".to_owned(), start_receiver());
@@ -233,10 +241,7 @@ impl Session {
         }
     }
 
-    fn run(&mut self, command: &str) -> Vec<String> {
-        if command == "brama dev --json" {
-            return vec![self.cluster.ready.to_string()];
-        }
+    fn output_of(&self, command: &str) -> CommandOutput {
         let expand = |word: &str| match word.strip_prefix('$') {
             Some(field) => self.values[field].clone(),
             None => word.replace(DEFAULT_PEER, &self.peer.address().to_string()),
@@ -247,11 +252,18 @@ impl Session {
             .current_dir(&self.folder)
             .env("BRAMA_ENDPOINTS", self.cluster.endpoints.join(","))
             .env("BRAMA_TIMEOUT", "30s");
-        let output = if command.starts_with("brama try-backup $") {
+        if command.starts_with("brama try-backup $") {
             run_until_ready(command, &mut process)
         } else {
             CommandOutput::of(&[command], &run_with_timeout(&mut process, COMMAND_TIMEOUT))
-        };
+        }
+    }
+
+    fn run(&mut self, command: &str) -> Vec<String> {
+        if command == "brama dev --json" {
+            return vec![self.cluster.ready.to_string()];
+        }
+        let output = self.output_of(command);
         let mut lines = Vec::new();
         if output.code != 0 {
             lines.push(format!("? {}", output.code));

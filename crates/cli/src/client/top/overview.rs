@@ -74,7 +74,10 @@ impl Overview {
         head.push(summary(args, &rows, !page.next_page_token.is_empty()));
         let now = format::cluster_time(page.header.as_ref());
         let cells: Vec<_> = rows.iter().map(|row| row.cells(now)).collect();
-        let (columns, circuits) = circuit_rows::lines(&cells, width);
+        let (columns, circuits) = match width {
+            Some(_) => circuit_rows::lines(&cells, width),
+            None => circuit_rows::piped_lines(&cells),
+        };
         head.extend(columns);
         Ok(Self {
             warnings: warnings.iter().map(|text| format!("warning: {text}")).collect(),
