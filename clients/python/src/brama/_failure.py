@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from email.utils import mktime_tz, parsedate_tz
-from traceback import walk_tb
+from traceback import walk_stack, walk_tb
 from typing import Any, NamedTuple
 
 from ._errors import Rejected
@@ -219,7 +219,8 @@ def members(error: BaseException) -> list[BaseException]:
 def text_of(error: BaseException) -> str:
     """SDKs copy the body of a response into their messages, and wrappers copy those messages.
 
-    So an error with a status keeps its message only if the network has failed before an answer.
+    So an error with a status keeps its message only if the network has failed before an answer,
+    or if the message is a literal of the program.
     """
     name = type(error).__name__
     for cause in _causes(error):
@@ -234,10 +235,15 @@ def text_of(error: BaseException) -> str:
 
 def _can_have_a_body(error: BaseException) -> bool:
     _, *wrapped = _causes(error)
-    if not any(map(is_of_the_network, wrapped)):
+    if not any(map(is_of_the_network, wrapped)) and not _has_literal_message(error):
         return True
     parts = (getattr(error, name, None) for name in dir(error) if _OF_A_RESPONSE.search(name))
     return _package(type(error)) == "urllib3" or any(part is not None for part in parts)
+
+
+def _has_literal_message(error: BaseException) -> bool:
+    text, frames = str(error), (*walk_tb(error.__traceback__), *walk_stack(None))
+    return any(text is constant for frame, _ in frames for constant in frame.f_code.co_consts)
 
 
 def class_of(error: BaseException) -> tuple[str, float | None]:
