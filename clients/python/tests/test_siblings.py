@@ -3,6 +3,7 @@
 import asyncio
 import sys
 from contextlib import suppress
+from typing import Any
 
 import pytest
 
@@ -47,6 +48,23 @@ def test_long_calls_of_a_group_close_the_circuit(
     half_open(circuit)
     until(lambda: fan_out(circuit, count, share * TIMEOUT, nested), count)
     assert circuit.status().state == "closed"
+
+
+@pytest.mark.parametrize(
+    ("count", "work"), [(30, asyncio.sleep), (4, lambda seconds: asyncio.sleep(seconds, 1))]
+)
+def test_a_group_that_awaits_call_closes_the_circuit(circuit: Circuit, count: int, work: Any) -> None:
+    async def call() -> None:
+        await circuit.call(work, 0.35 * TIMEOUT)
+
+    async def request() -> bool:
+        with suppress(Exception):
+            await asyncio.gather(*(call() for _ in range(count)))
+            return True
+        return False  # `asyncio.run` cancels the other calls.
+
+    half_open(circuit)
+    until(lambda: asyncio.run(request()), True)
 
 
 def test_a_new_pause_keeps_the_rule_and_a_closing_ends_it(brama_client: Client) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
+from inspect import iscoroutinefunction
 from math import inf
 from typing import Any, ParamSpec, TypeVar, cast
 
@@ -96,6 +97,8 @@ class Circuit:
         """Guards one call."""
         attempt = self._begin()
         if not attempt.admit_at_once():
+            if attempt.gate.delays_siblings() and iscoroutinefunction(function):
+                return cast(T, self.call_async(function, *args, **kwargs))
             attempt.wait()
         result: T = run(attempt, function, args, kwargs)
         return result

@@ -24,6 +24,7 @@ from ._registration import Registration
 from ._rejection_log import Rejections
 from ._shared import Shared
 from ._standing import Standing
+from ._takers import goes_to_await
 from ._ticket import OVERDUE, UNCOUNTED, Patience, Running, Ticket
 from ._timers import Timers
 from ._view import Reporting, View
@@ -92,6 +93,9 @@ class Gate:
                 raise self._reject(view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
             return standing.ticket
 
+    def delays_siblings(self) -> bool:
+        return (self.standing.breaker or self.standing).half_open.siblings_wait
+
     def is_probing(self) -> bool:
         with self.shared.lock:
             return (self.standing.breaker or self.standing).half_open.is_probing()
@@ -158,6 +162,10 @@ class Gate:
             if now < patience.overdue_at:
                 return min(until, patience.overdue_at)
             return OVERDUE if half_open.passes_overdue(patience) else until
+        # An awaited call cannot wait here, because that would block its event loop.
+        cannot_wait = half_open.siblings_wait and patience.probe_until == -inf
+        if cannot_wait and goes_to_await() and half_open.passes_overdue(patience):
+            return OVERDUE
         half_open.on_rejection(patience, now)
         raise self._reject(self.standing.state(now), reason, max(wait, _RETRY_SOON), now)
 

@@ -89,7 +89,7 @@ struct StoredCall {
 
 impl State {
     fn store(&mut self, call: StoredCall) -> CallKey {
-        CallKey::of_stored(self.calls.insert(call), call.call.lends())
+        CallKey::of_stored(self.calls.insert(call), call.call.lends(), call.call.is_probe())
     }
 
     fn take(&mut self, key: CallKey) -> StoredCall {

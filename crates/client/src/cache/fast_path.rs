@@ -5,7 +5,7 @@
 //! ┌──────┬────────────┬───────────────┬─────────────────┬─────┐
 //! │      │ generation │ lends a place │ success matters │  1  │  FastPath
 //! │ tick │ generation │ lends a place │        0        │  1  │  CallKey of such a call
-//! │      │ index      │ lends a place │ is a probe      │  0  │  CallKey of a stored call
+//! │      │ index      │ lends a place │ lends a permit  │  0  │  CallKey of a stored call
 //! └──────┴────────────┴───────────────┴─────────────────┴─────┘
 //! ```
 //! A call reads the state when it begins and again when it ends. If it has not changed, a success
@@ -64,11 +64,12 @@ impl FastPath {
 
 impl CallKey {
     /// An index in memory fits into a key.
-    pub(super) fn of_stored(index: usize, lends: Inside) -> Self {
+    pub(super) fn of_stored(index: usize, lends: Inside, is_probe: bool) -> Self {
         let flags = match lends {
             Inside::Nothing => 0,
             Inside::Call => LENDS,
-            Inside::Probe => LENDS | FLAG,
+            Inside::Probe if is_probe => LENDS | FLAG,
+            Inside::Probe => FLAG,
         };
         Self((index as u64) << SHIFT | flags)
     }
@@ -76,16 +77,16 @@ impl CallKey {
     /// See [`Call::lends`](crate::logic::Call::lends).
     #[inline]
     pub(crate) fn lends(self) -> Inside {
-        match self.0 & LENDS {
+        match self.0 & (LENDS | FLAG) {
             0 => Inside::Nothing,
-            _ if self.is_probe() => Inside::Probe,
-            _ => Inside::Call,
+            LENDS => Inside::Call,
+            _ => Inside::Probe,
         }
     }
 
     #[inline]
     pub(crate) fn is_probe(self) -> bool {
-        self.0 & FLAG != 0
+        self.0 & (LENDS | FLAG) == LENDS | FLAG
     }
 
     pub(super) fn place(self) -> Place {
@@ -117,7 +118,7 @@ mod tests {
                 assert!(!others.iter().any(|state| state.only_counts(key)));
             }
             for lends in [Inside::Nothing, Inside::Call, Inside::Probe] {
-                let key = CallKey::of_stored(generation as usize, lends);
+                let key = CallKey::of_stored(generation as usize, lends, lends == Inside::Probe);
                 assert!(matches!(key.place(), Place::Stored(index) if index == generation as usize));
                 assert_eq!((key.lends(), key.is_probe()), (lends, lends == Inside::Probe));
                 assert!(

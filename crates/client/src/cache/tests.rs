@@ -37,9 +37,9 @@ fn end(circuit: &CachedCircuit, outcome: Outcome) {
     let key = circuit.admit_if_closed().unwrap();
     match outcome {
         Outcome::Success if circuit.count_success(key) => {}
-        Outcome::Success => circuit.end(key, Ending::Success),
-        Outcome::Failure => circuit.end(key, Ending::Failure(Failure::new("boom"))),
-        Outcome::Ignored => circuit.end(key, Ending::Ignored),
+        Outcome::Success => _ = circuit.end(key, Ending::Success),
+        Outcome::Failure => _ = circuit.end(key, Ending::Failure(Failure::new("boom"))),
+        Outcome::Ignored => _ = circuit.end(key, Ending::Ignored),
     }
 }
 

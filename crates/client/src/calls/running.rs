@@ -29,7 +29,7 @@ thread_local! {
 pub(crate) fn inside(cached: &CachedCircuit) -> Inside {
     let lends = |call: &&OuterCall| {
         let generation = cached.generation_of(call.key);
-        call.key.is_probe() || cached.read(|logic| logic.lends_place(generation, call.failures))
+        call.key.lends() == Inside::Probe || cached.read(|logic| logic.lends_place(generation, call.failures))
     };
     let most = OUTER_CALLS.try_with(|calls| {
         let calls = calls.borrow();

@@ -212,7 +212,7 @@ impl CircuitLogic {
                 Err(Need::Permit) => self.refuse(self.view.rejection(StateName::HalfOpen, now), began),
                 Err(Need::Probe) => match wait.until_probe_ends(now) {
                     Some(until) => return Next::Wait(until),
-                    None if self.probes.passes_overdue() => Ok(Ok(Call::nested(now))),
+                    None if self.probes.passes_overdue() => Ok(Ok(Call::overdue_sibling(now))),
                     None => match wait.overdue_until(now).filter(|_| self.probes.is_running()) {
                         Some(until) => return Next::Wait(until),
                         None => Ok(Err(self.reject(StateName::HalfOpen, now))),
@@ -234,6 +234,7 @@ impl CircuitLogic {
                 self.decide_offline(&Wait::new(None, now).inside(inside), now)
             }
             Err(Need::Answer(_)) => Err(self.reject_by_hold(now)),
+            Err(Need::Probe) if self.probes.passes_overdue() => Ok(Call::overdue_sibling(now)),
             Err(Need::Permit | Need::Probe) => Err(self.give_up(now)),
         })
     }

@@ -58,6 +58,9 @@ pub(super) enum HeldPermit {
     /// The outcome changes no state: the call is inside a probe, or has run through a pause of
     /// the process.
     TotalsOnly,
+    /// The call has passed beside a probe, and counts like a call inside it. The rejection of a
+    /// call inside this one would cancel the probe.
+    OverdueSibling,
     /// The local breaker admitted the call.
     LocalBreaker {
         /// Which local breaker, see [`Offline::number`](super::local_breaker::Offline::number).
@@ -94,6 +97,10 @@ pub(super) struct WatchedCalls {
 }
 
 impl HeldPermit {
+    pub(super) fn counts_only_in_totals(self) -> bool {
+        matches!(self, Self::TotalsOnly | Self::OverdueSibling)
+    }
+
     pub(super) fn of(admission: &Admission) -> Self {
         admission
             .permit
@@ -110,6 +117,10 @@ impl Call {
     /// A call inside a probe of its circuit.
     pub(super) fn nested(now: Instant) -> Self {
         Self::new(0, HeldPermit::TotalsOnly, Some(now))
+    }
+
+    pub(super) fn overdue_sibling(now: Instant) -> Self {
+        Self::new(0, HeldPermit::OverdueSibling, Some(now))
     }
 
     pub(super) fn new(generation: u64, permit: HeldPermit, admitted_at: Option<Instant>) -> Self {
@@ -135,7 +146,7 @@ impl Call {
     /// Whether the call is a probe of the cluster or of the local breaker.
     pub fn is_probe(&self) -> bool {
         match self.permit {
-            HeldPermit::None | HeldPermit::TotalsOnly => false,
+            HeldPermit::None | HeldPermit::TotalsOnly | HeldPermit::OverdueSibling => false,
             HeldPermit::Cluster(_) => true,
             HeldPermit::LocalBreaker { permit, .. } => permit.is_some(),
         }
@@ -145,7 +156,7 @@ impl Call {
     /// ends with the call that owns it.
     pub(crate) fn lends(&self) -> Inside {
         match self.place {
-            _ if self.is_probe() => Inside::Probe,
+            _ if self.is_probe() || self.permit == HeldPermit::OverdueSibling => Inside::Probe,
             Some(Place::Own(_)) => Inside::Call,
             Some(Place::Shared) | None => Inside::Nothing,
         }
@@ -197,7 +208,7 @@ impl CircuitLogic {
 
     /// The last step of each admission.
     pub(super) fn give_place(&mut self, call: Call, inside: Inside, now: Instant) -> Call {
-        let is_measured = self.reporting.load && call.permit != HeldPermit::TotalsOnly;
+        let is_measured = self.reporting.load && !call.permit.counts_only_in_totals();
         let place = is_measured.then(|| match inside {
             Inside::Nothing => Place::Own(self.load.begin(now)),
             Inside::Call | Inside::Probe => Place::Shared,
@@ -250,7 +261,7 @@ impl CircuitLogic {
         let drop_limit = self
             .settings
             .drop_limit
-            .filter(|_| call.permit != HeldPermit::TotalsOnly);
+            .filter(|_| !call.permit.counts_only_in_totals());
         let ending = match (ending, drop_limit.zip(call.age(now))) {
             (Ending::Dropped, Some((limit, age))) if age >= limit => {
                 let reason = format!("dropped after more than {limit:?} without a result");

@@ -151,7 +151,7 @@ impl CircuitLogic {
                 self.probes.on_outcome();
                 self.announce(Urgency::AtOnce);
             }
-            HeldPermit::TotalsOnly => {
+            HeldPermit::TotalsOnly | HeldPermit::OverdueSibling => {
                 let outcomes = Outcomes {
                     retry_after_ms: None,
                     ..outcomes
@@ -166,7 +166,7 @@ impl CircuitLogic {
     /// Only counts an outcome if its place in the order does not matter. Returns whether it did.
     fn count(&mut self, call: Call, outcomes: &Outcomes, now: Instant) -> bool {
         let is_plain = call.permit == HeldPermit::None;
-        if outcomes.summary.ignored > 0 && (is_plain || call.permit == HeldPermit::TotalsOnly) {
+        if outcomes.summary.ignored > 0 && (is_plain || call.permit.counts_only_in_totals()) {
             self.counted.ignored += 1;
             return true;
         }

@@ -13,7 +13,6 @@ use crate::support::Cluster;
 /// Like an error of the SDK of AWS, it has its facts only in its fields.
 #[derive(Debug, thiserror::Error)]
 #[error("service error")]
-#[expect(dead_code, reason = "`Debug` reads the fields")]
 struct SdkError {
     status: u16,
     code: Option<&'static str>,
@@ -64,7 +63,7 @@ async fn a_403_is_throttled_only_with_a_time_and_in_an_adaptive_circuit() {
         (false, "retry-after", ""),
     ] {
         let client = cluster.client(0);
-        let circuit = client.circuit(&format!("{is_adaptive}-{header}"));
+        let circuit = client.circuit(format!("{is_adaptive}-{header}"));
         circuit
             .register(Policy::new().adaptive(is_adaptive).honor_retry_after(true))
             .await

@@ -163,7 +163,16 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         for wait in [&mut sibling, &mut hasty] {
             assert!(matches!(other_call(&mut circuit, wait), Next::Wait(_)));
         }
-        circuit.pass(5000);
+        circuit.pass(1000);
+        for mut overdue in [hasty; 8] {
+            let passed = verdict(other_call(&mut circuit, &mut overdue)).unwrap();
+            assert_eq!(
+                (passed.is_probe(), passed.generation(), passed.lends()),
+                (false, 0, Inside::Probe)
+            );
+        }
+        assert!(matches!(other_call(&mut circuit, &mut hasty), Next::Wait(_)));
+        circuit.pass(4000);
         for wait in [&mut circuit.wait(), &mut hasty] {
             verdict(other_call(&mut circuit, wait)).unwrap_err();
         }

@@ -193,7 +193,9 @@ final class Decider {
     long givesUpAt = ask.askedAt + (ask.deadline == NEVER ? LONGEST_WAIT : ask.deadline);
     if (!ask.interrupted && gate.probes.detain(ask.askedAt, givesUpAt)) {
       if (now >= overdueAt && gate.probes.passOverdue(ask.askedAt)) {
-        return start(ask, Origin.TOTALS, now);
+        Ticket sibling = start(ask, Origin.TOTALS, now);
+        sibling.overdue = true;
+        return sibling;
       } else if (now < givesUpAt) {
         ask.waitsForProbe = true;
         return await(ask, now < overdueAt ? overdueAt : givesUpAt);

@@ -49,7 +49,9 @@ final class Scope {
 
   static boolean isInsideProbe(Gate gate) {
     Scope scope = find(gate);
-    return scope != null && scope.ticket.probe && scope.ticket.isRunning();
+    return scope != null
+        && (scope.ticket.probe || scope.ticket.overdue)
+        && scope.ticket.isRunning();
   }
 
   /** An operator of Reactor detaches its call, and then subscribes to the work in this scope. */

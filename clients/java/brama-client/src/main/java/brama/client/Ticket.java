@@ -24,6 +24,10 @@ final class Ticket implements Call {
   // The decider sets these before the caller gets the ticket.
   String permit = "";
   boolean probe;
+
+  /** It has passed beside a probe, which the rejection of a call inside it would cancel. */
+  boolean overdue;
+
   long waited;
   Load.@Nullable Cohort cohort;
 
@@ -118,7 +122,7 @@ final class Ticket implements Call {
   public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
       throws E {
     // A shared place is not passed on, so that it ends with the call that owns it.
-    return probe || hasOwnPlace() ? Scope.run(this, work) : work.call();
+    return probe || overdue || hasOwnPlace() ? Scope.run(this, work) : work.call();
   }
 
   @Override
