@@ -19,8 +19,8 @@ pages="$notes README.md docs"
 # library after a step has passed with it.
 install_packages() {
   have chromium curl dnsmasq-base faketime gunicorn haproxy iproute2 libnginx-mod-http-echo nftables nginx \
-    nodejs npm openssl pgbouncer postgresql prometheus prometheus-alertmanager python3 python3-venv shellcheck \
-    uwsgi-plugin-python3 valgrind zstd || true
+    nodejs npm openssl pgbouncer postgresql prometheus prometheus-alertmanager python3 python3-venv redis-server \
+    shellcheck uwsgi-plugin-python3 valgrind zstd || true
 }
 
 # `tests_with_programs JOBS PATTERN`: a test skips itself if it misses one of these packages.

@@ -40,6 +40,7 @@ pub const CODES: [(Meaning, &[&str]); 4] = [
             "NoSuchKey",
             "ResourceNotFoundException",
             "ValidationException",
+            "channel_not_found",
         ],
     ),
     (
@@ -82,7 +83,6 @@ pub const CODES: [(Meaning, &[&str]); 4] = [
             "billing_hard_limit_reached",
             "billing_not_active",
             "overloaded_error",
-            "server_error",
             "authentication_error",
             "invalid_api_key",
             "api_key_expired",
