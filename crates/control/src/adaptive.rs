@@ -1,12 +1,17 @@
 //! The option `adaptive`: admits as many calls as the dependency can answer.
 //!
-//! A circuit is in one of three phases. It measures the calls in `traffic.rs`.
+//! A circuit is *free*, *limited* to a rate (`limit.rs`), or *stopped* except for a search
+//! (`outage.rs`). [`Adaptive::next`] has these transitions, and takes the first that applies:
 //!
-//! | phase | begins when | what passes |
-//! | --- | --- | --- |
-//! | free | the limit is well above the demand, or fails the check | all calls |
-//! | limited | there is a sign of too much load, or a stop ends | a rate (`limit.rs`) |
-//! | stopped | nothing succeeds (`stop.rs`) | a trickle, until its first success (`outage.rs`) |
+//! | from | to | rule | when |
+//! | --- | --- | --- | --- |
+//! | limited, stopped | free | `incident_over` | no client has reported for 30 s |
+//! | stopped | limited | `recovery` | a call has an answer |
+//! | stopped | free | `recovery` | the same, if rejections cancel the admitted calls |
+//! | free, limited | limited | the sign | there is a new sign of too much load |
+//! | free, limited | stopped | `nothing_succeeds` | no new call succeeds (`stop.rs`) |
+//! | limited | free | `unused` | the rate is well above the demand |
+//! | limited | free | `costs_successes`, `no_evidence` | the limit fails the check (`check.rs`) |
 //!
 //! Each sign of too much load moves the rate by a law of its own:
 //!
@@ -15,8 +20,6 @@
 //! | the latency keeps rising | calls take half of their timeout (`queue.rs`) |
 //! | calls get a 429, or suddenly most fail | a few calls are refused (`refusals.rs`) |
 //! | clients before 0.9.0 have slow calls | cut below the answers, then rise slowly (`ramp.rs`) |
-//!
-//! One check above all laws ends a limit that costs successes or lacks evidence (`check.rs`).
 //!
 //! The rate is divided so that no client gets more than another that wants more. Each gets its part
 //! as a concurrency limit, which slows it as soon as the answers slow down (`demand.rs`).
@@ -44,13 +47,14 @@ use brama_core::controller::decision::{Action, Shed};
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::status::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Shedding, SheddingCause};
 
-use self::check::Check;
+use self::check::{Trial, Waits};
 use self::demand::Demand;
 use self::limit::{Limit, Step};
 use self::outage::Outage;
 use self::refusals::Refusal;
+use self::stop::Refused;
 use self::streak::Streaks;
-use self::tally::Tally;
+use self::tally::{Cancelled, Tally};
 use self::traffic::Traffic;
 use crate::judge::Judge;
 use crate::table::load::ClientLoad;
@@ -79,8 +83,9 @@ const TRICKLE_TOLERANCE: f64 = 1.4;
 pub(crate) struct Adaptive {
     traffic: Traffic,
     streaks: Streaks,
+    refused: Refused,
     phase: Phase,
-    check: Check,
+    waits: Waits,
     /// The successes a second at the last overload of this incident.
     capacity: Option<f64>,
     /// When the circuit was last not free.
@@ -113,7 +118,7 @@ pub(crate) struct Reporter<'a> {
 enum Phase {
     #[default]
     Free,
-    Limited(Limit),
+    Limited(Limit, Box<Trial>),
     Stopped(Outage),
 }
 
@@ -148,11 +153,13 @@ impl Adaptive {
             reporter.load.count(calls, more, gap)
         });
         let new = Tally::of(calls, more, begun, seconds(self.traffic.reported_at, at));
+        let from = reporter.as_ref().and_then(|reporter| reporter.reported_at);
         let client = reporter.map(|reporter| (reporter.session, reporter.working, reporter.load));
         // A dead dependency fails the calls that are usually ignored too. The trickle must be sized
         // for the time after it, when only some calls can show the recovery.
         if !self.is_stopped() {
             self.traffic.count_ignored(calls, more);
+            from.inspect(|from| self.refused.count(&new, more, *from, at));
         }
         let has_trouble = self
             .traffic
@@ -161,18 +168,23 @@ impl Adaptive {
         if self.is_free() || !self.applied.is_some_and(|shed| shed.shedding.rejects_calls()) {
             self.streaks.count(&new, self.traffic.report_lag(clients), at);
         }
-        let needs_check = self.check.count(&new, at);
         match &mut self.phase {
             Phase::Free => has_trouble,
-            Phase::Limited(_) => false,
-            Phase::Stopped(outage) => outage.count(calls, more, at) || needs_check,
+            Phase::Limited(_, trial) => {
+                trial.count(&new, &calls.summary, at);
+                false
+            }
+            // Until the stop is applied, the calls from before it are not late.
+            Phase::Stopped(_) if !self.applied.is_some_and(|shed| shed.is_stopped) => true,
+            Phase::Stopped(outage) => outage.count(calls, more, &new, from.unwrap_or(at), at),
         }
     }
 
     /// An estimate of its memory.
     pub(crate) fn bytes(&self) -> usize {
         let boxes = self.streaks.heap_bytes() + self.pending.as_deref().map_or(0, size_of_val);
-        size_of::<Self>() + self.traffic.heap_bytes() + self.check.heap_bytes() + boxes
+        let trial = size_of::<Trial>() * usize::from(!self.is_free());
+        size_of::<Self>() + self.traffic.heap_bytes() + self.waits.heap_bytes() + boxes + trial
     }
 
     /// The number of slices in the history of calls.
@@ -213,17 +225,20 @@ impl Adaptive {
                 let streak = self.streaks.of(Refusal::Throttled);
                 f64::from(streak.is_some_and(|streak| now < streak.since.plus_ms(MAX_PAUSE_MS)))
             }
-            Phase::Limited(limit) => limit.failures_of_load(&self.traffic, now),
+            Phase::Limited(limit, _) => limit.failures_of_load(&self.traffic, now),
             Phase::Stopped(_) => 1.0,
         }
     }
 
     /// Adds the actions of an adaptive circuit that is closed.
     pub(crate) fn judge(&mut self, judge: &mut Judge) {
-        self.follow(judge.circuit.shed.map(|(shed, _)| shed), judge.now);
+        self.follow(judge);
         if self.pending.is_none() && !judge.opens_for_single_client() {
             let demand = Demand::of(judge, &self.traffic);
-            let reason = self.step(judge, &demand);
+            let reason = self.next(judge, &demand).map(|(phase, reason)| {
+                self.phase = phase;
+                reason
+            });
             let shed = self.admit(judge, &demand);
             if !are_alike(shed, self.applied) {
                 let reason = reason.unwrap_or_else(|| self.usual_reason(&demand, judge.now));
@@ -233,9 +248,6 @@ impl Adaptive {
                     decided_at: judge.now,
                 }));
             }
-        }
-        if self.is_stopped() && self.applied.is_some_and(|shed| shed.is_stopped) {
-            outage::exempt_quiet_clients(judge);
         }
         let renewed = judge.circuit.shed.filter(|(_, ends_at)| {
             judge.has_come(ClusterTime::from_micros(
@@ -256,7 +268,8 @@ impl Adaptive {
 
     /// Continues from the replicated decision if that is not its own: another controller or an
     /// operator has made it, or the own decision was never applied.
-    fn follow(&mut self, applied: Option<Shed>, now: ClusterTime) {
+    fn follow(&mut self, judge: &Judge) {
+        let (applied, now) = (judge.circuit.shed.map(|(shed, _)| shed), judge.now);
         let before = std::mem::replace(&mut self.applied, applied);
         let has_changed = before != applied;
         let own = self
@@ -266,9 +279,21 @@ impl Adaptive {
             return;
         }
         let Some(shed) = applied else {
-            self.capacity = None;
-            return self.free();
+            (self.phase, self.capacity) = (Phase::Free, None);
+            return;
         };
+        // Below feature level 11, a decision loses its wait.
+        let own_wait = own
+            .as_ref()
+            .and_then(|own| own.shed?.wait)
+            .filter(|_| !judge.circuit.stores_waits && !shed.shedding.rejects_calls());
+        if let Some(wait) = shed
+            .wait
+            .or(own_wait)
+            .filter(|_| before.is_none_or(|before| before.wait.is_none()))
+        {
+            self.waits.insert(wait, now);
+        }
         if own.is_some_and(|own| are_alike(own.shed, applied)) {
             return;
         }
@@ -278,122 +303,112 @@ impl Adaptive {
         }
         match &mut self.phase {
             Phase::Stopped(_) if shed.is_stopped => {}
-            _ if shed.is_stopped => self.enter(
-                Phase::Stopped(Outage::new(true, now)),
-                Rule::NothingSucceeds,
-                None,
-                now,
-            ),
-            _ if !shed.shedding.rejects_calls() => {
-                // Only the check ends a limit that is below the demand.
-                if before.is_some_and(|before| TOLERANCE * before.shedding.share() < 1.0) {
-                    self.check.follow_objection(now);
-                }
-                self.free();
-            }
-            Phase::Limited(limit) => limit.rate = shed.rate,
+            _ if shed.is_stopped => self.phase = self.stopped(true, now),
+            _ if !shed.shedding.rejects_calls() => self.phase = Phase::Free,
+            Phase::Limited(limit, _) => limit.rate = shed.rate,
             _ => {
-                let limit = Limit::resume(shed.rate, self.capacity, &self.traffic, now);
                 // The leader has seen the same refusals a moment earlier.
-                let (rule, baseline) = match self.streaks.measured() {
-                    Some((rule, calls)) if self.is_free() && has_changed => (rule, Some(calls)),
-                    _ => (Rule::Recovery, None),
-                };
-                self.enter(Phase::Limited(limit), rule, baseline, now);
+                let (rule, baseline) = self
+                    .streaks
+                    .measured()
+                    .filter(|_| self.is_free() && has_changed)
+                    .unzip();
+                let limit = Limit::resume(shed.rate, self.capacity, &self.traffic, now);
+                self.phase = self.limited(limit, rule.unwrap_or(Rule::Recovery), baseline);
             }
         }
     }
 
-    /// Begins a limit or a stop, and its trial by the [`Check`].
-    fn enter(&mut self, phase: Phase, rule: Rule, baseline: Option<Tally>, now: ClusterTime) {
-        self.phase = phase;
-        self.check
-            .begin(rule, baseline, self.traffic.counted_share(), now);
+    /// The phase of a new limit. `baseline`: the calls without a limit, if they were measured.
+    fn limited(&self, limit: Limit, rule: Rule, baseline: Option<Tally>) -> Phase {
+        let cancelled = match (&self.phase, baseline) {
+            (_, Some(calls)) => Cancelled::new(calls.counted_share()),
+            (Phase::Limited(_, last), None) => last.cancelled,
+            _ => Cancelled::new(self.traffic.counted_share()),
+        };
+        let baseline = baseline.map(|calls| self.waits.baseline(rule, calls, limit.since));
+        let trial = Trial::new(rule, baseline, cancelled, limit.since);
+        Phase::Limited(limit, Box::new(trial))
     }
 
-    fn free(&mut self) {
-        self.phase = Phase::Free;
-        self.check.end();
+    /// The phase of a new stop. What was measured before it says nothing about the time after it.
+    fn stopped(&mut self, hangs: bool, now: ClusterTime) -> Phase {
+        (self.streaks, self.refused) = Default::default();
+        self.traffic.rise.take_if(|_| self.capacity.is_none());
+        Phase::Stopped(Outage::new(hangs, self.traffic.counted_share(), now))
     }
 
-    /// Moves to the next phase or rate. Returns the reason if the phase changes.
-    fn step(&mut self, judge: &mut Judge, demand: &Demand) -> Option<Reason> {
+    /// Returns the transition that is due. Without one, it moves the rate of a limit.
+    fn next(&mut self, judge: &mut Judge, demand: &Demand) -> Option<(Phase, Reason)> {
         let (traffic, now) = (&self.traffic, judge.now);
         let fleet = &Fleet { traffic, demand, now };
-        let limit = match &mut self.phase {
-            Phase::Stopped(outage) if outage.has_success => {
-                let is_relapse = self
-                    .applied
-                    .is_some_and(|shed| outage.is_relapse(shed.shedding.since));
-                let limit = Limit::after_stop(self.capacity, is_relapse, fleet);
-                let reason = Rule::Recovery.with([("stopped_for", outage.age(now)), ("rate", limit.rate)]);
-                // If the rejections of the stop have cancelled calls, those of a limit would too.
-                let allows = |rule| self.check.allows(rule, fleet.last_yield(), now);
-                match allows(Rule::Recovery) && allows(Rule::NothingSucceeds) {
-                    true => self.enter(Phase::Limited(limit), Rule::Recovery, None, now),
-                    false => self.free(),
-                }
-                return Some(reason);
-            }
-            Phase::Stopped(outage) => {
-                let objection = self.check.objection(outage.claim(), fleet);
-                return objection.inspect(|objection| self.overrule(objection));
-            }
-            Phase::Limited(limit) => Some(limit),
+        if demand.clients == 0.0 && traffic.reported_at.plus_ms(IDLE_MS) <= now {
+            self.limited_at = self.limited_at.min(traffic.reported_at);
+            return Some((Phase::Free, self.usual_reason(demand, now)));
+        }
+        let current = match &self.phase {
+            Phase::Stopped(outage) => return outage.has_answer.then(|| self.recovery(outage, fleet)),
+            Phase::Limited(limit, _) => Some(limit),
             Phase::Free => None,
         };
-        if let Some(start) = Limit::propose(limit.as_deref(), &self.streaks, &self.check, fleet, judge) {
+        if let Some(start) = Limit::propose(current, &self.streaks, &self.waits, fleet, judge) {
             let mut limit = Limit::begin(&start, now);
             limit.step(fleet);
             self.capacity = Some(limit.rate);
-            self.enter(Phase::Limited(limit), start.reason.rule, start.baseline, now);
-            return Some(start.reason);
+            return Some((
+                self.limited(limit, start.reason.rule, start.baseline),
+                start.reason,
+            ));
         }
-        if judge.nothing_succeeds(limit.as_deref(), self.limited_at, fleet) {
-            let (capacity, hangs) = stop::cause(limit.as_deref(), fleet);
-            (self.capacity, self.streaks) = (capacity, Streaks::default());
-            // After an outage, an earlier queue says nothing about the next calls.
-            self.traffic.rise.take_if(|_| capacity.is_none());
-            self.enter(
-                Phase::Stopped(Outage::new(hangs, now)),
-                Rule::NothingSucceeds,
-                None,
-                now,
-            );
-            return Some(Rule::NothingSucceeds.with([
+        if self.refused.is_outage(fleet, judge) || judge.nothing_succeeds(current, self.limited_at, fleet) {
+            let hangs;
+            (self.capacity, hangs) = stop::cause(current, fleet);
+            let reason = Rule::NothingSucceeds.with([
                 ("failures", judge.table.run.length() as f64),
                 ("usual_failure_rate", judge.table.usual_failures.highest()),
                 ("clients", demand.clients),
-            ]));
+            ]);
+            return Some((self.stopped(hangs, now), reason));
         }
-        let limit = limit?;
-        let step = limit.step(fleet);
-        if let Step::IsFull { capacity } = step {
-            self.capacity = Some(capacity);
+        let Phase::Limited(limit, trial) = &mut self.phase else {
+            return None;
+        };
+        match limit.step(fleet) {
+            Step::IsUnused => return Some((Phase::Free, limit.reason(Rule::Unused, fleet))),
+            Step::IsFull { capacity } => self.capacity = Some(capacity),
+            Step::Moves => {}
         }
-        if let Step::IsUnused = step {
-            let reason = limit.reason(Rule::Unused, fleet);
-            self.free();
-            return Some(reason);
-        }
-        let objection = self.check.objection(limit.claim(fleet), fleet);
-        objection.inspect(|objection| self.overrule(objection))
-    }
-
-    /// Ends a limit or a stop that has failed the check. The next one needs a new measurement.
-    fn overrule(&mut self, objection: &Reason) {
+        let (objection, least) = trial.objection(limit.claim(fleet), fleet)?;
+        self.waits.propose(trial.rule, least, now);
+        // The next limit needs a new measurement.
         self.streaks = Streaks::default();
         if objection.rule == Rule::NoEvidence {
             self.traffic.forget_rise();
         }
-        self.free();
+        Some((Phase::Free, objection))
+    }
+
+    /// The transition from a stop whose search has had an answer.
+    fn recovery(&self, outage: &Outage, fleet: &Fleet) -> (Phase, Reason) {
+        let shedding = self.applied.map(|shed| shed.shedding);
+        let is_relapse = shedding.is_some_and(|shedding| outage.is_relapse(shedding.since));
+        let mut limit = Limit::after_stop(self.capacity, is_relapse, fleet);
+        // The search has grown while the answer was on its way.
+        limit.rate = limit
+            .rate
+            .max(shedding.map_or(0.0, |shedding| shedding.share()) * fleet.demand.total);
+        let reason = Rule::Recovery.with([("stopped_for", outage.age(fleet.now)), ("rate", limit.rate)]);
+        match !outage.takes_turns && self.waits.allows(Rule::Recovery, fleet.last_yield(), fleet.now) {
+            true => (self.limited(limit, Rule::Recovery, None), reason),
+            false => (Phase::Free, reason),
+        }
     }
 
     /// The reason for a decision within a phase.
     fn usual_reason(&self, demand: &Demand, now: ClusterTime) -> Reason {
         let (traffic, free_for) = (&self.traffic, seconds(self.limited_at, now));
         match &self.phase {
-            Phase::Limited(limit) if demand.clients > 0.0 => {
+            Phase::Limited(limit, _) if demand.clients > 0.0 => {
                 limit.reason(Rule::Adjust, &Fleet { traffic, demand, now })
             }
             Phase::Stopped(outage) if demand.clients > 0.0 => {
@@ -407,10 +422,6 @@ impl Adaptive {
     fn admit(&mut self, judge: &mut Judge, demand: &Demand) -> Option<Shed> {
         let (traffic, now) = (&self.traffic, judge.now);
         let fleet = &Fleet { traffic, demand, now };
-        if demand.clients == 0.0 && traffic.reported_at.plus_ms(IDLE_MS) <= now {
-            self.free();
-            return None;
-        }
         let (cause, tail_ms) = match self.capacity {
             Some(_) => (SheddingCause::Overload, OVERLOAD_TAIL_MS),
             None => (SheddingCause::Outage, OUTAGE_TAIL_MS),
@@ -426,14 +437,14 @@ impl Adaptive {
             rate: 0.0,
             is_stopped: self.is_stopped(),
             client_rate: 0.0,
-            wait: None,
+            wait: self.waits.proposed.take(),
         };
         let (rate, limit) = match &self.phase {
             Phase::Free => {
                 let lasts = self.applied.is_some() && !judge.has_come(self.limited_at.plus_ms(tail_ms));
                 return lasts.then_some(shed);
             }
-            Phase::Limited(limit) => {
+            Phase::Limited(limit, _) => {
                 judge.has_come(limit.next_step_at(fleet));
                 (shed.rate, shed.client_rate) = (limit.rate, demand.client_rate(limit.rate));
                 limit.admit(fleet)

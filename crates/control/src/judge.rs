@@ -104,6 +104,10 @@ impl<'a> Judge<'a> {
         meets_rule && lasts && stray.is_unusual(failures) && usual.powf(failures) <= self.tuning.chance
     }
 
+    pub(crate) fn present(&self) -> impl Iterator<Item = (u128, &'a Client)> {
+        self.clients().filter(|(_, client)| self.is_present(client))
+    }
+
     pub(crate) fn is_present(&self, client: &Client) -> bool {
         let (run, tuning) = (&self.table.run, self.tuning);
         let has_had_no_time = |began_at: ClusterTime| {

@@ -57,7 +57,7 @@ rules! {
     SlowCalls = "slow_calls",
     /// No call succeeds: the fleet stops, except for a trickle.
     NothingSucceeds = "nothing_succeeds",
-    /// A call of the trickle has succeeded: the stop ends.
+    /// A call of the trickle has an answer: the stop ends.
     Recovery = "recovery",
     /// A law moves the rate of a limit or of a trickle.
     Adjust = "adjust",
@@ -67,7 +67,7 @@ rules! {
     Unused = "unused",
     /// Fewer calls succeed than without the limit: it ends.
     CostsSuccesses = "costs_successes",
-    /// No recent call speaks for the limit or the stop: it ends.
+    /// No recent call speaks for the limit: it ends.
     NoEvidence = "no_evidence",
     /// All calls have passed for a while, or nobody calls: the incident ends.
     IncidentOver = "incident_over",
@@ -94,6 +94,14 @@ pub struct Explained {
 }
 
 impl Rule {
+    /// Whether its decisions only continue what another rule has begun. They are frequent.
+    pub fn is_adjustment(self) -> bool {
+        matches!(
+            self,
+            Self::Adjust | Self::Renew | Self::ProbeOrder | Self::NextPause
+        )
+    }
+
     pub(crate) fn with(self, inputs: impl IntoIterator<Item = (&'static str, f64)>) -> Reason {
         let inputs = inputs.into_iter().collect();
         Reason { rule: self, inputs }

@@ -33,6 +33,8 @@ pub(crate) struct Table {
     proven: ProvenClients,
     /// The number of reports for this circuit. Each sweep halves it.
     reports: u64,
+    /// The share of the recent reports whose clients had no row, once rows were removed.
+    missed_share: Option<f64>,
     /// When the circuit is judged next. Only a new table has no such time.
     pub(crate) due_at: Option<ClusterTime>,
     sweep_at: ClusterTime,
@@ -106,6 +108,7 @@ impl Table {
 
     /// Gives a client a row, which is not in `row_bytes` afterwards. Returns whether it is new.
     fn take_row(&mut self, id: u128) -> bool {
+        self.count_miss(id);
         if let Some(client) = self.clients.get(&id) {
             self.row_bytes -= client.bytes();
             return false;
@@ -194,6 +197,7 @@ impl Table {
         } else if summary.successes > 0 {
             (self.run.failures, self.run.met_at, self.run.has_stopped) = (0, None, false);
         }
+        self.run.has_stopped &= invalid == 0 || calls.is_late;
         let counted = if calls.is_suspended {
             0
         } else {

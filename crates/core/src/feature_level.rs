@@ -118,8 +118,8 @@ impl FeatureLevel {
     ///
     /// - Reports have the [meanings](crate::report::meaning) of their failures. Statuses and
     ///   incidents have the code.
-    /// - With `adaptive`, wrong requests do not count for the built-in `max_attempts`, and a probe
-    ///   with such an answer succeeds.
+    /// - With `adaptive`, wrong requests do not count for the built-in `max_attempts`. Such an
+    ///   answer is a successful probe, and ends an outage.
     /// - A shedding has the rate of one client, and the controller's wait for the next limit.
     pub const ELEVENTH: Self = Self(11);
     /// The newest level that this program supports.

@@ -1,6 +1,8 @@
 //! What an adaptive circuit admits. Most changes of its share and its concurrency limit have no
 //! event, so the node compares both with what its streams were told.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use brama_core::CircuitName;
 use brama_core::status::shedding::RunningLimit;
 use brama_proto::v1;
@@ -12,8 +14,8 @@ use crate::LocalState;
 pub(crate) struct Admitted {
     pub(crate) share: f64,
     limit: Option<RunningLimit>,
-    /// The number of clients that are exempt from the share of a stop.
-    exempt: usize,
+    /// A hash of the clients that are exempt from the share of a stop.
+    exempt: u64,
 }
 
 impl Admitted {
@@ -31,16 +33,23 @@ impl Admitted {
             circuit.map_or(Self::ALL, |circuit| Self {
                 share: circuit.admitted_share(),
                 limit: circuit.running_limit(),
-                exempt: circuit.exempt_clients().count(),
+                exempt: hash(circuit.exempt_clients()),
             })
         })
     }
 
-    pub(crate) fn of_view(view: &v1::CircuitView, exempt: usize) -> Self {
+    pub(crate) fn of_view(view: &v1::CircuitView, exempt: &[u128]) -> Self {
         Self {
-            exempt,
+            exempt: hash(exempt.iter().copied()),
             share: view.shedding.as_ref().map_or(1.0, |shedding| shedding.share),
             limit: view.limit.map(Into::into),
         }
     }
+}
+
+/// 0 without clients.
+fn hash(clients: impl Iterator<Item = u128>) -> u64 {
+    clients.fold(0, |sum, id| {
+        sum ^ BuildHasherDefault::<DefaultHasher>::new().hash_one(id)
+    })
 }

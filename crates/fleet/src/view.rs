@@ -180,7 +180,7 @@ impl Known {
 
 impl View {
     pub(crate) fn admitted(&self) -> Admitted {
-        Admitted::of_view(&self.message, self.exempt.len())
+        Admitted::of_view(&self.message, &self.exempt)
     }
 
     /// The message for the client with these sessions, if it is exempt from the share of a stop.

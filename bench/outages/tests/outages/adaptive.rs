@@ -67,7 +67,7 @@ fn partial_outages_cost_few_requests() {
         ("canary-retry", 97.0, 100.0),
         ("busy-sick", 92.0, 100.0),
         ("sick-probe", 92.0, 300.0),
-        ("slow-api", 82.0, f64::MAX),
+        ("slow-api", 82.0, 900.0),
     ] {
         let (score, decisions) = run(&named(name), &adaptive());
         assert!(score.good >= good && score.wasted <= wasted, "{name}: {score:?}");

@@ -47,7 +47,7 @@ fn the_built_in_policy_breaks_only_the_known_cases() {
 #[test]
 fn the_adaptive_policy_breaks_only_the_known_cases() {
     // The trickle has more calls than the breakers of a few clients send.
-    assert_breaks_only(true, &[1, 3, 4, 39, 54].map(|seed| (seed, Property::Shared)));
+    assert_breaks_only(true, &[1, 3, 4, 38, 39, 54].map(|seed| (seed, Property::Shared)));
 }
 
 /// Each seed has broken *harmless* in one way.
@@ -80,6 +80,23 @@ fn no_limit_outlasts_its_cause() {
         let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
         let holds = [Property::Ends, Property::Recovers].map(|property| verdict.holds(property));
         assert_eq!(holds, [Some(true); 2], "{what}");
+    }
+}
+
+#[test]
+fn an_outage_costs_fewer_calls_than_with_breakers_of_3_s() {
+    for (seed, what) in [
+        (202_768, "a fan-out is refused"),
+        (201_857, "a fan-out hangs"),
+        (7_400_057, "a crash during an overload"),
+    ] {
+        let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
+        let most = verdict.outage.map_or(300.0, |[_, short, _]| 0.5 * short.calls);
+        assert!(
+            f64::from(verdict.outage_calls.unwrap()[0]) < most,
+            "{what}: {verdict:?}"
+        );
+        assert_eq!(verdict.holds(Property::Recovers), Some(true), "{what}");
     }
 }
 

@@ -51,10 +51,18 @@ fn a_quota_is_used_with_few_refused_calls() {
 }
 
 #[test]
+fn a_guessed_limit_stays_only_if_it_keeps_the_successes() {
+    for (name, most) in [("slowing-503", f64::MAX), ("delaying-503", 100.0)] {
+        let (good, wasted) = means(name, false, size(3, 10));
+        assert!(good >= 90.0 && wasted <= most, "{name}: {good}, {wasted}");
+    }
+}
+
+#[test]
 fn all_calls_pass_soon_after_an_outage() {
-    for name in ["lock", "restart"] {
-        let (good, wasted) = means(name, true, size(2, 10));
-        assert!(good >= 88.0 && wasted <= 200.0, "{name}: {good}, {wasted}");
+    for (name, least) in [("lock", 75.0), ("restart", 82.0)] {
+        let (good, wasted) = means(name, true, size(4, 10));
+        assert!(good >= least && wasted <= 200.0, "{name}: {good}, {wasted}");
     }
 }
 

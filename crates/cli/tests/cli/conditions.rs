@@ -74,7 +74,13 @@ fn a_dead_dependency_of_an_adaptive_circuit_is_down_everywhere() {
     shows(&down, &["bank  closed, but down, admits ", "  down\n"]);
     shows(
         &["top"],
-        &["1 circuit down\n", "shop / bank  down ", "connection refused"],
+        &[
+            "1 circuit down\n",
+            "shop / bank  down ",
+            "connection refused",
+            "  STATE\n",
+            "  closed\n",
+        ],
     );
     shows(&["top", "--condition", "failing"], &["no circuit is failing\n"]);
     shows(&["clients", "--service", "checkout"], &["shop / bank  down "]);
@@ -101,6 +107,9 @@ fn a_dead_dependency_of_an_adaptive_circuit_is_down_everywhere() {
     )
     .expect(0);
     assert!(out(&down).contains("bank"));
+    // A report that was still on its way delays the call, and `available` then says no too.
+    assert!(node.run(&["acquire", bank]).code == 0 || node.run(&["available", bank]).code != 0);
+    shows(&["acquire", bank], &["connection refused"]).expect(5);
 
     phase.store(WORKS, Relaxed);
     shows(&["available", bank], &["available: closed\n"]).expect(0);

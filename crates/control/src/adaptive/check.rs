@@ -1,4 +1,4 @@
-//! Decides whether a limit or a stop may stay. It knows no law, and overrules all of them.
+//! Decides whether a limit may stay. It knows no law, and overrules all of them.
 //!
 //! A limit begins on a guess, hits all replicas, and hides the evidence against itself. So:
 //!
@@ -8,10 +8,11 @@
 //! 3. **After a limit that did not help, the next try waits**, twice as long each time. The wait
 //!    ends early if the fleet does no better without the limit.
 
-use brama_core::ClusterTime;
+use brama_core::controller::decision::LimitWait;
+use brama_core::{ClusterTime, Summary};
 
-use super::numbers::{FEW, LAG, PICKS, SETTLING, SILENT_CALLS};
-use super::tally::{Tally, Yield};
+use super::numbers::{FEW, LAG, PICKS, SETTLING};
+use super::tally::{Cancelled, Tally, Yield};
 use super::{Fleet, after, seconds};
 use crate::{Reason, Rule};
 
@@ -26,9 +27,6 @@ const WITH_INNER: f64 = 2.0;
 /// The factor by which the baseline of a limit for 429s can be too low, because its measurement is
 /// short. After a collapse, calls fail for a while under any limit, so that baseline stays.
 const LOW_BASELINE: f64 = 1.25;
-/// Admitted calls give no evidence once the share of them that is not ignored falls to
-/// `FEW_COUNTED` times the earlier share.
-const FEW_COUNTED: f64 = 0.3;
 /// Evidence is recent for `max(RECENT, longest_call)` seconds. It is also the time constant with
 /// which the calls of a trial decay.
 pub(super) const RECENT: f64 = 20.0;
@@ -36,46 +34,50 @@ pub(super) const RECENT: f64 = 20.0;
 pub(super) const FIRST_WAIT: f64 = 120.0;
 /// The longest wait between two tries, in seconds.
 const LONGEST_WAIT: f64 = 960.0;
+/// The rules that begin a limit. A decision names one by its place, so a new one goes to the end.
+const SIGNS: [Rule; 5] = [
+    Rule::Queue,
+    Rule::Throttled,
+    Rule::Collapse,
+    Rule::SlowCalls,
+    Rule::Recovery,
+];
 
-/// What the check knows of one circuit.
+/// The waits after the limits that did not help.
 #[derive(Debug, Default)]
-pub(super) struct Check {
-    /// `None`: all calls pass.
-    trial: Option<Box<Trial>>,
-    /// At most one for each rule that begins a limit.
-    waits: Vec<Wait>,
+pub(super) struct Waits {
+    /// At most one for each sign, with its start.
+    applied: Vec<(LimitWait, ClusterTime)>,
+    /// The wait for the next decision. It begins when that is applied, so all nodes have the same.
+    pub(super) proposed: Option<LimitWait>,
 }
 
-/// What a limit or a stop states about itself at each judgement.
+/// What a limit states about itself at each judgement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
     /// The calls a second that the limit admits.
     pub(super) rate: f64,
-    /// The last time at which a sign of too much load, or of an outage, was seen.
+    /// The last time at which a sign of too much load was seen.
     pub(super) evidence_at: ClusterTime,
     /// Whether the limit lowers its rate against a sign of load that has not gone away yet.
     pub(super) is_falling: bool,
 }
 
-/// The calls since a limit or a stop began.
+/// The calls since a limit began.
 #[derive(Debug)]
-struct Trial {
-    rule: Rule,
+pub(super) struct Trial {
+    pub(super) rule: Rule,
     since: ClusterTime,
     /// What the dependency served without a limit, if that was measured and steady.
     baseline: Option<Yield>,
-    /// The share of the calls that were not ignored before the trial.
-    counted_share: f64,
+    pub(super) cancelled: Cancelled,
     /// The calls of the trial after [`SETTLING`]. They decay with the time constant [`RECENT`].
     calls: Tally,
     /// The last success or failure.
     outcome_at: ClusterTime,
-    /// The last time at which `ignored` was 0.
+    /// The last time at which `cancelled` had no excess.
     explained_at: ClusterTime,
-    /// The ignored calls since the last success, less those that the failures explain:
-    /// `ignored - FEW_COUNTED * failures / counted_share`.
-    ignored: f64,
-    /// The time of the last evidence for the limit or the stop.
+    /// The time of the last evidence for the limit.
     evidence_at: ClusterTime,
     /// The rejected calls since `evidence_at`.
     rejected: f64,
@@ -91,143 +93,108 @@ struct Fall {
     measures_from: ClusterTime,
 }
 
-/// The wait after a limit that did not help.
-#[derive(Debug)]
-struct Wait {
-    rule: Rule,
-    since: ClusterTime,
-    time: f64,
-    /// The yield below which the wait ends early. If the fleet gets less without a limit, the limit
-    /// was not the cause of the loss.
-    least: Yield,
-}
+impl Waits {
+    /// The wait of a rule, if it has ended less than `within` seconds ago.
+    fn find(&self, rule: Rule, within: f64, now: ClusterTime) -> Option<LimitWait> {
+        let is_own = |wait: &LimitWait| SIGNS.get(usize::from(wait.sign)) == Some(&rule);
+        let (wait, since) = self.applied.iter().find(|(wait, _)| is_own(wait))?;
+        (now < after(*since, f64::from(wait.seconds) + within)).then_some(*wait)
+    }
 
-impl Check {
-    /// Whether a rule may begin a limit. `free`: what the dependency serves without one.
-    pub(super) fn allows(&self, rule: Rule, free: Yield, now: ClusterTime) -> bool {
-        self.waits.iter().all(|wait| {
-            let is_no_better = free.rate < wait.least.rate && free.share < wait.least.share;
-            wait.rule != rule || now >= after(wait.since, wait.time) || is_no_better
+    /// The yield that ends the wait of a rule early: with no more, the limit has caused no loss.
+    fn least(&self, rule: Rule, now: ClusterTime) -> Option<Yield> {
+        self.find(rule, 0.0, now).map(|wait| Yield {
+            rate: f64::from(wait.successes) / 1e3,
+            share: f64::from(wait.share_ppm) / 1e6,
         })
     }
 
-    /// A limit or a stop begins, in place of the last one.
-    pub(super) fn begin(
-        &mut self,
-        rule: Rule,
-        baseline: Option<Tally>,
-        counted_share: f64,
-        now: ClusterTime,
-    ) {
-        let counted_share = self
-            .trial
-            .as_ref()
-            .map_or(counted_share, |last| last.counted_share);
-        let counted_share = baseline.map_or(counted_share, |calls| calls.counted_share());
-        // A measurement that has ended a wait early can be low by chance.
-        let cut_short =
-            (self.waits.iter()).find(|wait| wait.rule == rule && now < after(wait.since, wait.time));
-        let baseline = baseline.map(Tally::free_yield);
-        let baseline = baseline.map(|free| cut_short.map_or(free, |wait| free.midpoint(wait.least)));
-        // A change of the rule is no outcome, so the ignored calls of the last trial still count.
-        let (explained_at, ignored) =
-            (self.trial.as_ref()).map_or((now, 0.0), |last| (last.explained_at, last.ignored));
-        self.trial = Some(Box::new(Trial {
-            rule,
-            since: now,
-            baseline,
-            counted_share,
-            calls: Tally::default(),
-            outcome_at: now,
-            explained_at: if ignored > 0.0 { explained_at } else { now },
-            ignored,
-            evidence_at: now,
-            rejected: 0.0,
-            fall: None,
-        }));
+    /// Whether a rule may begin a limit. `free`: what the dependency serves without one.
+    pub(super) fn allows(&self, rule: Rule, free: Yield, now: ClusterTime) -> bool {
+        (self.least(rule, now)).is_none_or(|least| free.rate <= least.rate && free.share <= least.share)
     }
 
-    /// All calls pass again.
-    pub(super) fn end(&mut self) {
-        self.trial = None;
+    /// What a new limit must keep. A measurement that has ended a wait early can be low by chance.
+    pub(super) fn baseline(&self, rule: Rule, calls: Tally, now: ClusterTime) -> Yield {
+        let free = calls.free_yield();
+        self.least(rule, now).map_or(free, |least| free.midpoint(least))
     }
 
-    /// Counts the calls of a report. Returns whether the check needs to judge them.
-    pub(super) fn count(&mut self, new: &Tally, at: ClusterTime) -> bool {
-        let Some(trial) = &mut self.trial else {
-            return false;
-        };
-        if seconds(trial.since, at) - new.time >= SETTLING {
-            trial.calls.add((-new.time / RECENT).exp(), new);
-        }
-        trial.ignored += new.ignored;
-        trial.rejected += new.rejected;
-        trial.ignored = (trial.ignored - FEW_COUNTED * new.failures / trial.counted_share).max(0.0);
-        if new.successes + new.failures > 0.0 {
-            trial.outcome_at = at;
-        }
-        if new.successes > 0.0 || trial.ignored == 0.0 {
-            (trial.explained_at, trial.ignored) = (at, 0.0);
-        }
-        trial.ignored >= FEW || (new.rejected > 0.0 && seconds(trial.evidence_at, at) > RECENT)
-    }
-
-    /// Why the limit or the stop must end. `None`: it may stay.
-    pub(super) fn objection(&mut self, claim: Claim, fleet: &Fleet) -> Option<Reason> {
-        let trial = self.trial.as_mut()?;
-        let objection = trial.lacks_outcomes(fleet).or_else(|| match trial.baseline {
-            Some(baseline) => trial.loses_against(baseline, fleet),
-            None => trial.falls_in_vain(claim, fleet),
+    /// Follows an objection. `least`: see [`Waits::least`]. `None`: the next limit need not wait.
+    pub(super) fn propose(&mut self, rule: Rule, least: Option<Yield>, now: ClusterTime) {
+        let last = self.find(rule, LONGEST_WAIT, now);
+        let sign = SIGNS.iter().position(|sign| *sign == rule);
+        self.proposed = sign.zip(least).map(|(sign, least)| LimitWait {
+            sign: sign as u8,
+            seconds: last.map_or(FIRST_WAIT, |last| LONGEST_WAIT.min(2.0 * f64::from(last.seconds))) as u16,
+            successes: (1e3 * least.rate) as u32,
+            share_ppm: (1e6 * least.share) as u32,
         });
-        let Some((reason, least)) = objection else {
-            return trial.lacks_evidence(claim, fleet);
-        };
-        let rule = trial.rule;
-        self.wait(rule, least, fleet.now);
-        Some(reason)
     }
 
-    /// The check of another controller has ended the limit. A new leader then knows the wait.
-    pub(super) fn follow_objection(&mut self, now: ClusterTime) {
-        if let Some(trial) = self.trial.take()
-            && let Some(baseline) = trial.baseline
-        {
-            let limited = trial.calls.to_yield(trial.counted_share);
-            self.wait(trial.rule, limited.midpoint(baseline), now);
-        }
-    }
-
-    fn wait(&mut self, rule: Rule, least: Yield, now: ClusterTime) {
-        let last = self.waits.extract_if(.., |wait| wait.rule == rule).last();
-        let last = last.filter(|wait| now < after(wait.since, wait.time + LONGEST_WAIT));
-        let time = last.map_or(FIRST_WAIT, |wait| (2.0 * wait.time).min(LONGEST_WAIT));
-        self.waits.push(Wait {
-            rule,
-            since: now,
-            time,
-            least,
-        });
+    pub(super) fn insert(&mut self, wait: LimitWait, now: ClusterTime) {
+        self.applied.retain(|(last, _)| last.sign != wait.sign);
+        self.applied.push((wait, now));
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.trial.as_deref().map_or(0, size_of_val) + self.waits.capacity() * size_of::<Wait>()
+        self.applied.capacity() * size_of::<(LimitWait, ClusterTime)>()
     }
 }
 
 impl Trial {
-    /// Finds that the admitted calls are ignored far more often than before, and that none
-    /// succeeds. A rejection can cancel them, as in a fan-out.
+    pub(super) fn new(rule: Rule, baseline: Option<Yield>, cancelled: Cancelled, now: ClusterTime) -> Self {
+        Self {
+            rule,
+            since: now,
+            baseline,
+            cancelled,
+            calls: Tally::default(),
+            outcome_at: now,
+            explained_at: now,
+            evidence_at: now,
+            rejected: 0.0,
+            fall: None,
+        }
+    }
+
+    /// Counts the calls of a report.
+    pub(super) fn count(&mut self, new: &Tally, all: &Summary, at: ClusterTime) {
+        if seconds(self.since, at) - new.time >= SETTLING {
+            self.calls.add((-new.time / RECENT).exp(), new);
+        }
+        self.rejected += new.rejected;
+        self.cancelled.count(all);
+        if new.successes + new.failures > 0.0 {
+            self.outcome_at = at;
+        }
+        if self.cancelled.excess == 0.0 {
+            self.explained_at = at;
+        }
+    }
+
+    /// Why the limit must end, and the yield for [`Waits::propose`]. `None`: it may stay.
+    pub(super) fn objection(&mut self, claim: Claim, fleet: &Fleet) -> Option<(Reason, Option<Yield>)> {
+        let loss = self.lacks_outcomes(fleet).or_else(|| match self.baseline {
+            Some(baseline) => self.loses_against(baseline, fleet),
+            None => self.falls_in_vain(claim, fleet),
+        });
+        let (reason, least) = loss.unzip();
+        Some((reason.or_else(|| self.lacks_evidence(claim, fleet))?, least))
+    }
+
+    /// Finds that the admitted calls are [`Cancelled`], and that no success is on its way.
     fn lacks_outcomes(&self, fleet: &Fleet) -> Option<(Reason, Yield)> {
         let silence = seconds(self.explained_at, fleet.now);
-        let is_chance = self.ignored * self.counted_share < SILENT_CALLS;
-        let inputs = [("ignored", self.ignored), ("silence", silence)];
+        let inputs = [("ignored", self.cancelled.excess), ("silence", silence)];
         // Each admitted call has an outcome within its timeout.
         let longest = fleet.demand.timeout.map_or(f64::MAX, |timeout| 2.0 * timeout);
         let is_overdue = silence > (FEW * fleet.traffic.latency).min(longest).max(1.0);
-        (is_overdue && !is_chance).then(|| (Rule::NoEvidence.with(inputs), Yield::default()))
+        let limited = self.calls.to_yield(self.cancelled.counted_share);
+        (is_overdue && self.cancelled.are_many()).then(|| (Rule::NoEvidence.with(inputs), limited))
     }
 
-    /// Finds that calls are rejected although no recent call speaks for the limit or the stop.
+    /// Finds that calls are rejected although no recent call speaks for the limit.
     fn lacks_evidence(&mut self, claim: Claim, fleet: &Fleet) -> Option<Reason> {
         // A law can repeat an old verdict while no call ends.
         let evidence_at = claim.evidence_at.min(self.outcome_at);
@@ -242,7 +209,8 @@ impl Trial {
     /// Compares the successes with those without a limit. The limit may lose
     /// `LOST * (expected successes + 2 * avoided failures) + FEW + sqrt(unreported calls)`.
     fn loses_against(&self, baseline: Yield, fleet: &Fleet) -> Option<(Reason, Yield)> {
-        let (calls, wanted) = (&self.calls, self.calls.wanted(self.counted_share));
+        let (calls, counted_share) = (&self.calls, self.cancelled.counted_share);
+        let wanted = calls.wanted(counted_share);
         // A full dependency keeps the rate of its successes. Any other one keeps their share, and
         // so fails as large a part of the admitted calls as before.
         let fails_as_before = 1.0 - calls.free_yield().share > KEPT_OF_BEST * (1.0 - baseline.share);
@@ -250,7 +218,7 @@ impl Trial {
         let mut expected = (baseline.share * wanted).min(most);
         if fails_as_before {
             // Nobody counts the calls inside a rejected one, but the earlier rate has them.
-            let with_inner = baseline.share * calls.wanted(WITH_INNER * self.counted_share);
+            let with_inner = baseline.share * calls.wanted(WITH_INNER * counted_share);
             let error = if self.rule == Rule::Throttled {
                 LOW_BASELINE
             } else {
@@ -260,11 +228,11 @@ impl Trial {
         }
         let avoided = (expected / baseline.share.max(LOST) - expected - calls.failures).clamp(0.0, expected);
         let running = (baseline.rate * fleet.traffic.latency).min(FEW * fleet.demand.clients);
-        let chance = FEW * self.counted_share + (baseline.rate + running).sqrt();
+        let chance = FEW * counted_share + (baseline.rate + running).sqrt();
         if expected - calls.accepted() < LOST * (expected + 2.0 * avoided) + chance {
             return None;
         }
-        let limited = calls.to_yield(self.counted_share);
+        let limited = calls.to_yield(counted_share);
         let inputs = [("successes", limited.rate), ("without_limit", baseline.rate)];
         Some((Rule::CostsSuccesses.with(inputs), limited.midpoint(baseline)))
     }

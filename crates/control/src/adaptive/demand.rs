@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use brama_core::limits::MAX_RUNNING_CALLS;
 use brama_core::status::shedding::RunningLimit;
 
 use super::numbers::FEW;
 use super::seconds;
 use super::traffic::Traffic;
 use crate::judge::Judge;
+use crate::table::client::Client;
 use crate::table::load::DEMAND_TIME;
 use crate::tuning::OUTLIER;
 
@@ -68,9 +70,11 @@ impl Demand {
         let (usual, counted_share) = (traffic.usual_rate(), traffic.counted_share());
         // One short gap between two calls says little about a client that calls rarely.
         let usual_gap = (judge.table.clients.len() as f64 / usual.max(1.0)).max(DEMAND_TIME);
-        for (id, client) in judge.clients().filter(|(_, client)| judge.is_present(client)) {
+        let weight = judge.table.sample_weight();
+        let is_sampled = |client: &Client| weight == 1.0 || client.is_followed();
+        for (id, client) in judge.present().filter(|(_, client)| is_sampled(client)) {
             let load = &client.load;
-            clients += 1.0;
+            clients += weight;
             timeouts.extend(load.timeout(traffic.usual_latency()));
             without_timeout += usize::from(load.timeout_ms == 0 && load.latency > 0.0);
             if judge.is_suspended(id) {
@@ -78,7 +82,7 @@ impl Demand {
             }
             let is_current =
                 seconds(client.reported_at, judge.now) <= (2.0 * traffic.latency).max(DEMAND_TIME);
-            unknown += f64::from(load.time == 0.0);
+            unknown += weight * f64::from(load.time == 0.0);
             let time = load.time.max(if load.calls < FEW {
                 usual_gap
             } else {
@@ -97,13 +101,13 @@ impl Demand {
         let longest_call = timeout
             .map_or(LONGEST_CALL, |timeout| 2.0 * timeout)
             .max(OUTLIER * traffic.latency);
-        bound_claims(&mut asks, usual, longest_call / counted_share);
+        bound_claims(&mut asks, usual / weight, longest_call / counted_share);
         let mut groups = BTreeMap::<i32, (f64, f64)>::new();
         for ask in asks.iter().filter(|ask| ask.rate > 0.0) {
             let group = groups.entry(ask.rate.log(GROUP).floor() as i32).or_default();
-            *group = (group.0 + 1.0, group.1 + ask.rate);
+            *group = (group.0 + weight, group.1 + weight * ask.rate);
         }
-        let sum = |of_client: fn(&Ask) -> f64| asks.iter().map(of_client).sum::<f64>();
+        let sum = |of_client: fn(&Ask) -> f64| weight * asks.iter().map(of_client).sum::<f64>();
         let in_excess = sum(|ask| ask.ended_rate * ask.excess);
         let known: f64 = groups.values().map(|(_, sum)| sum).sum();
         // Thousands of clients, and short processes, report too seldom for a rate of their own.
@@ -179,6 +183,16 @@ impl Demand {
             rate: level / self.counted_share,
             share: (rate / self.sum(|rate| rate.min(OUTLIER * typical))).clamp(LEAST_SHARE, 1.0),
             total: (rate * time).max(1.0),
+            ..self.unlimited()
+        }
+    }
+
+    /// The limit that rejects all calls or none. An exempt client has no limit.
+    pub(super) fn all_or_none(&self, admits: bool) -> RunningLimit {
+        RunningLimit {
+            running: f64::from(MAX_RUNNING_CALLS),
+            share: if admits { 1.0 } else { LEAST_SHARE },
+            total: 1.0,
             ..self.unlimited()
         }
     }
@@ -283,79 +297,4 @@ fn solve(function: impl Fn(f64) -> f64, target: f64, mut low: f64, mut high: f64
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    impl Demand {
-        /// Ten equal clients with a timeout of 1 s.
-        pub(in crate::adaptive) fn equal(total: f64, running: f64) -> Self {
-            Self {
-                groups: vec![(10.0, total / 10.0)],
-                clients: 10.0,
-                total,
-                running,
-                excess: 0.0,
-                timeout: Some(1.0),
-                slow: None,
-                counted_share: 1.0,
-                longest_call: 2.0,
-            }
-        }
-    }
-
-    const QUIET: Ask = Ask {
-        rate: 2.0,
-        ended_rate: 2.0,
-        running: 1.0,
-        excess: 0.0,
-    };
-
-    #[test]
-    fn the_claims_of_one_client_are_bounded() {
-        let mut asks = [
-            QUIET,
-            Ask {
-                rate: 1e6,
-                running: 4e9,
-                excess: 600.0,
-                ..QUIET
-            },
-        ];
-        bound_claims(&mut asks, 4.0, 2.0);
-        assert_eq!((asks[1].rate, asks[1].running, asks[1].excess), (10.0, 1.0, 0.0));
-    }
-
-    #[test]
-    fn the_only_client_asks_for_at_most_a_multiple_of_the_usual_rate() {
-        let mut asks = [Ask { rate: 1e6, ..QUIET }];
-        bound_claims(&mut asks, 30.0, 2.0);
-        assert_eq!(asks[0].rate, 122.0);
-    }
-
-    #[test]
-    fn a_busy_client_keeps_its_ended_calls_and_its_usual_demand() {
-        for ended_rate in [500.0, 0.0] {
-            let mut asks = [
-                QUIET,
-                QUIET,
-                Ask {
-                    rate: 500.0,
-                    ended_rate,
-                    running: 250.0,
-                    ..QUIET
-                },
-            ];
-            bound_claims(&mut asks, if ended_rate > 0.0 { 6.0 } else { 504.0 }, 2.0);
-            assert_eq!((asks[2].rate, asks[2].running), (500.0, 250.0));
-        }
-    }
-
-    #[test]
-    fn quiet_clients_leave_their_part_of_a_rate_to_busy_ones() {
-        let demand = Demand {
-            groups: vec![(9.0, 2.0), (1.0, 1000.0)],
-            ..Demand::equal(1018.0, 0.0)
-        };
-        assert!((demand.rate(100.0, 0.1).rate - 82.0).abs() < 0.5);
-    }
-}
+mod tests;

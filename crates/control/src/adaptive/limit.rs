@@ -5,7 +5,7 @@
 use brama_core::ClusterTime;
 use brama_core::status::shedding::RunningLimit;
 
-use super::check::{Check, Claim};
+use super::check::{Claim, Waits};
 use super::numbers::{BELOW_CAPACITY, LAG, MANY_PICKS, PAUSE, PICKS};
 use super::queue::Queue;
 use super::refusals::Refusal;
@@ -98,7 +98,7 @@ impl Limit {
     pub(super) fn propose(
         current: Option<&Self>,
         streaks: &Streaks,
-        check: &Check,
+        waits: &Waits,
         fleet: &Fleet,
         judge: &Judge,
     ) -> Option<Start> {
@@ -107,7 +107,7 @@ impl Limit {
                 let free = start
                     .baseline
                     .map_or_else(|| fleet.last_yield(), Tally::best_yield);
-                check.allows(start.reason.rule, free, fleet.now)
+                waits.allows(start.reason.rule, free, fleet.now)
             })
         };
         let refused = |refusal| allowed(refusals::begin(refusal, streaks.of(refusal)?, fleet, judge));
@@ -223,7 +223,7 @@ impl Limit {
         }
     }
 
-    /// What the [`Check`] judges.
+    /// What the [check](super::check) judges.
     pub(super) fn claim(&self, fleet: &Fleet) -> Claim {
         let Fleet { traffic, now, .. } = *fleet;
         // A queue that the limit keeps short shows only in the latency.

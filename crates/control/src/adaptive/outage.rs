@@ -1,196 +1,334 @@
-//! Lets a trickle of calls look for the recovery of a dependency that is down.
+//! Searches for the recovery of a dependency that is down. Only an answer ends the search.
+//!
+//! | the search is | if | what passes |
+//! | --- | --- | --- |
+//! | a trickle | usually | a share of all calls, with a pause after each refusal |
+//! | overdue | no call was seen for the time to retry | also one call in each of a few clients |
+//! | by turns | rejections cancel the admitted calls | all calls of a few clients, until one ends |
+//!
+//! While calls are rejected and no admitted one ends, the share or the turn doubles in steps.
+
+use std::cmp::Reverse;
 
 use brama_core::ClusterTime;
-use brama_core::controller::decision::{Action, ProbeOrder};
+use brama_core::controller::decision::{Action, MAX_CLIENTS, ProbeOrder};
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
-use brama_core::report::Load;
 use brama_core::status::shedding::RunningLimit;
 
-use super::check::Claim;
-use super::numbers::{FEW, PAUSE};
-use super::{Fleet, after, seconds};
+use super::numbers::{FEW, PAUSE, SETTLING};
+use super::tally::{Cancelled, Tally};
+use super::{Fleet, IDLE_MS, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
 use crate::table::client::Client;
-use crate::tuning::OUTLIER;
+use crate::tuning::{OUTLIER, REPORT_TIME};
 
 /// The trickle has at most `FIRST_TRICKLE / sqrt(age)` calls a second. `age` begins at 1 s.
 const FIRST_TRICKLE: f64 = 22.0;
 /// To stay near what breakers in the processes send, the trickle also has at most
 /// `max(clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry), CONFIRMING / age^2)`.
 const CALLS_BY_AGE: f64 = 0.15;
-/// The calls of the trickle for each client and expiry: see [`CALLS_BY_AGE`].
 const CALLS_BY_EXPIRY: f64 = 0.8;
 /// The number of early calls that can refute a wrong stop, as when nine calls in ten fail. Calls
 /// that hang get none, because they could fill a queue.
 const CONFIRMING: f64 = 14.0;
-/// The longest time between two calls of the trickle, in seconds. So all calls pass within ten
-/// seconds after the outage.
-const LONGEST_PAUSE: f64 = 4.5;
-/// A trickle below this many calls a second pauses after each failure, because a low share would
-/// leave long gaps by chance.
+/// The longest pause of the trickle, in seconds. So the fleet returns sooner than breakers of 3 s.
+const LONGEST_PAUSE: f64 = 2.0;
+/// A trickle below this many calls a second pauses after each refusal, and then has
+/// `max(SEARCH, FEW * mean)`. A low share would leave long gaps by chance.
 const SEARCH: f64 = 4.0;
-/// After a pause, the trickle has `max(SEARCH, AFTER_PAUSE * mean)` calls a second until the next
-/// failure.
-const AFTER_PAUSE: f64 = 3.0;
 /// The most views a second that pauses may cause. Each pause sends two to each client. A larger
 /// fleet gets a steady trickle of at least one call a second.
 const VIEWS_PER_SECOND: f64 = 500.0;
-/// Calls that hang fail too late for pauses. Their trickle has at least `min(1, STEADY_TIME / age)`
-/// calls a second.
+/// Calls that hang fail too late for pauses. Their trickle has at least
+/// `min(1, STEADY_TIME / age, clients / STEADY_CLIENTS)` calls a second.
 const STEADY_TIME: f64 = 70.0;
-/// Each report of only ignored calls adds that least rate again until the next outcome, at most
-/// this many times. So the trickle finds a recovery while nine calls in ten are ignored.
-const MOST_IGNORED: f64 = 9.0;
+const STEADY_CLIENTS: f64 = 8.0;
 /// A trickle of calls that hang is at most this part of the capacity, or else of the demand, so
 /// that a queue drains.
-const DRAINING: f64 = 0.25;
+const OF_CAPACITY: f64 = 0.25;
 /// No client makes more than this multiple of its part of the trickle. It can be the only sick one.
 const UNEVEN: f64 = 2.0;
-/// The seconds within which a refused call is reported.
-const REFUSAL_TIME: f64 = 0.15;
+/// The seconds after which a turn doubles, if calls fail at once.
+const TURN_STEP: f64 = 0.5;
+/// A turn costs a whole request. So its pause can last this many seconds, unless the fleet has
+/// [`REQUESTS_PER_TURN`] requests sooner.
+const TURN_PAUSE: f64 = 2.5;
+const REQUESTS_PER_TURN: f64 = 10.0;
+/// The most clients that may call when the trickle is overdue. All can do so at the same moment.
+const OVERDUE_CLIENTS: usize = 8;
 
 /// The state of a stop.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Outage {
     since: ClusterTime,
-    /// Whether calls fail late.
-    hangs: bool,
-    /// The time of the last outcome of the trickle.
+    /// Calls count as hanging until this many further reports have only quick failures.
+    hangs_for: u8,
+    /// The last failure, or the last end of a turn.
     ended_at: ClusterTime,
-    /// The reports of only ignored calls since `ended_at`, up to [`MOST_IGNORED`].
-    ignored: f64,
-    /// Whether the last outcome of the trickle was a success.
-    pub(super) has_success: bool,
+    /// The last report in which any call has begun or ended.
+    seen_at: ClusterTime,
+    /// The last report with rejections.
+    rejected_at: ClusterTime,
+    /// The number of such reports. Each stands for at least one request.
+    requests: f64,
+    /// Whether a silence came before the last of them.
+    is_woken: bool,
+    /// The number of such silences since the last failure.
+    silences: f64,
+    /// The start of the steps, which is later than `ended_at` by the time without rejections.
+    steps_from: ClusterTime,
+    cancelled: Cancelled,
+    pub(super) takes_turns: bool,
+    /// The turns since the last failure that have had only ignored calls.
+    skipped: usize,
+    /// Whether the last outcome was a success, or the answer to a wrong request.
+    pub(super) has_answer: bool,
+}
+
+/// What a stop admits.
+struct Search {
+    /// The calls a second, for the clients that obey only a share.
+    rate: f64,
+    limit: RunningLimit,
+    /// The clients that are exempt from the share of the limit.
+    exempt: Vec<u128>,
 }
 
 impl Outage {
-    pub(super) fn new(hangs: bool, since: ClusterTime) -> Self {
+    pub(super) fn new(hangs: bool, counted_share: f64, now: ClusterTime) -> Self {
         Self {
-            since,
-            hangs,
-            ended_at: since,
-            ignored: 0.0,
-            has_success: false,
+            since: now,
+            hangs_for: FEW as u8 * u8::from(hangs),
+            ended_at: now,
+            seen_at: now,
+            rejected_at: now,
+            steps_from: now,
+            cancelled: Cancelled::new(counted_share),
+            ..Self::default()
         }
     }
 
-    /// Returns whether the report can change the trickle.
-    pub(super) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, at: ClusterTime) -> bool {
-        if calls.is_late || calls.summary.successes + calls.summary.failures == 0 {
-            // A report counts once, because the count of one client can be wrong.
-            let counts = calls.summary.ignored > 0 && self.ignored < MOST_IGNORED;
-            self.ignored += f64::from(counts);
-            return self.hangs && counts;
+    /// Counts a report with the calls of one client between `from` and `at`. Returns whether it can
+    /// change the search.
+    pub(super) fn count(
+        &mut self,
+        calls: &ReportedCalls,
+        more: &AdaptiveCalls,
+        new: &Tally,
+        from: ClusterTime,
+        at: ClusterTime,
+    ) -> bool {
+        let all = &calls.summary;
+        let silence = (seconds(self.rejected_at.max(self.steps_from), at) - SETTLING).max(0.0);
+        if all.rejected > 0 {
+            (self.rejected_at, self.steps_from) = (at, after(self.steps_from, silence));
+            (self.requests, self.is_woken) = (self.requests + 1.0, silence > 0.0);
+            self.silences += f64::from(self.is_woken);
         }
-        self.ignored = 0.0;
-        // Not every program gives a timeout its class. But a quick refusal leaves no call running.
-        let waits =
-            |load: Load| load.running > 0 && self.age(at) > PAUSE + OUTLIER * load.success_us as f64 / 1e6;
-        self.hangs |= more.timeouts > 0 || more.load.is_some_and(waits);
-        // The answer to a wrong request also shows that the dependency is back.
-        (self.ended_at, self.has_success) = (at, calls.summary.trailing_failures <= more.invalid);
-        true
+        let is_seen = all.successes + all.failures + all.ignored > 0 || new.begun > 0.0;
+        self.seen_at = if is_seen { at } else { self.seen_at };
+        // Clients report ignored calls late, and under any generation.
+        if from >= self.since {
+            self.cancelled.count(all);
+        }
+        if !calls.is_late && all.successes + all.failures > 0 {
+            self.hangs_for = match self.has_hung(more, new, at) {
+                Some(true) => FEW as u8,
+                Some(false) => self.hangs_for.saturating_sub(1),
+                None => self.hangs_for,
+            };
+            (self.ended_at, self.steps_from, self.skipped, self.silences) = (at, at, 0, 0.0);
+            self.has_answer = all.trailing_failures <= more.invalid;
+        } else if all.ignored > 0 && self.takes_turns && seconds(self.ended_at, at) > TURN_PAUSE + SETTLING {
+            (self.ended_at, self.steps_from, self.skipped) = (at, at, self.skipped + 1);
+        } else if self.cancelled.are_many() && !self.takes_turns {
+            (self.takes_turns, self.ended_at, self.steps_from) = (true, at, at);
+        }
+        is_seen || silence > 0.0
     }
 
-    /// What the [check](super::check) judges.
-    pub(super) fn claim(&self) -> Claim {
-        Claim {
-            rate: 0.0,
-            evidence_at: self.ended_at,
-            is_falling: false,
+    /// Whether the failures of a report have hung. `None`: the report does not show that.
+    fn has_hung(&self, more: &AdaptiveCalls, new: &Tally, at: ClusterTime) -> Option<bool> {
+        if more.timeouts > 0 {
+            return Some(true);
         }
+        // Not every program gives a timeout its class. But a refusal leaves no call running, except
+        // older ones and its siblings, and it can share its report with the rejections before it.
+        let load = more.load?;
+        let is_alone = !self.takes_turns && self.age(at) > PAUSE + OUTLIER * load.success_us as f64 / 1e6;
+        match load.running > 0 && is_alone {
+            true => Some(true),
+            false if self.takes_turns && load.timeout_ms > 0 => Some(false),
+            false => (new.rejected > 0.0 && new.begun >= 0.0).then_some(false),
+        }
+    }
+
+    /// The seconds after which an admitted call has failed, if the dependency is still down.
+    fn time_to_fail(&self, fleet: &Fleet) -> f64 {
+        // The gaps between the requests of a fan-out can look like calls that hang.
+        let unknown = if self.takes_turns { SETTLING } else { PAUSE };
+        fleet.demand.timeout.unwrap_or(unknown) * f64::from(self.hangs_for > 0)
     }
 
     /// Whether calls hang again in an incident that began before, perhaps by the returning load.
     pub(super) fn is_relapse(&self, incident_since: ClusterTime) -> bool {
-        self.hangs && after(incident_since, PAUSE) < self.since
+        self.hangs_for > 0 && after(incident_since, PAUSE) < self.since
     }
 
     pub(super) fn age(&self, now: ClusterTime) -> f64 {
         seconds(self.since, now)
     }
 
-    /// Returns the trickle as a rate, for the clients that obey only a share, and as a limit for
-    /// all others.
+    /// Exempts clients, and returns the rate and the limit of the search.
     pub(super) fn admit(
         &self,
         capacity: Option<f64>,
         fleet: &Fleet,
         judge: &mut Judge,
     ) -> (f64, RunningLimit) {
-        let Fleet { traffic, demand, now } = *fleet;
-        let age = 1.0 + seconds(self.since, if self.hangs { now } else { self.ended_at });
-        let expiry = judge
-            .circuit
-            .policy
-            .opening_ms(1)
-            .map_or(f64::MAX, |ms| ms as f64 / 1000.0);
+        let hangs = self.hangs_for > 0;
+        let age = self.age(if hangs { fleet.now } else { self.ended_at });
         // No pause is longer than a short open period of a plain breaker at that age.
-        let pause = (1.0 + (age - 1.0) * (judge.tuning.period_growth - 1.0)).min(LONGEST_PAUSE);
-        let of_breakers = demand.clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry);
-        let of_breakers = of_breakers.max(CONFIRMING * f64::from(!self.hangs) / age.powi(2));
-        let mean = (of_breakers.min(FIRST_TRICKLE / age.sqrt())).max(1.0 / pause);
-        let (rate, mean) = if self.hangs {
-            judge.has_come(after(now, age / 2.0));
-            let most = DRAINING * capacity.unwrap_or(demand.total);
-            // An ignored call shows nothing, so further calls take its place.
-            let rate = (1.0 + self.ignored) * (STEADY_TIME / age).min(1.0);
-            let rate = rate.max(mean).min(most);
-            (rate, rate)
-        } else {
-            self.search(mean, fleet, judge)
+        let pause = 1.0 + age * (judge.tuning.period_growth - 1.0);
+        let mut search = match self.takes_turns {
+            true => self.turn(pause.min(age / 2.0), fleet, judge),
+            false => self.trickle(1.0 + age, pause.min(LONGEST_PAUSE), capacity, fleet, judge),
         };
-        (rate, demand.trickle(rate, UNEVEN * mean, traffic.latency))
+        // A client that has the turn reports nothing while its calls run, but the others do.
+        let others_at = self.takes_turns.then_some(self.rejected_at);
+        let quiet_from = self.seen_at.max(others_at.unwrap_or_default());
+        let retry_ms = (judge.circuit.shed).map(|(shed, _)| shed.shedding.stop_retry_after_ms(quiet_from));
+        if retry_ms.is_some_and(|ms| judge.is_near(quiet_from.plus_ms(ms))) {
+            let is_recent = |client: &Client| judge.now < client.reported_at.plus_ms(2 * IDLE_MS);
+            let mut clients: Vec<_> = judge.clients().filter(|(_, client)| is_recent(client)).collect();
+            // A rare caller displaces another client. A busy fleet would pass client by client.
+            let stays = |id| !self.is_woken && is_exempt(id, judge);
+            clients.sort_by_key(|(id, client)| Reverse((stays(*id), client.reported_at)));
+            search.exempt = first_ids(&clients, OVERDUE_CLIENTS);
+            // A share also reaches a new process.
+            if clients.len() as f64 * judge.table.sample_weight() <= OVERDUE_CLIENTS as f64 {
+                (search.limit.share, search.exempt) = (1.0, Vec::new());
+            }
+            if !self.takes_turns && search.limit.total <= OVERDUE_CLIENTS as f64 {
+                (search.limit.running, search.limit.rate) = (1.0, 0.0);
+            }
+        }
+        exempt(&search.exempt, judge);
+        (search.rate, search.limit)
     }
 
-    /// Returns the current rate and the mean rate of the trickle, for a dependency that refuses
-    /// calls at once.
-    fn search(&self, mut mean: f64, fleet: &Fleet, judge: &mut Judge) -> (f64, f64) {
-        let (mut rate, mut at) = (mean.max(1.0), self.ended_at);
-        if mean < SEARCH && 2.0 * mean * fleet.demand.clients < VIEWS_PER_SECOND {
-            rate = SEARCH.max(AFTER_PAUSE * mean);
-            at = after(at, 1.0 / mean - 1.0 / rate);
+    fn trickle(
+        &self,
+        age: f64,
+        pause: f64,
+        capacity: Option<f64>,
+        fleet: &Fleet,
+        judge: &mut Judge,
+    ) -> Search {
+        let Fleet { traffic, demand, .. } = *fleet;
+        let (hangs, expiry_ms) = (self.hangs_for > 0, judge.circuit.policy.opening_ms(1));
+        let by_expiry = expiry_ms.map_or(0.0, |ms| 1000.0 * CALLS_BY_EXPIRY / ms as f64);
+        let mean = (demand.clients * (CALLS_BY_AGE / age + by_expiry))
+            .max(CONFIRMING * f64::from(!hangs) / age.powi(2));
+        let mean = mean.min(FIRST_TRICKLE / age.sqrt()).max(1.0 / pause);
+        let (mean, rate) = if hangs {
+            let least = (STEADY_TIME / age).min(demand.clients / STEADY_CLIENTS).min(1.0);
+            let most = OF_CAPACITY * capacity.unwrap_or(demand.total);
+            (mean.max(least).min(most), mean.max(least).min(most))
+        } else if mean < SEARCH && 2.0 * mean * demand.clients < VIEWS_PER_SECOND {
+            (mean, SEARCH.max(FEW * mean))
         } else {
-            mean = rate;
+            (mean.max(1.0), mean.max(1.0))
+        };
+        let step = |factor: f64| FEW / (factor * rate).min(demand.total);
+        let factor = self.growth(1.0 / mean - 1.0 / rate, step, demand.total / rate, fleet, judge);
+        let most = UNEVEN * if factor > 1.0 { factor * rate } else { mean };
+        Search {
+            rate: factor * rate,
+            limit: demand.trickle(factor * rate, most, traffic.latency),
+            exempt: quiet_clients(judge),
         }
-        if !judge.has_come(at) {
-            return (0.0, mean);
+    }
+
+    /// The turn goes to the clients with the oldest failures: so many that about one request begins
+    /// in a step. When they are too few, the whole fleet has it.
+    fn turn(&self, pause: f64, fleet: &Fleet, judge: &mut Judge) -> Search {
+        let mut clients: Vec<_> = judge.present().collect();
+        clients.sort_by_key(|(_, client)| client.failed_at);
+        let most = clients.len().min(MAX_CLIENTS) * usize::from(judge.circuit.exempts_from_stops);
+        let requests = self.requests / self.age(self.rejected_at).max(SETTLING);
+        let pause = pause.min((REQUESTS_PER_TURN / requests).clamp(LONGEST_PAUSE, TURN_PAUSE));
+        let in_step = (TURN_STEP + self.time_to_fail(fleet).min(PAUSE)) * requests;
+        let first = (most as f64 / in_step.max(2.0)).round().max(1.0);
+        let factor = self.growth(pause, |_| TURN_STEP, (most + 1) as f64 / first, fleet, judge);
+        let (size, total) = ((first * factor) as usize, fleet.demand.total);
+        let is_for_all = size > most && (!clients.is_empty() || judge.table.clients.is_empty());
+        clients.rotate_left(self.skipped * first as usize % most.max(1));
+        Search {
+            rate: if is_for_all { total } else { 1.0 / LONGEST_PAUSE },
+            limit: fleet.demand.all_or_none(is_for_all),
+            exempt: first_ids(&clients, size.min(most)),
         }
-        let (latency, demand) = (fleet.traffic.latency, fleet.demand.total);
-        let is_quick = latency > 0.0 && latency < 2.0 * REFUSAL_TIME;
-        // If a few calls of the trickle are not refused, it doubles. Their successes can take long.
-        while !is_quick && mean < demand {
-            at = after(at, (FEW / rate.min(demand)).max(REFUSAL_TIME));
-            if !judge.has_come(at) {
+    }
+
+    /// The factor of the search: 0 during its pause, then 1, and twice as much after each step,
+    /// until it reaches `most`. `step`: the seconds in which a few calls begin at a factor.
+    fn growth(
+        &self,
+        pause: f64,
+        step: impl Fn(f64) -> f64,
+        most: f64,
+        fleet: &Fleet,
+        judge: &mut Judge,
+    ) -> f64 {
+        let mut factor = f64::from(judge.has_come(after(self.ended_at, pause)));
+        let mut at = after(self.steps_from, pause);
+        while factor > 0.0 && factor < most {
+            at = after(at, step(factor).max(REPORT_TIME / 2.0) + self.time_to_fail(fleet));
+            if !judge.has_come(at) || at > after(self.rejected_at, SETTLING) {
                 break;
             }
-            (rate, mean) = (2.0 * rate, 2.0 * rate);
+            factor *= 2.0;
         }
-        (rate, mean)
+        // A silent fleet can return all at once. So it keeps only one step for each rare caller.
+        let is_silent =
+            self.seen_at <= self.ended_at && judge.has_come(after(self.rejected_at, 1.5 * SETTLING));
+        factor.min(if is_silent { self.silences.exp2() } else { factor })
     }
 }
 
-/// Exempts the quietest clients that have not failed from the share of the trickle, each until its
-/// first failure. If only the busy clients are sick, the trickle would hardly ever reach another.
-pub(super) fn exempt_quiet_clients(judge: &mut Judge) {
+/// Adds the decision that exempts these clients from an applied stop, unless they are exempt.
+fn exempt(clients: &[u128], judge: &mut Judge) {
+    let order = ProbeOrder {
+        delays_ms: clients.iter().map(|id| (*id, 0)).collect(),
+        ..ProbeOrder::default()
+    };
+    let is_new = (judge.circuit.probe_order).map_or(!clients.is_empty(), |last| *last != order);
+    let is_stopped = judge.circuit.shed.is_some_and(|(shed, _)| shed.is_stopped);
+    if is_new && is_stopped && judge.circuit.exempts_from_stops {
+        let reason = Rule::ProbeOrder.with([("exempt", clients.len() as f64)]);
+        judge.act(Action::OrderProbes(order), reason);
+    }
+}
+
+/// The quietest clients that have not failed are exempt, each until its first failure. If only the
+/// busy clients are sick, the trickle would hardly ever reach another.
+fn quiet_clients(judge: &Judge) -> Vec<u128> {
     let has_not_failed = |client: &Client| client.succeeded.is_some_and(|(_, last)| last > client.failed_at);
-    let current = judge.circuit.probe_order;
-    let mut exempt: Vec<_> = match current {
-        Some(order) => (order.delays_ms.keys())
-            .filter_map(|id| Some((*id, &**judge.table.clients.get(id)?)))
-            .collect(),
+    let mut exempt: Vec<_> = match judge.circuit.probe_order {
+        Some(_) => judge.clients().filter(|(id, _)| is_exempt(*id, judge)).collect(),
         None => judge.healthy().collect(),
     };
     exempt.retain(|(_, client)| has_not_failed(client));
     exempt.sort_by(|(_, a), (_, b)| a.rate().total_cmp(&b.rate()));
-    exempt.truncate(judge.tuning.witnesses);
-    if judge.circuit.exempts_from_stops && exempt.len() != current.map_or(0, |order| order.delays_ms.len()) {
-        let order = ProbeOrder {
-            delays_ms: exempt.iter().map(|(id, _)| (*id, 0)).collect(),
-            ..ProbeOrder::default()
-        };
-        let reason = Rule::ProbeOrder.with([("exempt", exempt.len() as f64)]);
-        judge.act(Action::OrderProbes(order), reason);
-    }
+    first_ids(&exempt, judge.tuning.witnesses)
+}
+
+fn is_exempt(id: u128, judge: &Judge) -> bool {
+    (judge.circuit.probe_order).is_some_and(|order| order.delays_ms.contains_key(&id))
+}
+
+fn first_ids(clients: &[(u128, &Client)], most: usize) -> Vec<u128> {
+    clients.iter().take(most).map(|(id, _)| *id).collect()
 }

@@ -8,6 +8,7 @@ use brama_core::status::shedding::RunningLimit;
 
 use super::limit::{Change, Law, Limit, Start};
 use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, MOST_GROWTH, PICKS, QUEUE_TIMEOUTS};
+use super::tally::Tally;
 use super::traffic::{Calls, RISEN, Rise, Traffic};
 use super::{Fleet, seconds};
 use crate::Rule;
@@ -128,6 +129,9 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
         && (is_rising || falls_behind);
     let has_queue = will_time_out || (times_out && (is_rising || demand.timeout.is_some()));
     let hidden = running - demand.running;
+    // Without a budget, the failures can be refusals, and the dependency only slower.
+    let is_guess =
+        fleet.stated_budget().is_none() && demand.running < answered.rate(answered.ended()) * latency;
     (has_queue && most_clients_wait(rise, fleet, judge)).then(|| Start {
         law: Law::Queue(Queue::new(budget, hidden)),
         rate: BELOW_CAPACITY * answers.min(demand.total),
@@ -139,7 +143,12 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
             ("answers", answers),
             ("demand", demand.total),
         ]),
-        baseline: None,
+        baseline: is_guess.then(|| Tally {
+            time: answered.time,
+            successes: answered.successes,
+            failures: answered.failures,
+            ..Tally::default()
+        }),
     })
 }
 

@@ -15,8 +15,8 @@ use crate::judge::Judge;
 const TIME: f64 = 0.7;
 /// The share of slow calls from which the limit is pressed.
 const MANY_SLOW: f64 = 0.4;
-/// A pressed limit has `rate = DRAINING * answers`, so that the queue drains.
-const DRAINING: f64 = 0.75;
+/// A pressed limit has `rate = OF_ANSWERS * answers`, so that the queue drains.
+const OF_ANSWERS: f64 = 0.75;
 /// After an overload, the rate grows as `exp(GROWTH * seconds)`.
 const GROWTH: f64 = 0.4;
 /// After an overload, the rate stays below `answers * (1 + (unpressed_for / HASTE)^2)`. So the
@@ -46,7 +46,7 @@ pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Op
     let slow = judge.clients().filter(|(_, client)| is_recent(client.failed_at));
     (fleet.are_several(slow.count(), judge)).then(|| Start {
         law: Law::Ramp,
-        rate: DRAINING * answers,
+        rate: OF_ANSWERS * answers,
         reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
         baseline: None,
     })
@@ -59,7 +59,11 @@ pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> Change {
         // The first answers after a stop are those of too few calls.
         let is_early = seconds(limit.since, fleet.now) < TIME;
         return Change {
-            rate: if is_early { limit.rate } else { DRAINING * answers },
+            rate: if is_early {
+                limit.rate
+            } else {
+                OF_ANSWERS * answers
+            },
             is_pressed: true,
             drains: false,
         };

@@ -1,9 +1,13 @@
 //! Decides that nothing succeeds, and whether load is the cause.
 
 use brama_core::ClusterTime;
+use brama_core::controller::observation::AdaptiveCalls;
 
 use super::limit::{Law, Limit};
-use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS};
+use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS, SETTLING};
+use super::streak::MEASURED;
+use super::tally::Tally;
+use super::traffic::Calls;
 use super::{Fleet, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
@@ -17,11 +21,57 @@ const FEW_CALLS: f64 = 10.0;
 const STRAY: f64 = 0.25;
 /// A queue grows while `ended < QUEUED * admitted`.
 const QUEUED: f64 = 0.75;
+/// The dependency accepts nothing while `accepted <= ACCEPTED * failures`. A call that is about to
+/// be refused runs too.
+const ACCEPTED: f64 = 0.02;
+/// The part of the clients that must have been refused. A long call is reported only at its end.
+const MOST_CLIENTS: f64 = 0.8;
+
+/// The calls that have begun since the dependency last accepted some. Older calls can still succeed
+/// and end the run of failures. But `successes + change of the running calls` leaves those out.
+#[derive(Debug, Default)]
+pub(super) struct Refused {
+    since: ClusterTime,
+    failed_at: ClusterTime,
+    failures: f64,
+    accepted: f64,
+}
+
+impl Refused {
+    /// Counts a report with the calls of one client between `from` and `at`.
+    pub(super) fn count(&mut self, new: &Tally, more: &AdaptiveCalls, from: ClusterTime, at: ClusterTime) {
+        let failures = new.failures - new.throttled - more.timeouts as f64;
+        if self.failures == 0.0 {
+            (self.since, self.failures) = (at, f64::from(failures > 0.0));
+        } else if from >= self.since {
+            self.accepted = (self.accepted + new.successes + more.invalid as f64 + new.begun).max(0.0);
+            if failures > 0.0 {
+                (self.failed_at, self.failures) = (at, self.failures + failures);
+            }
+            if self.accepted >= FEW + ACCEPTED * self.failures {
+                *self = Self::default();
+            }
+        }
+    }
+
+    /// Whether the refusals are neither a blip, nor chance, nor those of a few clients.
+    pub(super) fn is_outage(&self, fleet: &Fleet, judge: &Judge) -> bool {
+        let failing = (judge.present()).filter(|(_, client)| client.failed_at >= self.since);
+        let least = judge.circuit.policy.min_reporters.max(1).into();
+        fleet.traffic.latency > 0.0
+            && fleet.traffic.rise.is_none()
+            && self.failures >= 2.0 * MEASURED
+            && self.accepted <= ACCEPTED * self.failures
+            && seconds(self.since, self.failed_at) >= SETTLING
+            && judge.is_no_chance(self.failures as u64)
+            && failing.count() as f64 >= (MOST_CLIENTS * judge.present().count() as f64).max(least)
+    }
+}
 
 impl Judge<'_> {
     /// Opens the circuit of a single client with few calls at `max_attempts`.
     pub(super) fn opens_for_single_client(&mut self) -> bool {
-        let mut present = self.clients().filter(|(_, client)| self.is_present(client));
+        let mut present = self.present();
         let (Some((_, client)), None) = (present.next(), present.next()) else {
             return false;
         };
@@ -53,11 +103,9 @@ impl Judge<'_> {
             return false;
         };
         let failed_at = self.clients().map(|(_, client)| client.failed_at).max();
-        // The stop has ended only for lack of evidence, and now there is some. The calls that it
-        // has just admitted get the time to succeed, because a new stop would make them late.
+        // The stop has ended only because nobody called, and the first new call has failed.
         if run.has_stopped && limit.is_none() {
-            let answered_at = after(limited_at, (2.0 * fleet.traffic.latency).min(PAUSE));
-            return failed_at > Some(limited_at) && self.has_come(answered_at);
+            return failed_at > Some(limited_at);
         }
         let latest = began_at.plus_ms(self.tuning.max_silence_ms);
         let due_at = after(began_at, self.time_for_a_success(limit, fleet, began_at));
@@ -83,8 +131,11 @@ impl Judge<'_> {
         if is_long && is_fresh && (is_alone || (is_certain && self.has_witnesses())) {
             return true;
         }
+        // Silence does not turn the last failures of a fleet that has left into an outage.
+        let has_left = fleet.demand.clients == 0.0 && failing > 0 && !self.is_no_chance(run.failures);
         // Callers of the plain API have no row.
         let is_late = self.has_come(latest)
+            && !has_left
             && (is_fresh || failing == 0 || failed_at >= Some(after(began_at, REPORT_TIME)));
         (is_long && is_late)
             || (!self.circuit.suspended.is_empty()
@@ -100,7 +151,9 @@ impl Judge<'_> {
         let is_patient = |timeout_ms: u64| timeout_ms as f64 / 1000.0 > 2.0 * timeout;
         let is_stray = |limit: &Limit| failed.rate(failed.failures) < STRAY * limit.rate.min(demand.total);
         match limit.and_then(Limit::pressed_law) {
-            Some(Law::Queue(_)) if traffic.rise.is_some() => QUEUE_TIMEOUTS * timeout,
+            Some(Law::Queue(_)) if traffic.rise.is_some() && !fleet.are_refused(&failed, timeout) => {
+                QUEUE_TIMEOUTS * timeout
+            }
             // A quota has room again soon.
             _ if failed.throttled > failed.failures / 2.0 => PAUSE,
             // A client with a longer timeout can still succeed.
@@ -124,13 +177,27 @@ impl Judge<'_> {
     }
 }
 
+impl Fleet<'_> {
+    /// Whether too few calls run for these failures to have waited in a queue, by Little's law.
+    fn are_refused(&self, failed: &Calls, timeout: f64) -> bool {
+        failed.timeouts == 0.0 && OUTLIER * self.demand.running < failed.rate(failed.failures) * timeout
+    }
+}
+
 /// When all calls have begun to fail: the capacity if a queue is the cause, and whether calls hang.
 pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool) {
     let Fleet { traffic, demand, now } = *fleet;
     let admitted = limit.map_or(demand.total, |limit| limit.rate);
     let last = traffic.last(1.0, MANY_PICKS, traffic.succeeded_at);
-    let times_out = traffic.last(0.0, MIN_RUN as f64, now).timeouts > 0.0;
+    let failed = traffic.last(0.0, MIN_RUN as f64, now);
+    let times_out = failed.timeouts > 0.0;
     let has_queued = match limit.and_then(Limit::pressed_law) {
+        _ if demand
+            .timeout
+            .is_some_and(|timeout| fleet.are_refused(&failed, timeout)) =>
+        {
+            false
+        }
         // Far below the last answers, a queue would have drained.
         Some(Law::Queue(_)) if OUTLIER * admitted < last.rate(last.successes) => false,
         Some(Law::Queue(_)) => return (Some(admitted), true),

@@ -1,7 +1,43 @@
 //! Exact counts of the calls of a fleet. They arrive later than picked calls, but have no error of
 //! sampling.
 
+use brama_core::Summary;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
+
+use super::numbers::SILENT_CALLS;
+
+/// Ignored calls are unusual once the share of the others falls to this part of what it was.
+const FEW_COUNTED: f64 = 0.3;
+
+/// Finds that admitted calls are ignored far more often than before, and that none succeeds. A
+/// rejection can cancel them, as in a fan-out.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cancelled {
+    /// The share of the calls that were not ignored before.
+    pub(super) counted_share: f64,
+    /// Since the last success: `ignored - failures * (1 / (FEW_COUNTED * counted_share) - 1)`.
+    pub(super) excess: f64,
+}
+
+impl Cancelled {
+    pub(super) fn new(counted_share: f64) -> Self {
+        Self {
+            counted_share,
+            excess: 0.0,
+        }
+    }
+
+    /// Late failures count too, because clients report ignored calls under any generation.
+    pub(super) fn count(&mut self, calls: &Summary) {
+        let explained = calls.failures as f64 * (1.0 / (FEW_COUNTED * self.counted_share) - 1.0);
+        self.excess =
+            (self.excess + calls.ignored as f64 - explained).max(0.0) * f64::from(calls.successes == 0);
+    }
+
+    pub(super) fn are_many(self) -> bool {
+        self.excess * self.counted_share >= SILENT_CALLS
+    }
+}
 
 /// The calls of a fleet in some seconds. A wrong request counts as ignored.
 #[derive(Clone, Copy, Debug, Default)]

@@ -4,13 +4,13 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::report::{Load, Outcome};
 use brama_core::{ClusterTime, Summary};
 
-use super::check::{Check, Claim};
+use super::check::{Claim, Trial, Waits};
 use super::demand::Demand;
 use super::limit::{Law, Limit, Start, Step};
 use super::queue::Queue;
 use super::refusals::Refusal;
 use super::streak::Streaks;
-use super::tally::{Tally, Yield};
+use super::tally::{Cancelled, Tally, Yield};
 use super::traffic::Traffic;
 use super::{Fleet, after, stop};
 use crate::Rule;
@@ -36,7 +36,8 @@ use Call::*;
 struct Bench {
     traffic: Traffic,
     streaks: Streaks,
-    check: Check,
+    trial: Option<Trial>,
+    waits: Waits,
     loads: [ClientLoad; CLIENTS],
     calls: usize,
     now: ClusterTime,
@@ -48,7 +49,8 @@ impl Bench {
         let mut bench = Self {
             traffic: Traffic::default(),
             streaks: Streaks::default(),
-            check: Check::default(),
+            trial: None,
+            waits: Waits::default(),
             loads: Default::default(),
             calls: 0,
             now: ClusterTime::from_micros(1_700_000_000_000_000),
@@ -125,7 +127,9 @@ impl Bench {
         );
         self.streaks
             .count(&new, self.traffic.report_lag(CLIENTS), self.now);
-        self.check.count(&new, self.now);
+        if let Some(trial) = &mut self.trial {
+            trial.count(&new, &summary, self.now);
+        }
     }
 
     fn fleet<'a>(&'a self, demand: &'a Demand) -> Fleet<'a> {
@@ -164,7 +168,12 @@ impl Bench {
         self.streaks = Streaks::default();
         self.play(4.0, 40.0, calls);
         let baseline = self.streaks.of(Refusal::Throttled).unwrap().calls;
-        self.check.begin(Rule::Throttled, Some(baseline), 1.0, self.now);
+        self.trial = Some(Trial::new(
+            Rule::Throttled,
+            Some(baseline.free_yield()),
+            Cancelled::new(1.0),
+            self.now,
+        ));
         baseline.free_yield()
     }
 
@@ -181,7 +190,23 @@ impl Bench {
             evidence_at,
             is_falling,
         };
-        self.check.objection(claim, &fleet).map(|reason| reason.rule)
+        let trial = self.trial.as_mut()?;
+        let (reason, least) = trial.objection(claim, &fleet)?;
+        self.waits.propose(trial.rule, least, self.now);
+        if let Some(wait) = self.waits.proposed.take() {
+            self.waits.insert(wait, self.now);
+        }
+        Some(reason.rule)
+    }
+
+    /// Begins a limit without a baseline, for calls of which this share was not ignored.
+    fn begin_queue(&mut self, counted_share: f64) {
+        self.trial = Some(Trial::new(
+            Rule::Queue,
+            None,
+            Cancelled::new(counted_share),
+            self.now,
+        ));
     }
 }
 
@@ -339,8 +364,7 @@ fn the_check_ends_a_limit_that_costs_successes_and_each_next_try_waits_longer() 
         let free = bench.begin_check(&[Took(0.1), Throttled]);
         bench.play(2.5, 40.0, &[Took(0.1), Rejected, Throttled, Rejected]);
         assert_eq!(bench.objection(20.0, bench.now), Some(Rule::CostsSuccesses));
-        bench.check.end();
-        let allows = |rule, free, time| bench.check.allows(rule, free, after(bench.now, time));
+        let allows = |rule, free, time| bench.waits.allows(rule, free, after(bench.now, time));
         assert!(!allows(Rule::Throttled, free, wait - 1.0) && allows(Rule::Throttled, free, wait));
         // Other signs of load need not wait, and neither does a fleet that fares as badly anyway.
         assert!(allows(Rule::Queue, free, 0.0));
@@ -359,7 +383,7 @@ fn the_check_ends_a_limit_that_costs_successes_and_each_next_try_waits_longer() 
 #[test]
 fn the_check_ends_a_limit_whose_successes_fall_with_its_rate() {
     let mut bench = Bench::after(Took(0.9));
-    bench.check.begin(Rule::Queue, None, 1.0, bench.now);
+    bench.begin_queue(1.0);
     let objections = [40.0, 30.0, 20.0].map(|rate| {
         bench.play(1.0, rate, &[Took(0.9)]);
         bench.objection(rate, bench.now)
@@ -376,7 +400,7 @@ fn ignored_and_rejected_calls_are_no_evidence() {
     ] {
         let mut bench = Bench::after(Took(0.1));
         let began_at = bench.now;
-        bench.check.begin(Rule::Queue, None, 1.0, began_at);
+        bench.begin_queue(1.0);
         bench.play(time - 0.2, 40.0, &calls);
         assert_eq!(bench.objection(20.0, began_at), None);
         bench.play(0.4, 40.0, &calls);
@@ -385,11 +409,76 @@ fn ignored_and_rejected_calls_are_no_evidence() {
 }
 
 #[test]
-fn a_stop_that_replaces_a_limit_inherits_its_ignored_calls() {
-    let mut bench = Bench::after(Took(0.1));
-    for rule in [Rule::Queue, Rule::NothingSucceeds] {
-        bench.check.begin(rule, None, 1.0, bench.now);
-        bench.play(0.6, 40.0, &[Ignored, Rejected]);
+fn ignored_calls_end_a_limit_only_if_the_others_fall_below_three_tenths_of_their_share() {
+    // The counted share before, and the failures among 20 calls under the limit.
+    for (before, failures, ends) in [
+        (1.0, 7, false),
+        (1.0, 5, true),
+        (0.6, 12, false),
+        (0.6, 4, false),
+        (0.6, 3, true),
+    ] {
+        let mut bench = Bench::after(Took(0.1));
+        bench.begin_queue(before);
+        let calls: Vec<_> = (0..20)
+            .map(|call| {
+                if call * failures % 20 < failures {
+                    TimedOut
+                } else {
+                    Ignored
+                }
+            })
+            .collect();
+        bench.play(15.0, 40.0, &calls);
+        assert_eq!(
+            bench.objection(20.0, bench.now).is_some(),
+            ends,
+            "{before}, {failures}"
+        );
     }
-    assert_eq!(bench.objection(0.0, bench.now), Some(Rule::NoEvidence));
+}
+
+#[test]
+fn fewer_than_five_ignored_calls_are_chance() {
+    let mut bench = Bench::after(Took(0.1));
+    bench.begin_queue(1.0);
+    let objections = [4.0, 1.0].map(|time| {
+        bench.play(time, 1.0, &[Ignored]);
+        bench.objection(20.0, bench.now)
+    });
+    assert_eq!(objections, [None, Some(Rule::NoEvidence)]);
+}
+
+#[test]
+fn the_wait_after_a_limit_without_outcomes_ends_if_the_fleet_fares_no_better() {
+    let mut bench = Bench::after(Took(0.1));
+    bench.begin_queue(1.0);
+    bench.play(3.0, 40.0, &[Took(0.5), Rejected]);
+    bench.play(2.0, 40.0, &[Ignored, Rejected]);
+    assert_eq!(bench.objection(20.0, bench.now), Some(Rule::NoEvidence));
+    let allows = |rate| {
+        bench.waits.allows(
+            Rule::Queue,
+            Yield {
+                rate,
+                share: rate / 40.0,
+            },
+            bench.now,
+        )
+    };
+    assert!(allows(8.0) && !allows(12.0));
+}
+
+#[test]
+fn a_limit_may_lose_a_tenth_of_the_successes_but_not_a_fifth() {
+    for (successes, objection) in [(18, None), (16, Some(Rule::CostsSuccesses))] {
+        let mut bench = Bench::after(Took(0.1));
+        bench.begin_check(&[Took(0.1), Throttled]);
+        bench.play(
+            60.0,
+            40.0,
+            &[vec![Took(0.1); successes], vec![Rejected; 40 - successes]].concat(),
+        );
+        assert_eq!(bench.objection(20.0, bench.now), objection);
+    }
 }

@@ -206,6 +206,11 @@ impl Client {
             .plus_ms(((tuning.overdue_gaps * gap_ms) as u64).max(tuning.min_silence_ms))
     }
 
+    /// Whether the row has outlasted a gap between two reports.
+    pub(crate) fn is_followed(&self) -> bool {
+        self.gaps > 0.0
+    }
+
     pub(crate) fn is_steady(&self, tuning: &Tuning) -> bool {
         self.succeeded
             .is_some_and(|(first, last)| first.plus_ms(tuning.steady_ms) <= last)

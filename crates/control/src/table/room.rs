@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 
 use brama_core::ClusterTime;
+use brama_core::controller::decision::MAX_CLIENTS;
 
 use super::Table;
 use super::client::Client;
@@ -19,17 +20,29 @@ const CLAIM_MS: u64 = 90_000;
 const TABLE_OVERHEAD_BYTES: usize = 448;
 /// The bits of a [`ProvenClients`] for each row of its table: 2 million for a full table.
 const BITS_PER_ROW: usize = 512;
+/// A filter with fewer bits for each of its clients is full.
+const BITS_PER_CLIENT: usize = 20;
+/// A table keeps at least one row for this many clients.
+const CLIENTS_PER_ROW: usize = 16;
+/// The share of reports without a row that new processes explain.
+const FEW_MISSED: f64 = 0.1;
 /// The number of bits that stand for one client in a Bloom filter.
 const HASHES: usize = 8;
 
-/// The proven clients that have lost their rows, as two Bloom filters that take turns. Without it,
+/// The proven clients that have lost their rows, in two turns of Bloom filters. Without it,
 /// most failures of a large fleet would seem to come from new processes. With 100,000 clients, it
 /// takes one in 10,000 unproven ones for proven. That must be rare, because the failures of one
 /// such process let a broken release open the circuit.
 #[derive(Debug, Default)]
 pub(super) struct ProvenClients {
-    current: Vec<u64>,
-    previous: Vec<u64>,
+    current: Vec<Filter>,
+    previous: Vec<Filter>,
+}
+
+#[derive(Debug)]
+struct Filter {
+    words: Vec<u64>,
+    clients: usize,
 }
 
 impl ProvenClients {
@@ -44,21 +57,42 @@ impl ProvenClients {
         })
     }
 
+    /// A full filter is followed by a larger one, up to the size for a full table.
     fn insert(&mut self, id: u128, max_rows: usize) {
-        if self.current.is_empty() {
-            self.current = vec![0; max_rows * BITS_PER_ROW / 64];
+        if Self::has(&self.current, id) {
+            return;
         }
-        for (word, mask) in Self::bits(id, self.current.len()) {
-            self.current[word] |= mask;
+        let (least, most) = (max_rows * BITS_PER_ROW / 64, MAX_CLIENTS * BITS_PER_ROW / 64);
+        let (words, clients) = self
+            .current
+            .last()
+            .map_or((0, 0), |last| (last.words.len(), last.clients));
+        if words < most && BITS_PER_CLIENT * clients >= 64 * words {
+            let words = vec![0; (4 * words).clamp(least, most)];
+            self.current.reserve_exact(1);
+            self.current.push(Filter { words, clients: 0 });
+        }
+        if let Some(filter) = self.current.last_mut() {
+            filter.clients += 1;
+            for (word, mask) in Self::bits(id, filter.words.len()) {
+                filter.words[word] |= mask;
+            }
         }
     }
 
+    fn has(filters: &[Filter], id: u128) -> bool {
+        filters.iter().any(|Filter { words, .. }| {
+            (Self::bits(id, words.len()).iter()).all(|(word, mask)| words[*word] & mask != 0)
+        })
+    }
+
     pub(super) fn contains(&self, id: u128) -> bool {
-        let has = |filter: &[u64]| {
-            !filter.is_empty()
-                && (Self::bits(id, filter.len()).iter()).all(|(word, mask)| filter[*word] & mask != 0)
-        };
-        has(&self.current) || has(&self.previous)
+        Self::has(&self.current, id) || Self::has(&self.previous, id)
+    }
+
+    fn clients(&self) -> usize {
+        let sum = |filters: &[Filter]| filters.iter().map(|filter| filter.clients).sum::<usize>();
+        sum(&self.current).max(sum(&self.previous))
     }
 
     /// Forgets the clients that were inserted before the last call.
@@ -67,7 +101,10 @@ impl ProvenClients {
     }
 
     fn bytes(&self) -> usize {
-        8 * (self.current.len() + self.previous.len())
+        let filters = self.current.iter().chain(&self.previous);
+        filters
+            .map(|filter| size_of::<Filter>() + 8 * filter.words.len())
+            .sum()
     }
 }
 
@@ -86,6 +123,38 @@ impl Table {
     /// row is removed.
     pub(crate) fn has_succeeded(&self, id: u128, client: &Client) -> bool {
         client.successes > 0 || self.proven.contains(id)
+    }
+
+    /// Follows a report, before its client gets a row.
+    pub(super) fn count_miss(&mut self, id: u128) {
+        if let Some(share) = &mut self.missed_share {
+            // The average covers about two reports of each client of the fleet.
+            let memory = 2.0 * self.clients.len().max(1) as f64 / (1.0 - *share);
+            *share += (f64::from(!self.clients.contains_key(&id)) - *share) / memory;
+        }
+    }
+
+    /// For how many clients of the fleet each [followed](Client::is_followed) row stands. It is 1
+    /// if nearly all have rows, or if most processes end after one report. O(n).
+    pub(crate) fn sample_weight(&self) -> f64 {
+        let followed = || {
+            self.clients
+                .values()
+                .filter(|client| client.is_followed())
+                .count()
+        };
+        let missed = self
+            .missed_share
+            .filter(|share| *share > FEW_MISSED && 3 * followed() >= self.clients.len());
+        missed.map_or(1.0, |share| 1.0 / (1.0 - share))
+    }
+
+    /// The rows that the table may have, if any table may have `max_rows`. A large fleet keeps
+    /// more, so that many small circuits do not take its sample.
+    fn room(&self, max_rows: usize) -> usize {
+        max_rows
+            .max(self.proven.clients() / CLIENTS_PER_ROW)
+            .min(MAX_CLIENTS)
     }
 
     /// The rate to assume for a client that has lost its row: the median of the known rates, which
@@ -109,9 +178,11 @@ impl Table {
 
     /// Keeps at most `max_rows` rows.
     pub(crate) fn trim(&mut self, max_rows: usize, tuning: &Tuning, now: ClusterTime) {
+        let max_rows = self.room(max_rows);
         if self.clients.len() <= max_rows {
             return;
         }
+        self.missed_share.get_or_insert(0.0);
         let has_claim = |client: &Client| {
             now < client
                 .present_until(tuning)

@@ -174,6 +174,45 @@ fn a_new_controller_continues_the_stop_and_ends_it() {
 }
 
 #[test]
+fn a_new_controller_knows_the_wait_after_a_limit_that_did_not_help() {
+    let (mut fleet, mut calls) = (Fleet::established(12, adaptive()), 0);
+    fleet.class = Some("429");
+    let mut throttle = |fleet: &mut Fleet, ms| {
+        fleet.run(ms, |_| {
+            calls += 1;
+            calls % 5 < 3
+        })
+    };
+    throttle(&mut fleet, 4000);
+    assert!(share(&fleet) < 1.0);
+    while share(&fleet) < 1.0 {
+        fleet.pass(100);
+        fleet.report(
+            1,
+            None,
+            Summary {
+                ignored: 1,
+                rejected: 4,
+                ..Summary::default()
+            },
+        );
+    }
+    fleet.controller = Controller::default();
+    fleet.controller.skip(&fleet.machine);
+    let limits = |fleet: &Fleet| {
+        fleet
+            .reasons
+            .iter()
+            .filter(|reason| reason.rule == Rule::Throttled)
+            .count()
+    };
+    throttle(&mut fleet, 115_000);
+    assert_eq!(limits(&fleet), 1);
+    throttle(&mut fleet, 10_000);
+    assert_eq!(limits(&fleet), 2);
+}
+
+#[test]
 fn a_follower_keeps_no_stop_that_the_leader_has_not_decided() {
     let mut fleet = Fleet::established(12, adaptive());
     let id = fleet.machine.circuit_id(&fleet.name).unwrap();
@@ -220,45 +259,4 @@ fn each_decision_of_an_outage_names_its_rule_and_its_figures() {
             Rule::IncidentOver
         ]
     );
-}
-
-#[test]
-fn the_pauses_of_the_trickle_grow_to_under_five_seconds() {
-    let mut fleet = Fleet::established(12, adaptive());
-    fleet.run(500, |_| false);
-    let pause_ms = |_| {
-        let failed_at = fleet.now;
-        fleet.fail(1..=12);
-        fleet.pass(50);
-        while share(&fleet) < 1e-4 {
-            fleet.pass(50);
-        }
-        failed_at.ms_until(fleet.now)
-    };
-    let pauses: Vec<_> = (0..80).map(pause_ms).collect();
-    assert!(
-        pauses.is_sorted() && pauses[0] < 100 && (4000..4500).contains(&pauses[79]),
-        "{pauses:?}"
-    );
-}
-
-#[test]
-fn a_wrong_count_of_ignored_calls_does_not_flood_a_dependency_that_hangs() {
-    let mut fleet = Fleet::established(40, adaptive());
-    fleet.class = Some("timeout");
-    fleet.run(10_000, |_| false);
-    let before = share(&fleet);
-    let mut gain_after = |reports, ignored| {
-        for _ in 0..reports {
-            let summary = Summary {
-                ignored,
-                ..Summary::default()
-            };
-            fleet.report(1, None, summary);
-        }
-        fleet.pass(1000);
-        share(&fleet) / before
-    };
-    let (one, many) = (gain_after(1, 30), gain_after(30, 1));
-    assert!(one < 2.5 && (2.5..11.0).contains(&many), "{one}, {many}");
 }

@@ -7,6 +7,7 @@ mod closed;
 mod fleet;
 mod memory;
 mod outage;
+mod search;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
 mod size;

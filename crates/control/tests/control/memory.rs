@@ -5,6 +5,7 @@ use brama_core::circuit::StateName;
 use brama_core::controller::decision::{Action, MAX_CLIENTS};
 use brama_core::limits::{MAX_REASON_BYTES, SESSION_IDLE_MS};
 use brama_core::policy::Policy;
+use brama_core::report::Outcome;
 use brama_core::{CircuitName, Machine};
 
 use crate::fleet::Fleet;
@@ -159,6 +160,42 @@ fn tables_that_are_cut_to_their_fewest_rows_still_give_short_periods() {
     assert!((400..=800).contains(&rows(&fleet)), "{}", rows(&fleet));
     fleet.run(750, |_| false);
     assert_eq!(fleet.periods(), [1000]);
+}
+
+/// A circuit beside so many small ones that tables are cut to their fewest rows. Its clients have
+/// called once a second.
+fn large_beside_small(clients: u128, policy: Policy) -> Fleet {
+    let mut fleet = with_circuits(100, &Policy::new(), 400_000);
+    fleet.register("large", policy);
+    for _ in 0..8 {
+        for client in 1..=clients {
+            fleet.pass(u64::from(client % (clients / 1000) == 0));
+            fleet.report_timed(client, Outcome::Success, 20_000);
+        }
+    }
+    fleet
+}
+
+#[test]
+fn many_small_circuits_do_not_let_a_broken_release_open_a_large_one() {
+    let mut fleet = large_beside_small(2000, Policy::new());
+    for client in 5001..5021 {
+        fleet.call(client, false);
+    }
+    fleet.pass(1000);
+    assert_eq!(fleet.status().generation, 1);
+}
+
+#[test]
+fn the_adaptive_laws_know_the_size_of_a_fleet_from_a_sample() {
+    let mut fleet = large_beside_small(2000, Policy::new().adaptive(true));
+    for client in 1..=200 {
+        fleet.pass(1);
+        fleet.report_timed(client, Outcome::Failure, 20_000);
+    }
+    let mut inputs = fleet.reasons.iter().flat_map(|reason| &reason.inputs);
+    let (_, clients) = inputs.find(|(name, _)| *name == "clients").unwrap();
+    assert!((1300.0..3000.0).contains(clients), "{clients}");
 }
 
 #[test]

@@ -41,6 +41,8 @@ pub struct ControlledCircuit<'a> {
     pub shed: Option<(Shed, ClusterTime)>,
     /// Whether an order of probes applies during a stop.
     pub exempts_from_stops: bool,
+    /// Whether `shed` keeps the wait of its decision.
+    pub stores_waits: bool,
 }
 
 impl Machine {
@@ -80,6 +82,7 @@ impl Machine {
             grace_ends_at: fleet.grace.map(|grace| grace.ends_at),
             shed: fleet.shed.as_deref().copied(),
             exempts_from_stops: self.state.feature_level.exempts_from_stops(),
+            stores_waits: self.state.feature_level.has_shed_details(),
             suspended: &fleet.suspended,
             half_opens_at: circuit
                 .expires_at()

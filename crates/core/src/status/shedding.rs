@@ -84,8 +84,8 @@ impl Shedding {
         })
     }
 
-    /// The time between two calls of a stop's trickle, in milliseconds. Most are shorter.
-    pub(crate) fn stop_retry_after_ms(&self, now: ClusterTime) -> u64 {
+    /// The time without a call after which the trickle of a stop is overdue, in milliseconds.
+    pub fn stop_retry_after_ms(&self, now: ClusterTime) -> u64 {
         (FIRST_STOP_RETRY_MS + self.since.ms_until(now) / 4).min(LONGEST_STOP_RETRY_MS)
     }
 }

@@ -126,12 +126,14 @@ scripts! {
     status
     summaries
     suspensions
+    the_time_to_retry_grows_with_the_excess
     token_limits
     unregister
     upgrade_in_a_shedding
     upgrade_in_an_outage
     warnings
     window_of_calls
+    wrong_requests
 }
 
 #[test]

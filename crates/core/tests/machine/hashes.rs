@@ -384,7 +384,12 @@ fn the_hashes_of_a_feature_level_never_change() {
             709_891_754_254_996_852,
             15_558_208_935_789_243_582,
         ),
-        (FeatureLevel::ELEVENTH, 12, 1111, 2222),
+        (
+            FeatureLevel::ELEVENTH,
+            12,
+            5_487_005_132_973_249_257,
+            2_720_953_272_186_141_908,
+        ),
     ];
     let found = pinned.map(|(level, ..)| {
         let machine = sample_machine(level);

@@ -5,6 +5,7 @@ pub(crate) mod grpc;
 pub(crate) mod http;
 mod problems;
 mod similar_names;
+mod trickle;
 mod warnings;
 
 use std::sync::{Arc, OnceLock};
@@ -57,6 +58,7 @@ pub struct Api {
     /// Set once this node is a member of its cluster, or creates a cluster itself.
     joined: Arc<OnceLock<()>>,
     similar_names: SimilarNames,
+    due_calls: Arc<trickle::DueCalls>,
     subscribers: SubscriberLimit,
     notifier: EventNotifier,
     fleet: Arc<Fleet>,
@@ -103,6 +105,7 @@ impl Api {
         };
         Self {
             backups: backup::Source::new(replica.clone(), history.clone(), &config.cluster.name),
+            due_calls: Arc::default(),
             similar_names: SimilarNames::new(replica.clone(), normalize),
             joined: Arc::new(joined),
             monitor: Monitor::new(replica.clone()),

@@ -108,12 +108,11 @@ impl Control {
             _ => None,
         };
         let skipped = (skipped > 0).then_some(skipped);
-        tracing::info!(
-            circuit = name,
-            session = client,
-            skipped,
-            "the controller decides by {reason}"
-        );
+        let text = format!("the controller decides by {reason}");
+        match reason.rule.is_adjustment() {
+            true => tracing::debug!(circuit = name, session = client, skipped, "{text}"),
+            false => tracing::info!(circuit = name, session = client, skipped, "{text}"),
+        }
     }
 
     /// Removes the timers that must wait for the decisions about their circuits. On a new or a busy

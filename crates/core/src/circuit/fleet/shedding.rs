@@ -1,7 +1,7 @@
 //! The part of the state machine in the option `adaptive`. It stores what the controller admits,
 //! and ends that with its lease. While deciding clients report, `max_attempts` opens nothing here.
 //!
-//! Silence is no recovery: after the stop for an outage, only a success ends the incident. Until
+//! Silence is no recovery: after the stop for an outage, only an answer ends the incident. Until
 //! then, the end of the shedding only lets all calls pass.
 
 use super::{Controlled, FleetState};
@@ -103,8 +103,8 @@ impl Circuit {
         if input.reporter.decides {
             fleet.adaptive_at = Some(rules.now);
         }
-        let has_success = !is_late && input.ended().summary.successes > 0;
-        let outage = fleet.outage.take_if(|_| has_success)?;
+        let has_answer = input.ended().summary.successes > 0 || input.spared(rules) > 0;
+        let outage = fleet.outage.take_if(|_| has_answer && !is_late)?;
         fleet.shed.is_none().then(|| SheddingChange::end_of(*outage))
     }
 

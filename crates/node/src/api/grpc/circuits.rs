@@ -11,17 +11,16 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::{Availability, CircuitStatus, ListQuery};
 use brama_core::command::reply::{Admission, BatchReply, ItemReply, Reply};
 use brama_core::command::{Command, PermitId};
-use brama_core::machine::CircuitHealth;
 use brama_core::policy::layers::{Field, Target};
 use brama_core::status::ramp;
-use brama_core::{CircuitName, ClusterTime, Machine, Refusal};
+use brama_core::{CircuitName, Machine, Refusal};
 use brama_proto::v1::circuits_server::Circuits;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
 use super::{open, pagination, read_frozen, report_stream, selector};
 use crate::api::warnings::session_id;
-use crate::api::{Api, unexpected};
+use crate::api::{Api, trickle, unexpected};
 use crate::{access, errors};
 
 #[tonic::async_trait]
@@ -220,7 +219,7 @@ impl Circuits for Api {
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let response = self.replica.read(|machine| {
             let (mut availability, circuit) = machine.available(&name, now).zip(machine.health(&name))?;
-            follow_trickle(&mut availability, circuit, now);
+            trickle::follow(&mut availability, circuit, now);
             Some(v1::AvailableResponse {
                 header: self.header(machine.revision()),
                 condition: v1::Condition::from(conditions.of(circuit, now)).into(),
@@ -388,7 +387,12 @@ impl Api {
             ),
             (None, None) => return,
         };
-        if rand::random::<f64>() >= share {
+        let takes_due_call = |machine: &Machine| {
+            machine
+                .health(name)
+                .is_some_and(|circuit| self.due_calls.take(circuit, now))
+        };
+        if rand::random::<f64>() >= share && !self.replica.read(takes_due_call) {
             admission.admitted = false;
             admission.retry_after_ms = Some(retry_after_ms);
             admission.reason = Some(reason);
@@ -459,19 +463,6 @@ impl Api {
             circuit: Some(self.described(&circuit)),
         })
     }
-}
-
-/// During a stop, a call is due when none has failed for the time between two calls of the trickle.
-/// So a program that asks first also comes to probe.
-fn follow_trickle(availability: &mut Availability, circuit: CircuitHealth<'_>, now: ClusterTime) {
-    let Some(rejection) = circuit.rejection(now).filter(|rejection| rejection.is_down) else {
-        return;
-    };
-    let silence_ms = circuit.last_failure_at().map_or(u64::MAX, |at| at.ms_until(now));
-    let due_in_ms = rejection.retry_after_ms.saturating_sub(silence_ms);
-    availability.available = due_in_ms == 0;
-    availability.retry_after_ms = Some(due_in_ms).filter(|ms| *ms > 0);
-    availability.reason = rejection.reason;
 }
 
 fn not_found(name: Option<&CircuitName>) -> Status {

@@ -80,10 +80,11 @@ impl ReferenceModel {
         let is_current = call
             .generation
             .is_none_or(|own| own == self.circuits[at].status.generation);
+        let has_answer = call.outcomes.contains(&Outcome::Success) || self.spared(at, call) > 0;
         let fleet = &mut self.circuits[at].fleet;
         if is_adaptive {
             fleet.adaptive_at = call.decides.then_some(self.now).or(fleet.adaptive_at);
-            let has_success = is_current && call.outcomes.contains(&Outcome::Success);
+            let has_success = is_current && has_answer;
             return (fleet.unanswered_stop.take_if(|_| has_success)).filter(|_| fleet.shed.is_none());
         }
         fleet.adaptive_at = None;

@@ -1,0 +1,74 @@
+use super::*;
+
+impl Demand {
+    /// Ten equal clients with a timeout of 1 s.
+    pub(in crate::adaptive) fn equal(total: f64, running: f64) -> Self {
+        Self {
+            groups: vec![(10.0, total / 10.0)],
+            clients: 10.0,
+            total,
+            running,
+            excess: 0.0,
+            timeout: Some(1.0),
+            slow: None,
+            counted_share: 1.0,
+            longest_call: 2.0,
+        }
+    }
+}
+
+const QUIET: Ask = Ask {
+    rate: 2.0,
+    ended_rate: 2.0,
+    running: 1.0,
+    excess: 0.0,
+};
+
+#[test]
+fn the_claims_of_one_client_are_bounded() {
+    let mut asks = [
+        QUIET,
+        Ask {
+            rate: 1e6,
+            running: 4e9,
+            excess: 600.0,
+            ..QUIET
+        },
+    ];
+    bound_claims(&mut asks, 4.0, 2.0);
+    assert_eq!((asks[1].rate, asks[1].running, asks[1].excess), (10.0, 1.0, 0.0));
+}
+
+#[test]
+fn the_only_client_asks_for_at_most_a_multiple_of_the_usual_rate() {
+    let mut asks = [Ask { rate: 1e6, ..QUIET }];
+    bound_claims(&mut asks, 30.0, 2.0);
+    assert_eq!(asks[0].rate, 122.0);
+}
+
+#[test]
+fn a_busy_client_keeps_its_ended_calls_and_its_usual_demand() {
+    for ended_rate in [500.0, 0.0] {
+        let mut asks = [
+            QUIET,
+            QUIET,
+            Ask {
+                rate: 500.0,
+                ended_rate,
+                running: 250.0,
+                ..QUIET
+            },
+        ];
+        bound_claims(&mut asks, if ended_rate > 0.0 { 6.0 } else { 504.0 }, 2.0);
+        assert_eq!((asks[2].rate, asks[2].running), (500.0, 250.0));
+    }
+}
+
+#[test]
+fn quiet_clients_leave_their_part_of_a_rate_to_busy_ones() {
+    let demand = Demand {
+        groups: vec![(9.0, 2.0), (1.0, 1000.0)],
+        ..Demand::equal(1018.0, 0.0)
+    };
+    assert!((demand.rate(100.0, 0.1).rate - 82.0).abs() < 0.5);
+}

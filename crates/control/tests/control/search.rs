@@ -1,0 +1,175 @@
+//! When an adaptive circuit stops, and how it searches for the recovery.
+
+use std::collections::BTreeSet;
+
+use brama_core::Summary;
+use brama_core::policy::Policy;
+use brama_core::report::Outcome;
+
+use crate::fleet::Fleet;
+
+/// All calls have failed with this class for two seconds.
+fn stopped(clients: u128, class: &'static str) -> Fleet {
+    let mut fleet = Fleet::established(clients, Policy::new().adaptive(true));
+    fleet.class = Some(class);
+    fleet.run(2000, |_| false);
+    assert!(is_stopped(&fleet));
+    fleet
+}
+
+fn is_stopped(fleet: &Fleet) -> bool {
+    let rejection = fleet.machine.health(&fleet.name).unwrap().rejection(fleet.now);
+    rejection.is_some_and(|rejection| rejection.is_down)
+}
+
+fn exempt(fleet: &Fleet) -> Vec<u128> {
+    fleet
+        .machine
+        .health(&fleet.name)
+        .unwrap()
+        .exempt_clients()
+        .collect()
+}
+
+fn share(fleet: &Fleet) -> f64 {
+    fleet.status().limit.unwrap().share
+}
+
+/// A quarter of a second, in which each client rejects calls and these have an ignored one.
+fn reject(fleet: &mut Fleet, ignoring: &[u128]) {
+    fleet.pass(250);
+    for client in fleet.clients.clone() {
+        let ignored = ignoring.contains(&client).into();
+        fleet.report(
+            client,
+            None,
+            Summary {
+                rejected: 3,
+                ignored,
+                ..Summary::default()
+            },
+        );
+    }
+}
+
+#[test]
+fn the_pauses_of_the_trickle_grow_to_two_seconds() {
+    let mut fleet = stopped(12, "503");
+    let pause_ms = |_| {
+        let failed_at = fleet.now;
+        fleet.fail(1..=12);
+        while share(&fleet) < 1e-4 {
+            fleet.pass(50);
+        }
+        failed_at.ms_until(fleet.now)
+    };
+    let pauses: Vec<_> = (0..40).map(pause_ms).collect();
+    assert!(
+        pauses.is_sorted() && pauses[0] < 500 && (1500..2000).contains(&pauses[39]),
+        "{pauses:?}"
+    );
+}
+
+#[test]
+fn cancelled_calls_lift_no_stop_but_let_one_client_make_whole_requests() {
+    let (mut fleet, mut turns) = (stopped(12, "timeout"), BTreeSet::new());
+    (0..8).for_each(|_| reject(&mut fleet, &[1]));
+    for _ in 0..240 {
+        let exempt = exempt(&fleet);
+        assert!(
+            is_stopped(&fleet) && share(&fleet) < 1e-4 && exempt.len() <= 1,
+            "{exempt:?}"
+        );
+        turns.extend(exempt.clone());
+        reject(&mut fleet, &exempt);
+    }
+    assert!(
+        turns.len() == 12 && fleet.status().limit.unwrap().running > 1000.0,
+        "{turns:?}"
+    );
+    fleet.call(1, true);
+    assert_eq!(fleet.status().limit, None);
+}
+
+#[test]
+fn the_usual_ignored_calls_change_nothing() {
+    let mut fleet = Fleet::established(12, Policy::new().adaptive(true));
+    for outcome in [Outcome::Success, Outcome::Failure] {
+        for call in 0..1200 {
+            fleet.pass(25);
+            fleet.report_timed(
+                1 + call % 12,
+                if call % 5 < 2 { Outcome::Ignored } else { outcome },
+                20_000,
+            );
+        }
+    }
+    assert_eq!((is_stopped(&fleet), fleet.status().generation), (true, 2));
+    assert!(fleet.status().limit.unwrap().running < 5.0);
+}
+
+#[test]
+fn after_a_silence_the_next_call_passes_but_not_in_a_whole_large_fleet() {
+    for class in ["503", "timeout"] {
+        let [mut small, mut large] = [3, 200].map(|clients| stopped(clients, class));
+        (0..3).for_each(|_| reject(&mut large, &[]));
+        for ms in [2000, 18_000] {
+            small.pass(ms);
+            large.pass(ms);
+            let limit = small.status().limit.unwrap();
+            assert_eq!(
+                (limit.share, limit.running, limit.rate),
+                (1.0, 1.0, 0.0),
+                "{class}"
+            );
+            assert!(
+                share(&large) < 0.1 && exempt(&large).len() == 8,
+                "{class}: {}",
+                share(&large)
+            );
+        }
+        // A client that was rejected is among the exempt ones at its next try.
+        large.report(
+            150,
+            None,
+            Summary {
+                rejected: 1,
+                ..Summary::default()
+            },
+        );
+        assert!(exempt(&large).contains(&150));
+        let chosen = exempt(&large);
+        (0..8).for_each(|_| reject(&mut large, &[]));
+        assert_eq!(exempt(&large), chosen);
+        large.fail([150]);
+        small.fail([1]);
+        assert!(share(&small) < 1.0 && exempt(&large).is_empty(), "{class}");
+    }
+}
+
+#[test]
+fn the_answer_to_a_wrong_request_ends_a_stop_and_its_incident() {
+    let mut fleet = stopped(4, "503");
+    fleet.class = Some("404");
+    fleet.run(15_000, |_| false);
+    assert_eq!((fleet.status().shedding, fleet.status().incident), (None, None));
+    fleet.class = Some("503");
+    fleet.fail([1]);
+    assert!(!is_stopped(&fleet));
+}
+
+#[test]
+fn the_usual_failures_of_a_fleet_that_has_left_are_no_outage() {
+    let (mut fleet, mut calls) = (
+        Fleet::new(4, Policy::new().adaptive(true).max_attempts(u32::MAX)),
+        0,
+    );
+    fleet.run(120_000, |_| {
+        calls += 1;
+        calls % 9 == 0
+    });
+    fleet.call(1, true);
+    fleet.run(750, |_| false);
+    fleet.pass(60_000);
+    assert_eq!((fleet.status().generation, fleet.status().incident), (1, None));
+}
