@@ -46,7 +46,10 @@ class Library:
 
 
 def start_driver(owner: ExitStack, language: str, cluster: Cluster) -> Driver:
-    return Driver(owner, [f"tests/sdks/{language}/driver", "start"], cluster.environment | _ISOLATION)
+    """Returns when the program has loaded its libraries."""
+    driver = Driver(owner, [f"tests/sdks/{language}/driver", "start"], cluster.environment | _ISOLATION)
+    driver.ask("libraries")
+    return driver
 
 
 def libraries(language: str, driver: Driver, cluster: Cluster) -> list[Library]:
