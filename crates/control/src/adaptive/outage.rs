@@ -82,7 +82,7 @@ pub(super) struct Outage {
     pub(super) takes_turns: bool,
     /// The turns since the last failure that have had only ignored calls.
     skipped: usize,
-    /// Whether the last outcome was a success, or the answer to a wrong request.
+    /// Whether the last outcome was a success or a wrong request, or a turn has had a success.
     pub(super) has_answer: bool,
 }
 
@@ -139,7 +139,9 @@ impl Outage {
                 None => self.hangs_for,
             };
             (self.ended_at, self.steps_from, self.skipped, self.silences) = (at, at, 0, 0.0);
-            self.has_answer = all.trailing_failures <= more.invalid;
+            // The calls of a turn begin together, so their order says nothing.
+            let in_turn = self.takes_turns && (self.has_answer || all.successes > 0);
+            self.has_answer = in_turn || all.trailing_failures <= more.invalid;
         } else if all.ignored > 0 && self.takes_turns && seconds(self.ended_at, at) > TURN_PAUSE + SETTLING {
             (self.ended_at, self.steps_from, self.skipped) = (at, at, self.skipped + 1);
         } else if self.cancelled.are_many() && !self.takes_turns {
@@ -264,6 +266,9 @@ impl Outage {
         let factor = self.growth(pause, |_| TURN_STEP, (most + 1) as f64 / first, fleet, judge);
         let (size, total) = ((first * factor) as usize, fleet.demand.total);
         let is_for_all = size > most && (!clients.is_empty() || judge.table.clients.is_empty());
+        // The last client that has not failed can be the only healthy one, so it has no pause.
+        let unfailed = clients.iter().filter(|(_, client)| has_not_failed(client));
+        let size = size.max(usize::from(unfailed.count() == 1));
         clients.rotate_left(self.skipped * first as usize % most.max(1));
         Search {
             rate: if is_for_all { total } else { 1.0 / LONGEST_PAUSE },
@@ -315,7 +320,6 @@ fn exempt(clients: &[u128], judge: &mut Judge) {
 /// The quietest clients that have not failed are exempt, each until its first failure. If only the
 /// busy clients are sick, the trickle would hardly ever reach another.
 fn quiet_clients(judge: &Judge) -> Vec<u128> {
-    let has_not_failed = |client: &Client| client.succeeded.is_some_and(|(_, last)| last > client.failed_at);
     let mut exempt: Vec<_> = match judge.circuit.probe_order {
         Some(_) => judge.clients().filter(|(id, _)| is_exempt(*id, judge)).collect(),
         None => judge.healthy().collect(),
@@ -323,6 +327,10 @@ fn quiet_clients(judge: &Judge) -> Vec<u128> {
     exempt.retain(|(_, client)| has_not_failed(client));
     exempt.sort_by(|(_, a), (_, b)| a.rate().total_cmp(&b.rate()));
     first_ids(&exempt, judge.tuning.witnesses)
+}
+
+fn has_not_failed(client: &Client) -> bool {
+    client.succeeded.is_some_and(|(_, last)| last > client.failed_at)
 }
 
 fn is_exempt(id: u128, judge: &Judge) -> bool {
