@@ -303,7 +303,7 @@ impl Adaptive {
         }
         match &mut self.phase {
             Phase::Stopped(_) if shed.is_stopped => {}
-            _ if shed.is_stopped => self.phase = self.stopped(true, now),
+            _ if shed.is_stopped => self.phase = self.stopped(true, 0.0, now),
             _ if !shed.shedding.rejects_calls() => self.phase = Phase::Free,
             Phase::Limited(limit, _) => limit.rate = shed.rate,
             _ => {
@@ -332,10 +332,11 @@ impl Adaptive {
     }
 
     /// The phase of a new stop. What was measured before it says nothing about the time after it.
-    fn stopped(&mut self, hangs: bool, now: ClusterTime) -> Phase {
+    fn stopped(&mut self, hangs: bool, usual_failure_rate: f64, now: ClusterTime) -> Phase {
         (self.streaks, self.refused) = Default::default();
         self.traffic.rise.take_if(|_| self.capacity.is_none());
-        Phase::Stopped(Outage::new(hangs, self.traffic.counted_share(), now))
+        let counted_share = self.traffic.counted_share();
+        Phase::Stopped(Outage::new(hangs, counted_share, usual_failure_rate, now))
     }
 
     /// Returns the transition that is due. Without one, it moves the rate of a limit.
@@ -361,14 +362,15 @@ impl Adaptive {
             ));
         }
         if self.refused.is_outage(fleet, judge) || judge.nothing_succeeds(current, self.limited_at, fleet) {
+            let usual_failure_rate = judge.table.usual_failures.highest();
             let hangs;
             (self.capacity, hangs) = stop::cause(current, fleet);
             let reason = Rule::NothingSucceeds.with([
                 ("failures", judge.table.run.length() as f64),
-                ("usual_failure_rate", judge.table.usual_failures.highest()),
+                ("usual_failure_rate", usual_failure_rate),
                 ("clients", demand.clients),
             ]);
-            return Some((self.stopped(hangs, now), reason));
+            return Some((self.stopped(hangs, usual_failure_rate, now), reason));
         }
         let Phase::Limited(limit, trial) = &mut self.phase else {
             return None;

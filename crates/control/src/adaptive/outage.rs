@@ -55,6 +55,9 @@ const TURN_STEP: f64 = 0.5;
 /// [`REQUESTS_PER_TURN`] requests sooner.
 const TURN_PAUSE: f64 = 2.5;
 const REQUESTS_PER_TURN: f64 = 10.0;
+/// Turns have no pause in the first `DOUBT * usual_failure_rate` seconds. One stray failure cancels
+/// a whole request, so many turns can fail although the dependency works.
+const DOUBT: f64 = 15.0;
 /// The most clients that may call when the trickle is overdue. All can do so at the same moment.
 const OVERDUE_CLIENTS: usize = 8;
 
@@ -62,6 +65,8 @@ const OVERDUE_CLIENTS: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     since: ClusterTime,
+    /// See [`DOUBT`].
+    doubted_until: ClusterTime,
     /// Calls count as hanging until this many further reports have only quick failures.
     hangs_for: u8,
     /// The last failure, or the last end of a turn.
@@ -96,9 +101,10 @@ struct Search {
 }
 
 impl Outage {
-    pub(super) fn new(hangs: bool, counted_share: f64, now: ClusterTime) -> Self {
+    pub(super) fn new(hangs: bool, counted_share: f64, usual_failure_rate: f64, now: ClusterTime) -> Self {
         Self {
             since: now,
+            doubted_until: after(now, DOUBT * usual_failure_rate),
             hangs_for: FEW as u8 * u8::from(hangs),
             ended_at: now,
             seen_at: now,
@@ -194,6 +200,7 @@ impl Outage {
         // No pause is longer than a short open period of a plain breaker at that age.
         let pause = 1.0 + age * (judge.tuning.period_growth - 1.0);
         let mut search = match self.takes_turns {
+            true if self.ended_at < self.doubted_until => self.turn(0.0, fleet, judge),
             true => self.turn(pause.min(age / 2.0), fleet, judge),
             false => self.trickle(1.0 + age, pause.min(LONGEST_PAUSE), capacity, fleet, judge),
         };
