@@ -39,7 +39,10 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
     );
     let payments = cells(&shown, "shop / payment_api").expect("a line");
     assert!(payments[5].starts_with("connection refused"), "{shown}");
-    assert_eq!(cells(&shown, "shop / postgres").expect("a line")[4..], ["0%"]);
+    assert_eq!(
+        cells(&shown, "shop / postgres").expect("a line")[4..],
+        ["0%", "closed"]
+    );
     let elsewhere = cluster.run(&["top", "--scope", "sh*"]).expect(0).out;
     assert!(!elsewhere.contains("shop /"), "{elsewhere}");
 

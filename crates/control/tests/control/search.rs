@@ -73,7 +73,8 @@ fn the_pauses_of_the_trickle_grow_to_two_seconds() {
 #[test]
 fn cancelled_calls_lift_no_stop_but_let_one_client_make_whole_requests() {
     let (mut fleet, mut turns) = (stopped(12, "timeout"), BTreeSet::new());
-    (0..8).for_each(|_| reject(&mut fleet, &[1]));
+    // The first turns can have no pause.
+    (0..24).for_each(|_| reject(&mut fleet, &[1]));
     for _ in 0..240 {
         let exempt = exempt(&fleet);
         assert!(
