@@ -71,14 +71,14 @@ fn the_pauses_of_the_trickle_grow_to_two_seconds() {
 }
 
 #[test]
-fn cancelled_calls_lift_no_stop_but_let_one_client_make_whole_requests() {
+fn cancelled_calls_lift_no_stop_but_let_few_clients_make_whole_requests() {
     let (mut fleet, mut turns) = (stopped(12, "timeout"), BTreeSet::new());
-    // The first turns can have no pause.
-    (0..24).for_each(|_| reject(&mut fleet, &[1]));
+    (0..8).for_each(|_| reject(&mut fleet, &[1]));
     for _ in 0..240 {
         let exempt = exempt(&fleet);
+        // A turn with only ignored calls doubles once before it moves on.
         assert!(
-            is_stopped(&fleet) && share(&fleet) < 1e-4 && exempt.len() <= 1,
+            is_stopped(&fleet) && share(&fleet) < 1e-4 && exempt.len() <= 2,
             "{exempt:?}"
         );
         turns.extend(exempt.clone());
