@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::schema::{Kind, MessageType, Shape};
 
 /// The requests that report calls, and the messages that no other request contains.
-const REPORTS: [&str; 9] = [
+const REPORTS: [&str; 10] = [
     "ReportRequest",
     "SuccessRequest",
     "FailureRequest",
@@ -19,6 +19,7 @@ const REPORTS: [&str; 9] = [
     "Summary",
     "Sample",
     "Load",
+    "FailureFacts",
     "Session",
 ];
 
