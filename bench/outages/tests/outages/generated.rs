@@ -61,7 +61,6 @@ fn a_dependency_with_room_keeps_its_healthy_callers() {
         (700_447, "most calls of all clients begin to hang"),
         (811_214, "a stop cancels the calls of a fan-out"),
         (820_720, "an election interrupts a measurement"),
-        (3_200_106, "a turn has successes, but ends with a failure"),
         (3_100_919, "the only healthy client waits for its turn"),
     ] {
         let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
@@ -78,6 +77,7 @@ fn no_limit_outlasts_its_cause() {
         (940_330, "calls that are usually ignored have hung"),
         (960_451, "the calls of the trickle are ignored"),
         (910_899, "the last latency is from before the outage"),
+        (3_300_757, "only rare callers have the turn"),
     ] {
         let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
         let holds = [Property::Ends, Property::Recovers].map(|property| verdict.holds(property));

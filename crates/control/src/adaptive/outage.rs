@@ -58,6 +58,8 @@ const REQUESTS_PER_TURN: f64 = 10.0;
 /// Turns have no pause in the first `DOUBT * usual_failure_rate` seconds. One stray failure cancels
 /// a whole request, so many turns can fail although the dependency works.
 const DOUBT: f64 = 15.0;
+/// A rare caller has less than this part of the mean rate.
+const RARE: f64 = 0.5;
 /// The most clients that may call when the trickle is overdue. All can do so at the same moment.
 const OVERDUE_CLIENTS: usize = 8;
 
@@ -275,8 +277,12 @@ impl Outage {
         let is_for_all = size > most && (!clients.is_empty() || judge.table.clients.is_empty());
         // The last client that has not failed can be the only healthy one, so it has no pause.
         let unfailed = clients.iter().filter(|(_, client)| has_not_failed(client));
-        let size = size.max(usize::from(unfailed.count() == 1));
+        let least = usize::from(unfailed.count() == 1);
         clients.rotate_left(self.skipped * first as usize % most.max(1));
+        let size = match factor > 1.0 {
+            true => with_rare_callers(&clients, size),
+            false => size.max(least),
+        };
         Search {
             rate: if is_for_all { total } else { 1.0 / LONGEST_PAUSE },
             limit: fleet.demand.all_or_none(is_for_all),
@@ -334,6 +340,16 @@ fn quiet_clients(judge: &Judge) -> Vec<u128> {
     exempt.retain(|(_, client)| has_not_failed(client));
     exempt.sort_by(|(_, a), (_, b)| a.rate().total_cmp(&b.rate()));
     first_ids(&exempt, judge.tuning.witnesses)
+}
+
+/// The number of first clients among which `size` are no rare callers. Those have the oldest
+/// failures, and would leave one step after the other unused.
+fn with_rare_callers(clients: &[(u128, &Client)], size: usize) -> usize {
+    let rates = || clients.iter().map(|(_, client)| client.rate());
+    let rare = RARE * rates().sum::<f64>() / clients.len() as f64;
+    let others = (1..).zip(rates()).filter(|(_, rate)| *rate >= rare);
+    let last = others.take(size).last();
+    last.map_or(0, |(count, _)| count).max(size)
 }
 
 fn has_not_failed(client: &Client) -> bool {

@@ -93,6 +93,24 @@ fn cancelled_calls_lift_no_stop_but_let_few_clients_make_whole_requests() {
 }
 
 #[test]
+fn a_success_before_a_failure_ends_a_stop_only_in_a_turn() {
+    for (ignoring, stays) in [(&[1][..], false), (&[], true)] {
+        let mut fleet = stopped(12, "timeout");
+        (0..8).for_each(|_| reject(&mut fleet, ignoring));
+        let calls = Summary {
+            successes: 1,
+            failures: 1,
+            trailing_failures: 1,
+            longest_failures: 1,
+            leading_successes: 1,
+            ..Summary::default()
+        };
+        fleet.report(1, None, calls);
+        assert_eq!(is_stopped(&fleet), stays);
+    }
+}
+
+#[test]
 fn the_usual_ignored_calls_change_nothing() {
     let mut fleet = Fleet::established(12, Policy::new().adaptive(true));
     for outcome in [Outcome::Success, Outcome::Failure] {
