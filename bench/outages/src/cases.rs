@@ -187,7 +187,7 @@ pub struct Case {
     /// The share of the answers that guards ignore.
     ignored: f64,
     /// Whether the callers cause those themselves, so that they are as many in an outage.
-    ignores_always: bool,
+    pub ignores_always: bool,
     spacing: Spacing,
     /// How often a failed request is tried again. A rejected one is not.
     pub retries: u32,

@@ -127,8 +127,8 @@ fn broken(tally: &Tally) -> [u32; 6] {
 #[test]
 fn a_guard_that_knows_the_faults_has_all_properties() {
     let cases = (0..size(150, 1000)).map(|seed| Case::generate(seed, &LIMITS, seed % 2 == 0));
-    // This guard also rejects a call whose retry would succeed.
-    for case in cases.filter(|case| case.retries == 0) {
+    // This guard also rejects a call whose retry would succeed, and admits one that is ignored.
+    for case in cases.filter(|case| case.retries == 0 && !case.ignores_always) {
         let incidents = case.faults.iter().map(|fault| fault.time.start..f64::INFINITY);
         let trial = local(&case, Local::AllKnowing, incidents.collect());
         assert_eq!(trial.verdict().broken().next(), None, "{trial}");

@@ -11,7 +11,10 @@ fn named(name: &str) -> Ordinary {
 
 /// The mean of the good requests.
 fn good(run: impl Fn(u64) -> Served) -> f64 {
-    let seeds = size(1, 10);
+    good_of(size(1, 10), run)
+}
+
+fn good_of(seeds: u64, run: impl Fn(u64) -> Served) -> f64 {
     (101..101 + seeds).map(|seed| run(seed).good).sum::<f64>() / seeds as f64
 }
 
@@ -51,8 +54,8 @@ fn fan_outs_and_slow_paths_fare_as_well_as_with_local_breakers() {
     ] {
         let scenario = named(name);
         let (brama, local) = (
-            good(|seed| scenario.run(seed)),
-            good(|seed| scenario.run_local(Local::Consecutive, seed)),
+            good_of(size(3, 10), |seed| scenario.run(seed)),
+            good_of(size(3, 10), |seed| scenario.run_local(Local::Consecutive, seed)),
         );
         assert!(brama >= local - 5.0, "{name}: {brama}, local {local}");
     }
@@ -65,7 +68,10 @@ fn no_single_client_disables_the_limit() {
             let mut scenario = named("overload");
             scenario.replicas = replicas;
             change(&mut scenario);
-            good(|seed| scenario.run(seed))
+            // Single runs of two clients differ by 10 points.
+            good_of(size(if replicas == 2 { 2 } else { 1 }, 10), |seed| {
+                scenario.run(seed)
+            })
         };
         let usual = with(&|_| {});
         let (busy, patient) = (with(&|s| s.busy = 0.85), with(&|s| s.patience = 10.0));
