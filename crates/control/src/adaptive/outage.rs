@@ -262,8 +262,8 @@ impl Outage {
         }
     }
 
-    /// The turn goes to the clients with the oldest failures: so many that about one request begins
-    /// in a step. When they are too few, the whole fleet has it.
+    /// Exempts the clients with the oldest failures. It chooses enough clients for about one
+    /// request in a step. If it needs more clients than it can exempt, it admits the whole fleet.
     fn turn(&self, pause: f64, fleet: &Fleet, judge: &mut Judge) -> Search {
         let mut clients: Vec<_> = judge.present().collect();
         clients.sort_by_key(|(_, client)| client.failed_at);
