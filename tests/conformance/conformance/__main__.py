@@ -21,7 +21,13 @@ _SCENARIOS = Path(__file__).parent.parent / "scenarios"
 # The duties in which a client meets several nodes, or a follower.
 _ACROSS_NODES = ("sessions/", "subscriptions/", "watch/")
 # Rough times of steps that take seconds, for the order of the scenarios.
-_LONG_STEPS_MS = {"use_circuits": 10_000, "kill_leader": 6_000, "reasons": 3_000, "fan_out": 2_000}
+_LONG_STEPS_MS = {
+    "use_circuits": 10_000,
+    "kill_leader": 6_000,
+    "cut_off": 4_000,
+    "reasons": 3_000,
+    "fan_out": 2_000,
+}
 
 
 def _optional_features(name: str) -> set[str]:

@@ -15,6 +15,7 @@ from typing import IO
 
 from .expect import PATIENCE, Json, until
 from .ports import HOST, reserve
+from .proxy import Proxy
 
 # `brama init` puts the port for peers so far above that for clients.
 PEER_OFFSET = 10
@@ -60,7 +61,10 @@ def serve(
 
 
 class Cluster:
-    """Its processes and files end with `owner`. `kill_leader` needs `elections`."""
+    """Its processes and files end with `owner`.
+
+    `kill_leader` needs `elections`, and `cut_off` needs `peer_proxies`.
+    """
 
     def __init__(
         self,
@@ -70,6 +74,7 @@ class Cluster:
         settings: Sequence[str] = (),
         backup: str = "",
         elections: bool = False,
+        peer_proxies: bool = False,
     ) -> None:
         program = os.environ["BRAMA_BIN"]
         flags = ["--log-level=error", *timing(elections), *(f"--set={setting}" for setting in settings)]
@@ -84,8 +89,14 @@ class Cluster:
             self._headers["Authorization"] = f"Bearer {token.read_text().strip()}"
             self._tls = ssl.create_default_context(cafile=ca)
         self._running: dict[int, subprocess.Popen[bytes]] = {}
+        self._peers = {port: Proxy(owner, [port + PEER_OFFSET]) for port in self.ports if peer_proxies}
+        # The ports of the nodes that are cut off, in that order.
+        self.isolated: list[int] = []
         for number, port in enumerate(self.ports, 1):
             config = self.folder / f"node{number}.toml"
+            for proxy in self._peers.values():
+                direct = f'peer = "{HOST}:{proxy.targets[0]}"'
+                config.write_text(config.read_text().replace(direct, f'peer = "{proxy.endpoints}"'))
             if not secure:
                 config.write_text(config.read_text().partition("[security]")[0])
             if backup and number == 1:
@@ -94,13 +105,13 @@ class Cluster:
                 assert restored.returncode == 0, restored.stderr
             self._running[port] = serve(owner, program, config, flags)
         for port in self.ports:
-            until(partial(self._attempt, port, "POST", "/v1/client/sync", {}), {"has_quorum": True})
+            until(partial(self._sync, port), {"has_quorum": True})
 
     def request(self, method: str, path: str, body: Json | None = None) -> Json:
         """The answer of the first node that can give one. A refusal has `error` with its reason."""
         deadline = time.monotonic() + PATIENCE
         while True:
-            for port in self._running:
+            for port in sorted(self._running, key=self.isolated.count):
                 answer = self._attempt(port, method, path, body)
                 if answer.get("status", 200) < 500 or time.monotonic() > deadline:
                     return answer
@@ -115,9 +126,31 @@ class Cluster:
         connection.request(method, path, None if body is None else json.dumps(body), self._headers)
         return connection
 
-    def kill_leader(self) -> None:
+    def leader(self) -> int:
+        """Its port."""
         status = until(lambda: self.request("GET", "/v1/cluster"), {"leader_id": {"$min": 1}})
-        self._running.pop(self.ports[status["leader_id"] - 1]).kill()
+        return self.ports[int(status["leader_id"]) - 1]
+
+    def kill_leader(self) -> None:
+        self._running.pop(self.leader()).kill()
+
+    def cut_off(self) -> None:
+        """Keeps later changes from one more follower, and waits until the nodes have noticed it."""
+        leader = self.leader()
+        follower = next(port for port in self.ports if port not in (leader, *self.isolated))
+        revision = self._sync(leader)["header"]["revision"]
+        until(partial(self._sync, follower), {"header": {"revision": {"$min": revision}}})
+        self._peers[follower].set("down")
+        self.isolated.append(follower)
+        for port in self.ports if 2 * len(self.isolated) >= len(self.ports) else [follower]:
+            until(partial(self._sync, port), {"has_quorum": False})
+
+    def reconnect(self) -> None:
+        while self.isolated:
+            self._peers[self.isolated.pop()].set("pass")
+
+    def _sync(self, port: int) -> Json:
+        return self._attempt(port, "POST", "/v1/client/sync", {})
 
     def _attempt(self, port: int, method: str, path: str, body: Json | None) -> Json:
         try:

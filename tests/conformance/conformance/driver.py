@@ -24,7 +24,7 @@ class Driver:
             stdout=subprocess.PIPE,
             stderr=self._log,
         )
-        owner.callback(self._stop)
+        owner.callback(self.stop)
         self._lines: SimpleQueue[bytes] = SimpleQueue()
         threading.Thread(target=self._read, daemon=True).start()
 
@@ -50,7 +50,7 @@ class Driver:
                 self._lines.put(line)
         self._lines.put(b"")
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
         assert self.process.stdin
         self.process.kill()
         self.process.wait()

@@ -68,6 +68,9 @@ class Proxy:
         self._listeners: list[socket.socket] = []
         self._links: set[_Link] = set()
         self._last_node = 0
+        # The node of the next connection, and the distance from each address to its node.
+        self._first: int | None = None
+        self._shift = 0
         self.set("pass")
         owner.callback(self.set, "down")
 
@@ -84,14 +87,22 @@ class Proxy:
                     link.cut()
             if mode != "down" and not self._listeners:
                 self._listeners = [socket.create_server(address) for address in self.addresses]
-                for node, listener in enumerate(self._listeners):
-                    _spawn(self._accept, node, listener)
+                for address, listener in enumerate(self._listeners):
+                    _spawn(self._accept, address, listener)
             self._changed.notify_all()
 
-    def _accept(self, node: int, listener: socket.socket) -> None:
+    def begin_with(self, node: int) -> None:
+        """Lets the address that the client chooses first lead to this one of `targets`."""
+        self._first = self._last_node = node
+
+    def _accept(self, address: int, listener: socket.socket) -> None:
         with suppress(OSError):
             while True:
-                _spawn(self._serve, node, listener.accept()[0], listener)
+                client = listener.accept()[0]
+                with self._changed:
+                    if self._first is not None:
+                        self._shift, self._first = self._first - address, None
+                _spawn(self._serve, (address + self._shift) % len(self.targets), client, listener)
 
     def _serve(self, node: int, client: socket.socket, listener: socket.socket) -> None:
         with client, suppress(OSError), socket.create_connection((HOST, self.targets[node])) as server:

@@ -17,6 +17,7 @@ from . import hosts, wire
 from .cluster import Cluster
 from .driver import Driver
 from .expect import Json, until
+from .ports import reserve
 from .proxy import Mode, Proxy
 
 # A busy machine must not make a client decide offline. Scenarios about that set their own times.
@@ -117,14 +118,22 @@ class Run:
         environment: str = "",
         variables: Json | None = None,
         limit: Json | None = None,
+        first: str = "",
+        only_cut_off: bool = False,
         **settings: object,
     ) -> Json:
+        if earlier := self.drivers.get(self._client):
+            earlier.stop()
         # A client has several endpoints, even if they lead to one node.
         targets = self._cluster.ports if len(self._cluster.ports) > 1 else self._cluster.ports * 3
+        if only_cut_off:
+            targets = [port if port in self._cluster.isolated else reserve(self._owner) for port in targets]
         link = Proxy(self._owner, targets, one_port=environment == "one_name")
         self._proxies[self._client] = link
         link.limit = limit
-        link.set(proxy)
+        if first:
+            link.begin_with(targets.index(self._cluster.isolated[0]) if first == "cut_off" else 0)
+        link.set("freeze" if first == "silent" else proxy)
         command, usual = self._command, self._variables(environment, link)
         if environment == "one_name":
             addresses = [host for host, _ in link.addresses]
@@ -220,8 +229,8 @@ class Run:
         until(partial(self._ask, "flush"), {"error": None}, 0)
 
     def do_await_stream(self) -> None:
-        client, marker = self._client, {"identifier": self._id, "scope": "marker"}
-        self._step("node", path="/v1/circuits", body={"name": marker})
+        client = self._client
+        self._step("add_circuit", scope="marker")
         self._step("node", scope="marker", path="mode", body={"mode": "forced_open", "reason": "marker"})
         self._step("try", client, "marker", until={"reason": "marker"})
         self._step("node", scope="marker", path="mode", body={"mode": "normal"})
@@ -252,6 +261,9 @@ class Run:
             path = f"/v1/circuits/{self._id}/{path}".rstrip("/")
             path += f"?scope={quote(self._name['scope'], safe='')}" if "scope" in self._name else ""
         return self._cluster.request(method, path, None if method in ("GET", "DELETE") else body or {})
+
+    def do_add_circuit(self) -> Json:
+        return self.do_node("/v1/circuits", body={"name": self._name})
 
     def do_raise_generation(self, after_ms: int) -> None:
         proxy = self._proxies[self._client]
@@ -285,6 +297,12 @@ class Run:
 
     def do_kill_leader(self) -> None:
         self._cluster.kill_leader()
+
+    def do_cut_off(self) -> None:
+        self._cluster.cut_off()
+
+    def do_reconnect(self) -> None:
+        self._cluster.reconnect()
 
     def do_replace_cluster(self) -> None:
         self._cluster = Cluster(self._owner, nodes=1)

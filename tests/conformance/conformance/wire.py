@@ -30,6 +30,7 @@ def inspect(requests: list[Json]) -> Json:
         "batches": len(batches),
         "sessions": len({session for session, _ in batches}),
         "services": sorted({request["client"]["service"] for request in requests}),
+        "without_pid": sum(not request["client"].get("pid") for request in requests),
         "items": len(items),
         "load": items[-1].get("load") if items else None,
         "most_running": max((item.get("load", {}).get("running", 0) for item in items), default=0),
