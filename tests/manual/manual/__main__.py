@@ -14,9 +14,41 @@ from conformance.expect import until
 from .page import PROJECT, Block, blocks, shows
 from .terminal import Terminal
 
+# Even on an idle machine, the incident of an overload needs 20 s to end.
+PATIENCE = 120.0
+BANK = """
+class CardDeclined(Exception): pass
+
+def charge(cents, *, idempotency_key, timeout, retries):
+    raise CardDeclined() if idempotency_key < 10 else TimeoutError()
+"""
+CUSTOMERS = """
+import checkout
+
+errors = []
+for order in range(16):
+    try:
+        checkout.charge(order, 100)
+    except Exception as error:
+        errors.append(type(error).__name__)
+print(*errors)
+"""
+
+
+def payment(owner: ExitStack, home: Path) -> None:
+    """Runs the README's first example without a cluster, where only `exclude` excuses an error."""
+    example = next(block for block in blocks("README.md", 0) if block.language == "python")
+    (home / "checkout.py").write_text(f"import bank\n{example.text}")
+    (home / "bank.py").write_text(BANK)
+    (home / "customers.py").write_text(CUSTOMERS)
+    (home / "clients").symlink_to(PROJECT / "clients")
+    terminal = Terminal(owner, home, home)
+    terminal.run("PYTHONPATH=clients/python/src BRAMA_STANDALONE=1 python3 customers.py")
+    assert "CardDeclined " * 10 + "TimeoutError " * 5 + "Rejected" in terminal.output(), terminal.output()
+
 
 def readme(owner: ExitStack, home: Path) -> None:
-    start, program, commands, sample = blocks("README.md", reserve_for_nodes(owner, 3), "Open a circuit")
+    start, program, commands, sample = blocks("README.md", reserve_for_nodes(owner, 3), "Share a circuit")
     (home / "clients").symlink_to(PROJECT / "clients")
     (home / "checkout.py").write_text(program.text)
     (home / "target/debug").mkdir(parents=True)
@@ -36,9 +68,11 @@ def readme(owner: ExitStack, home: Path) -> None:
 
 
 def tutorial(owner: ExitStack, home: Path) -> None:
-    steps = blocks("docs/start/tutorial.md", reserve_for_nodes(owner, 3))
+    # The bank has the port after those of the three nodes.
+    steps = blocks("docs/start/tutorial.md", reserve_for_nodes(owner, 4))
+    programs = ["bank.py", "service.py"]
     first, second = Terminal(owner, PROJECT, home), Terminal(owner, PROJECT, home)
-    # The length of the log before the last command.
+    # The length of the log before the last action, or after the last observation.
     seen = 0
 
     def new_lines() -> str:
@@ -57,19 +91,20 @@ def tutorial(owner: ExitStack, home: Path) -> None:
     while steps:
         step = steps.pop(0)
         if step.language == "python":
-            (home / "brama-tutorial/service.py").write_text(step.text)
+            (home / "brama-tutorial" / programs.pop(0)).write_text(step.text)
         elif step.language == "log":
             expect(new_lines, step)
         elif step.text.startswith("tail -f"):
             second.type(step.text)
         elif steps and steps[0].language == "text":
             observe(step, steps.pop(0))
+            seen = len(second.output())
         else:
             assert step.language == "sh", f"nothing checks this block:\n{step.text}"
             seen = len(second.output())
             first.run(step.text)
 
-    events = [line for line in second.output().splitlines() if " -> " in line]
+    events = [line for line in second.output().splitlines() if "condition: " in line]
     assert len(events) == len(set(events)), f"the subscriber has repeated an event: {events}"
     assert not (home / "brama-tutorial").exists()
 
@@ -84,14 +119,14 @@ def expect(read: Callable[[], str], sample: Block) -> None:
         return shows(output, sample)
 
     try:
-        until(is_shown)
+        until(is_shown, patience=PATIENCE)
     except AssertionError as error:
         raise AssertionError(f"the page shows:\n{sample.text}but the output is:\n{output}") from error
 
 
 # The terminals have process groups of their own, so only the unwinding of the stack ends them.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
-for follow in (readme, tutorial):
+for follow in (payment, readme, tutorial):
     began = time.monotonic()
     with ExitStack() as stack:
         follow(stack, Path(stack.enter_context(tempfile.TemporaryDirectory())))

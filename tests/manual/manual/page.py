@@ -31,17 +31,25 @@ def blocks(page: str, port: int, heading: str | None = None) -> list[Block]:
         text = re.sub(rf"^ *(target/debug/)?brama {command}", with_timing, text, flags=re.M)
     # The tests can have another build than that of the demo.
     text = text.replace("PATH=$PWD/target/debug:$PATH ", "")
-    text = re.sub(r"(?<=127\.0\.0\.1:)740[123]", lambda old: str(port + int(old[0]) - 7401), text)
+    text = re.sub(r"\b740[1-4]\b", lambda old: str(port + int(old[0]) - 7401), text)
     return [Block(*found) for found in re.findall(r"^```(\w+)\n(.*?)^```", text, flags=re.M | re.S)]
 
 
 def shows(output: str, sample: Block) -> bool:
-    """Whether each line of `sample` is in `output`, in any order and with any figures."""
-    wanted = {_shape(line) for line in sample.text.splitlines() if line != "..."}
-    return wanted <= {_shape(line) for line in output.splitlines()}
+    """Whether each line of `sample` is in `output`, in any order and with any figures.
+
+    `...` in the sample stands for any text.
+    """
+    lines = {_shape(line) for line in output.splitlines()}
+    patterns = (re.escape(_shape(line)).replace(re.escape("..."), ".*") for line in sample.text.splitlines())
+    return all(any(re.fullmatch(pattern, line) for line in lines) for pattern in patterns)
 
 
 def _shape(line: str) -> str:
-    # It is chance which replica fails, and which one sends a probe.
-    line = re.sub(r"replica \w: FAILED", "a replica: FAILED", line)
+    # It is chance which replica makes a call of the trickle.
+    line = re.sub(r"replica \w(?=: \d+ failed)", "a replica", line)
+    # On a busy machine, the circuit can first take an outage for an overload, or the reverse.
+    line = line.replace("shedding_changed", "shedding_started")
+    line = re.sub(r"the (outage|overload) is over", "it is over", line)
+    line = re.sub(r"(outage|overload), the dependency [a-z ]+", "a cause", line)
     return " ".join(re.sub(_FIGURE, "N", line).split())
