@@ -153,6 +153,13 @@ named_enum! {
         /// A file's entry has changed for a circuit that is not registered: see
         /// [`EventDetails::layer_change`]. The event has no states.
         EntryChanged = "entry_changed",
+        /// The [condition](Event::condition) has changed, and no other event says so. For example,
+        /// a ramp has begun or ended.
+        ConditionUpdated = "condition_updated",
+        /// Most clients stay suspended: see [`EventDetails::incident`].
+        SuspensionStarted = "suspension_started",
+        /// That incident has ended without a transition.
+        SuspensionEnded = "suspension_ended",
     }
 }
 
@@ -253,6 +260,9 @@ impl EventSubkind {
             }
             Self::SheddingStarted | Self::SheddingChanged | Self::SheddingEnded | Self::EntryChanged => {
                 (FeatureLevel::EIGHTH, Subject::Circuit, configured)
+            }
+            Self::ConditionUpdated | Self::SuspensionStarted | Self::SuspensionEnded => {
+                (FeatureLevel::ELEVENTH, Subject::Circuit, configured)
             }
         }
     }

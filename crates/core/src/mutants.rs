@@ -50,11 +50,15 @@ pub enum Mutant {
     NoLeaderTokenCheck,
     /// A node claims a quorum although nothing is committed.
     StallUnnoticed,
+    /// A new client waits for a silent node, and asks no other.
+    SilentNodeAwaited,
+    /// A change of the condition that no event tells is not recorded.
+    ConditionUntold,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::AckBeforeFlush,
         Self::NoFdatasync,
         Self::VoteNotSynced,
@@ -73,6 +77,8 @@ impl Mutant {
         Self::RetryOfUnknown,
         Self::NoLeaderTokenCheck,
         Self::StallUnnoticed,
+        Self::SilentNodeAwaited,
+        Self::ConditionUntold,
     ];
 
     /// The name on the command line and in the variable `MUTANT`.
@@ -96,6 +102,8 @@ impl Mutant {
             Self::RetryOfUnknown => "retry-of-unknown",
             Self::NoLeaderTokenCheck => "no-leader-token-check",
             Self::StallUnnoticed => "stall-unnoticed",
+            Self::SilentNodeAwaited => "silent-node-awaited",
+            Self::ConditionUntold => "condition-untold",
         }
     }
 

@@ -94,6 +94,18 @@ pub struct ReportDetails {
     /// What the node has made of `facts`. Events do not have it.
     #[serde(with = "crate::feature_level::since_11_or_left_out")]
     pub findings: Vec<Group<Finding>>,
+    /// What the client has seen without a cluster. Events do not have it.
+    #[serde(with = "crate::feature_level::since_11_or_left_out")]
+    pub offline: Option<Box<OfflineCalls>>,
+}
+
+/// The last calls of a client that was offline. They can stand for one probe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfflineCalls {
+    /// The milliseconds since the last successful probe of its offline breaker began.
+    pub probe_age_ms: Option<u64>,
+    /// The milliseconds since its last failed call ended.
+    pub failure_age_ms: Option<u64>,
 }
 
 /// What a client measures of its calls. 0 stands for a value that it does not know.

@@ -217,6 +217,7 @@ pub(crate) fn sample() -> Event {
                 calls_per_pick: 0,
                 load: None,
                 facts: Vec::new(),
+                offline: None,
                 findings: Vec::new(),
             })),
             reporters: 2,

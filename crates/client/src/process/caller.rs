@@ -33,6 +33,7 @@ pub(crate) fn client_info(caller: &Caller) -> v1::ClientInfo {
         host: host.unwrap_or_default(),
         version: concat!("rust/", env!("CARGO_PKG_VERSION")).to_owned(),
         dropped_outcomes: 0,
+        pid: std::process::id(),
     }
 }
 

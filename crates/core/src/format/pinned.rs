@@ -427,6 +427,7 @@ fn report_details() -> ReportDetails {
         calls_per_pick: 0,
         load: None,
         facts: Vec::new(),
+        offline: None,
         findings: Vec::new(),
     }
 }

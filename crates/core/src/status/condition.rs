@@ -58,6 +58,16 @@ impl Condition {
         }
     }
 
+    /// The part that all nodes agree on, and that events follow: healthy in place of failing.
+    #[must_use]
+    pub fn replicated(self) -> Self {
+        if self == Self::Failing {
+            Self::Healthy
+        } else {
+            self
+        }
+    }
+
     /// The condition with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|condition| condition.name() == name)

@@ -360,6 +360,7 @@ fn item(
         calls_per_pick: 0,
         load: None,
         facts: Vec::new(),
+        offline: None,
         findings: Vec::new(),
     };
     ReportItem {

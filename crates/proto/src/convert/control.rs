@@ -164,6 +164,7 @@ impl From<&Selector> for v1::Selector {
             metadata,
             states: states.map(|state| v1::State::from(*state).into()).collect(),
             modes: modes.map(|mode| v1::Mode::from(*mode).into()).collect(),
+            ..Self::default()
         }
     }
 }

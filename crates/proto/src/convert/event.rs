@@ -156,6 +156,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             calls_per_pick: _,
             load: _,
             facts: _,
+            offline: _,
             findings: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));

@@ -28,6 +28,7 @@ impl From<&Incident> for v1::Incident {
                 Trigger::Shedding(shedding) => Some(shedding.into()),
                 _ => None,
             },
+            ..Self::default()
         }
     }
 }

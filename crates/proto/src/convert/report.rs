@@ -8,7 +8,7 @@ use brama_core::limits::{
     MAX_METADATA_VALUE_BYTES,
 };
 use brama_core::report::meaning::{Facts, Finding, Group, MAX_FACTS};
-use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
+use brama_core::report::{CallResults, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample};
 use brama_core::types::text::cut;
 use brama_core::{Metadata, Name, Refusal, Summary};
 
@@ -75,6 +75,12 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         shares_events: false,
         facts: Vec::new(),
         findings: findings(item.facts),
+        offline: item.offline.map(|calls| {
+            Box::new(OfflineCalls {
+                probe_age_ms: calls.probe_age_ms,
+                failure_age_ms: calls.failure_age_ms,
+            })
+        }),
         calls_per_pick: item
             .load
             .filter(|load| load.share > 0.0)
@@ -393,6 +399,10 @@ impl From<&ReportItem> for v1::ReportItem {
             }),
             facts: details.map_or_else(Vec::new, |details| {
                 details.facts.iter().map(facts_message).collect()
+            }),
+            offline: (details.and_then(|details| details.offline.as_deref())).map(|calls| v1::OfflineCalls {
+                probe_age_ms: calls.probe_age_ms,
+                failure_age_ms: calls.failure_age_ms,
             }),
             results: details.and_then(|details| Some(Box::new(details.results.as_deref()?.into()))),
         }

@@ -129,9 +129,12 @@ impl From<&CircuitStatus> for v1::Circuit {
             mode: status.mode.as_deref().map(Into::into),
             condition: v1::Condition::Unspecified.into(),
             admitted_share: None,
+            replicated_condition: v1::Condition::Unspecified.into(),
+            condition_incomplete: false,
         };
         let condition = status.condition.unwrap_or_else(|| super::condition_of(&message));
         message.set_condition(condition.into());
+        message.set_replicated_condition(condition.replicated().into());
         message
     }
 }

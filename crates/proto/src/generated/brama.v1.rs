@@ -77,6 +77,14 @@ pub struct Selector {
     /// The mode is one of these. Empty: any. Ignored for events, which do not have the mode.
     #[prost(enumeration = "Mode", repeated, tag = "5")]
     pub modes: ::prost::alloc::vec::Vec<i32>,
+    /// The replicated condition is one of these, so `failing` is refused, and counts as `healthy`.
+    /// Empty: any. This field and the next one are only for lists and bulk commands, and need feature
+    /// level 11: older nodes ignore them.
+    #[prost(enumeration = "Condition", repeated, tag = "6")]
+    pub conditions: ::prost::alloc::vec::Vec<i32>,
+    /// Nobody has used the circuit for at least this many milliseconds. 0: any.
+    #[prost(uint64, tag = "7")]
+    pub idle_ms: u64,
 }
 /// How long a circuit stays open before it half-opens.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -607,6 +615,13 @@ pub struct Circuit {
     /// The provider's error code of that failure, if the cluster knows the code.
     #[prost(string, optional, tag = "34")]
     pub last_code: ::core::option::Option<::prost::alloc::string::String>,
+    /// `condition`, but healthy in place of failing, which only one node knows. From feature level 11
+    /// on, each later change has an event with a `condition`. Unspecified: the node is before 0.11.0.
+    #[prost(enumeration = "Condition", tag = "35")]
+    pub replicated_condition: i32,
+    /// The node follows the recent calls of too many other circuits, so it can miss `failing`.
+    #[prost(bool, tag = "36")]
+    pub condition_incomplete: bool,
 }
 /// What each client of a shedding circuit admits. See docs/internals/protocol.md.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -648,7 +663,8 @@ pub struct Shedding {
     pub capacity: ::core::option::Option<u64>,
 }
 /// The time from the first opening of a circuit until it closes or is removed. A failed probe does
-/// not begin another one. The shedding of an adaptive circuit is an incident, too.
+/// not begin another one. The shedding of an adaptive circuit is an incident, too, and so is a
+/// lasting suspension of most clients.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Incident {
     /// The revision of the event that began it. Unique in the cluster.
@@ -661,7 +677,7 @@ pub struct Incident {
     pub ended_at: ::core::option::Option<::prost_types::Timestamp>,
     /// What opened the circuit: the name of a RuleKind, such as "max_attempts" or "failure_rate", or
     /// "manual". "unknown": the circuit opened before the cluster had feature level 7. "adaptive":
-    /// see `shedding`.
+    /// see `shedding`. "suspension": most clients stay suspended.
     #[prost(string, tag = "4")]
     pub rule: ::prost::alloc::string::String,
     /// As in DecidingRule. 0 without a rule.
@@ -688,6 +704,34 @@ pub struct Incident {
     /// Circuit.last_code of the failure that began it.
     #[prost(string, optional, tag = "13")]
     pub code: ::core::option::Option<::prost::alloc::string::String>,
+    /// Set if it has ended without a recovery. "unused": the cluster has removed the idle circuit.
+    /// From feature level 11 on, like the following fields.
+    #[prost(string, optional, tag = "14")]
+    pub ended_as: ::core::option::Option<::prost::alloc::string::String>,
+    /// With the rule "suspension": the clients that had been suspended for a minute at the start, and
+    /// all that made calls.
+    #[prost(uint32, tag = "15")]
+    pub suspended_clients: u32,
+    #[prost(uint32, tag = "16")]
+    pub calling_clients: u32,
+    /// What the fleet got just before the first limit of this incident, and under its limits.
+    /// Absent: it was not measured.
+    #[prost(message, optional, tag = "17")]
+    pub before_limit: ::core::option::Option<Goodput>,
+    #[prost(message, optional, tag = "18")]
+    pub under_limit: ::core::option::Option<Goodput>,
+}
+/// The successful calls of a fleet, as its clients have reported them.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Goodput {
+    #[prost(double, tag = "1")]
+    pub successes_per_second: f64,
+    /// The mean time of a success. Absent: there was none, or the clients state no times.
+    #[prost(double, optional, tag = "2")]
+    pub latency_ms: ::core::option::Option<f64>,
+    /// The length of the measurement.
+    #[prost(uint64, tag = "3")]
+    pub measured_ms: u64,
 }
 /// How up to date the state must be that a read returns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1405,6 +1449,21 @@ pub struct ReportItem {
     /// failures. Entries before the last 16 are left out. From feature level 11 on.
     #[prost(message, repeated, tag = "15")]
     pub facts: ::prost::alloc::vec::Vec<FailureFacts>,
+    /// What a client has seen while it was offline. Such an item needs no outcomes. From feature level
+    /// 11 on.
+    #[prost(message, optional, tag = "16")]
+    pub offline: ::core::option::Option<OfflineCalls>,
+}
+/// A successful offline probe counts as one probe of a half-open circuit, if it began after the open
+/// period and no later call has failed. The item must have the generation of either state.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OfflineCalls {
+    /// The time since the last successful probe of the offline breaker began.
+    #[prost(uint64, optional, tag = "1")]
+    pub probe_age_ms: ::core::option::Option<u64>,
+    /// The time since the last failed call ended.
+    #[prost(uint64, optional, tag = "2")]
+    pub failure_age_ms: ::core::option::Option<u64>,
 }
 /// Failures with the same facts. The adaptive policy judges them by these in place of their class,
 /// unless the policy has a rule for that class.
@@ -3278,6 +3337,12 @@ pub struct Event {
     ///
     /// * entry_changed: a file's entry has changed for a circuit that is not registered. The event has
     ///   no states: see `layer_change`.
+    ///
+    /// From feature level 11 on:
+    ///
+    /// * condition_updated: the condition has changed, and no other event says so. See `condition`.
+    /// * suspension_started: most clients stay suspended. See `incident`.
+    /// * suspension_ended: that incident ends without a transition.
     #[prost(string, optional, tag = "36")]
     pub subtype: ::core::option::Option<::prost::alloc::string::String>,
     /// The shedding after such an event.
@@ -3296,8 +3361,8 @@ pub struct Event {
     /// From feature level 9 on.
     #[prost(bool, tag = "42")]
     pub audited: bool,
-    /// Only in the events that `condition_change` selects: the condition of the circuit afterwards.
-    /// It is healthy when the rejections or the mode have ended, whatever the recent calls say.
+    /// The condition of the circuit afterwards, which is never failing. Only condition_updated and the
+    /// events that `condition_change` selects have it. The latter do not follow a ramp.
     #[prost(enumeration = "Condition", optional, tag = "43")]
     pub condition: ::core::option::Option<i32>,
 }
@@ -8940,6 +9005,22 @@ pub struct Client {
     /// With `suspect`, from feature level 8 on: why and since when.
     #[prost(message, optional, tag = "19")]
     pub stop: ::core::option::Option<ClientStop>,
+    /// The id of its process, which tells the replicas of one host apart. Clients before 0.11 state
+    /// none.
+    #[prost(uint32, optional, tag = "20")]
+    pub pid: ::core::option::Option<u32>,
+    /// Its first request that the nodes remember.
+    #[prost(message, optional, tag = "21")]
+    pub first_contact_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// When one of its streams last ended.
+    #[prost(message, optional, tag = "22")]
+    pub stream_ended_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// Only in ListCallersResponse: its last report with a successful call.
+    #[prost(message, optional, tag = "23")]
+    pub last_success_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// It is no longer connected, usually because its process has ended.
+    #[prost(bool, tag = "24")]
+    pub gone: bool,
 }
 /// A client has stopped calling a closed circuit. It probes after each pause.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8973,7 +9054,7 @@ pub struct ServiceSummary {
     pub service: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub replicas: u32,
-    /// The replicas with recent failures.
+    /// The replicas with recent failures. In ListCallersResponse: those that fail now.
     #[prost(uint32, tag = "3")]
     pub failing_replicas: u32,
     #[prost(message, optional, tag = "4")]
@@ -9034,14 +9115,15 @@ pub struct ListCallersResponse {
     /// By name. At most 1,000.
     #[prost(message, repeated, tag = "2")]
     pub services: ::prost::alloc::vec::Vec<ServiceSummary>,
-    /// The replicas that reported a failure in the last 5 minutes, or since a minute before the
-    /// current incident. Suspects first, then by their failures.
+    /// The replicas that fail now: they are suspended, have failed lately, or have not succeeded since
+    /// their last failure. One entry stands for all that are `gone` from a host. Suspects first, then
+    /// by their failures.
     #[prost(message, repeated, tag = "3")]
     pub failing: ::prost::alloc::vec::Vec<Client>,
     /// Their number, also those beyond the limit.
     #[prost(uint64, tag = "4")]
     pub total_failing: u64,
-    /// The number of all replicas that use the circuit.
+    /// The number of connected replicas that use the circuit.
     #[prost(uint64, tag = "5")]
     pub total: u64,
     #[prost(message, optional, tag = "6")]
@@ -9291,7 +9373,8 @@ pub mod monitor_client {
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListTraffic"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the clients of all nodes that have a stream, or sent a request in the last minute.
+        /// Returns the connected clients of all nodes: those with a stream, and those with a request in
+        /// the last minute whose process has not ended, as far as the nodes can tell.
         pub async fn list_clients(
             &mut self,
             request: impl tonic::IntoRequest<super::ListClientsRequest>,
@@ -9450,7 +9533,8 @@ pub mod monitor_server {
             tonic::Response<super::ListTrafficResponse>,
             tonic::Status,
         >;
-        /// Returns the clients of all nodes that have a stream, or sent a request in the last minute.
+        /// Returns the connected clients of all nodes: those with a stream, and those with a request in
+        /// the last minute whose process has not ended, as far as the nodes can tell.
         async fn list_clients(
             &self,
             request: tonic::Request<super::ListClientsRequest>,
@@ -10848,6 +10932,9 @@ pub struct ClientInfo {
     /// The outcomes that the client has given up reporting since it started. For operators.
     #[prost(uint64, tag = "5")]
     pub dropped_outcomes: u64,
+    /// The id of the process, which tells the replicas of one host apart. 0: it is not stated.
+    #[prost(uint32, tag = "6")]
+    pub pid: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WantedCircuit {

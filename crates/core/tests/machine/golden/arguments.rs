@@ -126,6 +126,7 @@ impl<'a> Arguments<'a> {
             calls_per_pick: 0,
             load: None,
             facts: Vec::new(),
+            offline: None,
             findings,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))

@@ -151,6 +151,7 @@ impl Item {
             calls_per_pick: 0,
             load: None,
             facts: Vec::new(),
+            offline: None,
             findings: Vec::new(),
         };
         (details != ReportDetails::default()).then(|| Box::new(details))

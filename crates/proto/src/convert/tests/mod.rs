@@ -102,6 +102,7 @@ fn item() -> v1::ReportItem {
         consecutive: None,
         load: None,
         facts: Vec::new(),
+        offline: None,
     }
 }
 

@@ -185,6 +185,7 @@ fn reports_are_converted_with_all_fields() {
         calls_per_pick: 0,
         load: None,
         facts: Vec::new(),
+        offline: None,
         findings: Vec::new(),
     };
     assert_eq!(item.details.as_deref(), Some(&details));
@@ -293,6 +294,7 @@ fn single_outcomes_are_converted_to_reports() {
         calls_per_pick: 0,
         load: None,
         facts: Vec::new(),
+        offline: None,
         findings: Vec::new(),
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));

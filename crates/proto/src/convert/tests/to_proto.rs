@@ -172,6 +172,7 @@ fn details() -> EventDetails {
             calls_per_pick: 0,
             load: None,
             facts: Vec::new(),
+            offline: None,
             findings: Vec::new(),
         })),
         late: true,
