@@ -53,7 +53,7 @@ class Client:
     def __init__(self, endpoints: list[str], service: str, patience: float, offline_after: float) -> None:
         self.circuits: dict[str, Circuit] = {}
         self._endpoints, self._patience, self._offline_after = endpoints, patience, offline_after
-        self._who = {"instance": os.urandom(16).hex(), "service": service}
+        self._who: Json = {"instance": os.urandom(16).hex(), "service": service}
         self._who |= {"host": socket.gethostname(), "pid": os.getpid(), "version": "smallest/1"}
         self._cluster, self._max_share, self._interval = "", 1.0, 1.0
         self._heard_at = time.monotonic()

@@ -44,6 +44,11 @@ class Status:
         return self.data.get("condition")
 
     @property
+    def replicated_condition(self) -> str | None:
+        """The condition that events tell, which is never failing. None with nodes before 0.11.0."""
+        return self.data.get("replicated_condition")
+
+    @property
     def shedding(self) -> Json | None:
         """`share`, `cause`, `reason` and `since`, while an adaptive circuit sheds load."""
         return self.data.get("shedding")

@@ -197,8 +197,10 @@ class Client:
 
         Without `circuits` and `scope` it gets those of all circuits, and with `events=()` all
         types. "condition_change" selects those with which the fleet starts and stops rejecting
-        calls. `after` is the cursor of an earlier event. Waits for at most `timeout` for the
-        cluster, and keeps trying after that. Raises `ClusterError` if the cluster refuses.
+        calls. A subtype, such as "condition_updated", selects its events, too.
+
+        `after` is the cursor of an earlier event. Waits for at most `timeout` for the cluster, and
+        keeps trying after that. Raises `ClusterError` if the cluster refuses.
         """
         if inspect.iscoroutinefunction(callback):
             raise TypeError("the callback runs in a thread: use loop.call_soon_threadsafe in a `def`")

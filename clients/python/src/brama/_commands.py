@@ -35,8 +35,15 @@ def status(runtime: Runtime, gate: Gate) -> Json:
         count = max((run.failures for run in gate.standing.runs.values()), default=0)
         totals = dict(gate.recorder.outcomes.old.summary.counts)
         state = gate.standing.state(now)
-        condition = "down" if state != "closed" else "failing" if count else "healthy"
-        return {"state": state, "condition": condition, "failure_count": count, "totals": totals}
+        replicated = "healthy" if state == "closed" else "down"
+        condition = "failing" if count and state == "closed" else replicated
+        return {
+            "state": state,
+            "condition": condition,
+            "replicated_condition": replicated,
+            "failure_count": count,
+            "totals": totals,
+        }
 
 
 def set_state(runtime: Runtime, gate: Gate, state: str, body: Json) -> None:

@@ -10,7 +10,6 @@ from ._gate import Gate
 from ._link import Link
 from ._transport import Connection
 
-MAX_CIRCUITS = 1000
 POLL_SECONDS = 1
 
 

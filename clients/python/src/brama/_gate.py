@@ -101,14 +101,21 @@ class Gate:
             return (self.standing.breaker or self.standing).half_open.is_probing()
 
     def awaits_view(self, patience: Patience, now: float) -> float:
-        """The time until which a call waits for a view."""
-        if now >= self.standing.offline_at:
+        """The time until which a call waits for a view, before it asks again."""
+        shared, standing, registration = self.shared, self.standing, self.registration
+        if now >= standing.offline_at:
             return -inf
-        if self.standing.view.missing:
-            self.registration.register(now)
-        if (asked_at := self.registration.asked_at) is None or self.shared.nodes.down:
+        if standing.view.missing:
+            registration.register(now)
+        if (asked_at := registration.asked_at) is None:
             return -inf
-        return min(patience.until, asked_at + patience.view_seconds)
+        has_mode = standing.doubtful and now < standing.doubtful.mode_until
+        if not (shared.nodes.down or (has_mode and registration.tried.issuperset(shared.nodes.all()))):
+            search_at = shared.on_wait(min(patience.until - patience.began, patience.view_seconds), now)
+            if now < (until := min(patience.until, asked_at + patience.view_seconds)):
+                return min(until, search_at)
+        standing.obey_newest_mode(now)
+        return -inf
 
     def _decide_probe(self, patience: Patience, now: float) -> Ticket | float:
         shared, standing, until = self.shared, self.standing, patience.permit_until
@@ -269,13 +276,14 @@ class Gate:
     def refresh(self, now: float) -> None:
         """Opens or closes the fast path."""
         shared, standing = self.shared, self.standing
-        view, breaker = standing.view, standing.local_breaker(now)
+        breaker, view = standing.local_breaker(now), standing.view
         if breaker:
             decides = shared.standalone or (not shared.alone and shared.settings.on_unreachable != "reject")
             steady = decides and now >= standing.offline_at and breaker.state == "closed"
         else:
             settled = standing.offline_at == inf and self.registration.asked_at is None and not standing.hold
-            steady = settled and view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
+            admits_all = view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
+            steady = settled and admits_all and not view.only_mode
         self.fast = standing.ticket if steady and self.watched else None
         self.recorder.allow_quiet(steady)
         if self._rejections.cause:
@@ -303,7 +311,10 @@ class Gate:
 
     def wanted(self) -> Json:
         """The entry of `circuits` in a Sync."""
-        return self.registration.wanted(self.standing.view)
+        wanted = self.registration.wanted(self.standing.view)
+        if self.standing.doubtful or self.recorder.recovery.has_news():
+            wanted["tag"] = ""  # Both wait for a view, also for one that has not changed.
+        return wanted
 
     def on_reported(self, permit: str = "") -> None:
         if permit:
@@ -340,15 +351,28 @@ class Gate:
             self.registration.on_view(view, bool(message.get("unregistered")), now)
             self.load.follow(view.limit, now)
             standing.obey(message.get("suspension", {}), now)
+            if now < standing.unanswered_at:
+                self._on_online()
         if "error" in message:
             self.on_refused()
         elif view.missing and not self.registration.seen:
             self.registration.register(now)
         self.changed()
 
+    def on_doubtful_view(self, message: Json) -> None:
+        """Takes a view without a quorum."""
+        now = self.shared.now()
+        self.standing.note_doubtful(View(message, now), now)
+        self.changed()
+
+    def _on_online(self) -> None:
+        if self.recorder.recovery.on_online(self.standing.view):
+            self.shared.agenda.hurry(self.key)
+
     def on_permit(self, grant: Ticket | None, pause: float = 0) -> None:
         now = self.shared.now()
         self.permits.ask_at, self.standing.unanswered_at = now + pause, inf
+        self._on_online()
         if grant:
             self.permits.keep(grant, now)
             if grant.generation != self.standing.view.generation:
@@ -378,6 +402,7 @@ class Gate:
     def on_new_cluster(self) -> None:
         self.recorder.settle(self.shared.now())
         self.recorder.outcomes.expire(inf)
+        self.recorder.recovery.clear()
         self.registration.start_over()
         self.standing.view.tag = ""
         self.standing.view.revision = self.standing.last_suspension = 0

@@ -5,14 +5,17 @@ from contextlib import closing
 from math import inf
 
 from ._clock import real_time
+from ._errors import ClusterError
 from ._feed import POLL_SECONDS
 from ._gate import Gate
 from ._link import Link
 from ._reporter import Reporter
 from ._requester import Requester
+from ._transport import Connection
 
 # After a failure, callers leave the cluster alone for so long.
 _REST_SECONDS = 5
+_MIN_SECONDS = 0.01
 
 
 class Inline:
@@ -50,8 +53,26 @@ class Inline:
                             self._link.node = connection.node
                             shared.warn("deciding without the cluster: %s", shared.last_error)
                         return
+                    if shared.agenda.views:
+                        if not (connection.failures or self.connected) and len(shared.nodes.all()) > 1:
+                            left /= 2  # One thread asks one node at a time, and that can be silent.
+                        has_failed = connection.failures or self._rest_until > -inf
+                        if has_failed and not self._read_views(connection, left):
+                            continue
+                        left = max(min(left, deadline - real_time()), _MIN_SECONDS)
                     (self._reporter if reports else self._requester).send(connection, left)
                     if not connection.failures:
                         self._rest_until, self.connected = -inf, True
         finally:
             self._busy.release()
+
+    def _read_views(self, connection: Connection, timeout: float) -> bool:
+        """Returns whether the node has a quorum. Without one, it still tells the modes."""
+        with self._shared.lock:
+            gates = [self._link.gates[key] for key in self._shared.agenda.views]
+        try:
+            self._link.read_views(connection, gates, timeout)
+        except ClusterError as error:
+            self._link.fail_over(connection, error)
+            return False
+        return True

@@ -4,6 +4,7 @@ import logging
 import os
 import socket
 import ssl
+from collections.abc import Callable
 from contextlib import closing
 from math import inf
 from weakref import WeakSet
@@ -15,9 +16,10 @@ from ._json import Json, Key, key_of
 from ._nodes import Node
 from ._settings import VERSION
 from ._shared import Shared
-from ._transport import Connection
+from ._transport import Connection, Redirected
 from ._view import seconds
 
+MAX_CIRCUITS = 1000
 _ATTEMPT_SECONDS = 2
 # From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies.
 _CROWDED_SPREAD = 0.1
@@ -35,11 +37,20 @@ class Link:
         self.streaming = False
         # After the loss of a crowded node, reports that can wait do so until this time.
         self.reconnect_at = -inf
+        # When a node has last answered with a quorum, and which one.
+        self.quorum_at = -inf
+        self._quorum_node: Node | None = None
+        # `Search.on_no_quorum`, once threads run.
+        self.on_no_quorum: Callable[[Node], None] = lambda _node: None
+        # The circuits that have got a view without a quorum, and the cluster of these views.
+        self._doubtful: set[Gate] = set()
+        self._doubtful_cluster = ""
         self._connections: WeakSet[Connection] = WeakSet()
         self._identity = {
             "instance": os.urandom(16).hex(),
             "service": shared.settings.service,
             "host": socket.gethostname(),
+            "pid": shared.pid,
             "version": f"python/{VERSION}",
         }
 
@@ -62,7 +73,7 @@ class Link:
     def note_error(self, error: ClusterError) -> None:
         """Logs why an attempt has failed, and keeps that for `health`."""
         shared = self.shared
-        if shared.alone:
+        if shared.alone or isinstance(error, Redirected):
             return
         log.debug("an attempt failed: %s", error)
         shared.last_error = str(error)
@@ -75,9 +86,24 @@ class Link:
 
     def fail_over(self, connection: Connection, error: ClusterError) -> None:
         self.note_error(error)
+        if error.reason == "NO_LEADER":
+            self.on_no_quorum(connection.node)
         # If all clients left a crowded node during an election, they would overload the next.
         watched = self.streaming and connection.node == self.node
         connection.fail_over(error, watched and self.shared.patience > 0 and error.reason == "NO_LEADER")
+
+    def note_quorum(self, node: Node) -> None:
+        self.quorum_at, self._quorum_node = real_time(), node
+
+    def gather_at(self, node: Node, asked_at: float) -> None:
+        """Moves all requests to a node with a quorum, or to one that has answered before it."""
+        with self.shared.lock:
+            if not self.streaming:
+                if self.quorum_at < asked_at:
+                    self.note_quorum(node)
+                self.node = self._quorum_node
+            for connection in self.connections():
+                connection.redirect(self.node or node)
 
     def envelope(self, timeout: float = inf) -> Json:
         client = self._identity | {"dropped_outcomes": self.shared.dropped}
@@ -100,14 +126,53 @@ class Link:
         if warning := response.get("warning"):
             self.shared.warn("the cluster warns: %s", warning)
         if response.get("has_quorum"):
+            self.note_quorum(connection.node)
             self._on_registered(registering, response)
             self.apply(response, streamed=False)
             if not self.streaming:
                 self.node = connection.node
-        elif not (request.get("items") or request.get("acquire")):
-            raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
+        else:
+            self._note_modes(response)
+            if not (request.get("items") or request.get("acquire")):
+                raise no_quorum(connection.node)
         connection.failures = 0
         return response
+
+    def read_views(self, connection: Connection, gates: list[Gate], timeout: float = inf) -> None:
+        """Asks one node in a way that needs no quorum. Raises `ClusterError` unless it has one."""
+        circuits = [{"name": gate.name, "seen": gate.registration.seen} for gate in gates]
+        timeout, has_quorum = min(timeout, self.attempt_seconds), True
+        for first in range(0, len(circuits), MAX_CIRCUITS):
+            request = self.envelope(timeout) | {"circuits": circuits[first : first + MAX_CIRCUITS]}
+            response = connection.request("/v1/client/sync", request, timeout)
+            try:
+                if response.get("has_quorum"):
+                    self.apply(response, streamed=False)
+                else:
+                    has_quorum = False
+                    self._note_modes(response)
+            except (LookupError, TypeError, AttributeError, ValueError) as error:
+                raise ClusterError(f"{connection.node}: invalid message: {error!r}") from error
+        if not has_quorum:
+            raise no_quorum(connection.node)
+
+    def _note_modes(self, response: Json) -> None:
+        """Takes the modes, or their absence, from an answer without a quorum."""
+        cluster = response.get("header", {}).get("cluster_id", "")
+        with self.shared.lock:
+            self._doubtful_cluster = self.shared.cluster or self._doubtful_cluster or cluster
+            for view in response.get("views", ()) if cluster == self._doubtful_cluster else ():
+                if "error" not in view and (gate := self.gates.get(key_of(view["name"]))):
+                    self._doubtful.add(gate)
+                    gate.on_doubtful_view(view)
+
+    def confirm_views(self, gates: set[Gate], revision: float) -> None:
+        """The last views with a quorum still hold at `revision`, so older modes do not."""
+        with self.shared.lock:
+            for gate in self._doubtful & gates:
+                if gate.standing.confirm_view(revision):
+                    self._doubtful.discard(gate)
+                    gate.changed()
 
     def _on_registered(self, registering: list[Json], response: Json) -> None:
         """Logs once what the cluster says about the policies of a request."""
@@ -175,6 +240,8 @@ class Link:
         shared, views = self.shared, response.get("views", ())
         cluster, pace = response["header"]["cluster_id"], response.get("pace", {})
         with shared.lock:
+            if cluster != self._doubtful_cluster:
+                self.confirm_views(self._doubtful, inf)
             if replaced := shared.cluster not in ("", cluster):
                 for known in self.gates.values():
                     known.on_new_cluster()
@@ -194,6 +261,10 @@ class Link:
                 shared.last_error = _refusal(view)
                 if not _needs_upgrade(view):
                     shared.warn("the cluster refuses %s", shared.last_error)
+
+
+def no_quorum(node: Node) -> ClusterError:
+    return ClusterError(f"{node}: the node has no quorum", "NO_LEADER")
 
 
 def _options_of_level_8(register: Json) -> list[str]:

@@ -1,5 +1,6 @@
 """The nodes of a cluster. Each address of an endpoint's name is one."""
 
+import encodings.idna  # noqa: F401 - else the first lookup loads it, while a call waits.
 import socket
 from collections.abc import Callable
 from random import SystemRandom

@@ -13,6 +13,7 @@ from ._json import Json, Key
 from ._load import Load
 from ._outcomes import FAILED, SUCCEEDED, Item, Kind, Outcomes
 from ._reason import Failure
+from ._recovery import Recovery
 from ._registration import Registration
 from ._shared import Shared
 from ._standing import Hold, Run, Standing
@@ -27,6 +28,7 @@ class Recorder:
     def __init__(self, shared: Shared, key: Key, standing: Standing, registration: Registration) -> None:
         self.outcomes = Outcomes()
         self.load = Load(shared)
+        self.recovery = Recovery()
         self.report_next_success = False
         self._shared, self._key, self._standing, self._registration = shared, key, standing, registration
         self._recovered_at = -inf
@@ -95,6 +97,8 @@ class Recorder:
             tally.extend(calls, streak.failure.error_class, report.order)
         item.failure = streak.failure
         item.facts.add(streak.failure, calls.count(FAILED))
+        if streak.failed_at is not None and self.recovery.has_news():
+            self.recovery.failed_at = streak.failed_at
         if SUCCEEDED in calls:
             self._standing.own.close()
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
@@ -184,12 +188,17 @@ class Recorder:
             item.complete = True
             agenda.hurry(self._key)
         breaker = standing.local_breaker(now)
+        offline = breaker and standing.is_offline(now) and not standing.suspended
         if failure:
             standing.own.add(1, True, standing.view.offline, now)
+            if offline or self.recovery.has_news():
+                self.recovery.failed_at = now
         else:
             standing.own.close()
         if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.half_open.probes)):
             self._end_local_probe(breaker, failure, now)
+            if offline and not failure:
+                self.recovery.probed_at = call.began
         if not (standing.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
             return
         if report.failures if failure else self.report_next_success:
@@ -244,7 +253,7 @@ class Recorder:
         if breaker:
             if breaker.state == "closed":
                 breaker.enter("open", failure.reason, now + view.offline.open)
-        elif not standing.hold:
+        elif not (standing.hold or view.only_mode):
             if now - run.began <= limit * standing.report.burst:
                 item.picked.add("failures", run.unpicked)
             self._shared.agenda.hurry(self._key)
@@ -307,4 +316,6 @@ class Recorder:
         if standing.report.load:
             for _, item in items:
                 item["load"] = self.load.state(self._share, now)
+        if recovery := self.recovery.take(now):
+            items.append((now, recovery))
         return items

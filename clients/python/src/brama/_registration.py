@@ -6,6 +6,7 @@ All methods need the lock of the client.
 from math import inf
 
 from ._json import Json, key_of
+from ._nodes import Node
 from ._shared import Shared
 from ._view import View
 
@@ -19,6 +20,8 @@ class Registration:
         # Since when calls wait for a view, and when the last one has come.
         self.asked_at: float | None = None
         self.answered_at = -inf
+        # The nodes that a search has asked since then, and that have answered or failed.
+        self.tried: frozenset[Node] = frozenset()
         self._shared, self._name, self._declared = shared, name, declared
         self._retry_at = -inf
         self._was_missing = False
@@ -57,7 +60,7 @@ class Registration:
 
     def ask(self, now: float) -> None:
         """Makes calls wait for a new view."""
-        self.asked_at = now
+        self.asked_at, self.tried = now, frozenset()
         self._shared.agenda.fetch_view(key_of(self._name))
 
     def on_view(self, view: View, unregistered: bool, now: float) -> None:

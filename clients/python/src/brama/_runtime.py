@@ -9,14 +9,15 @@ from math import inf
 from . import _process
 from ._clock import real_time
 from ._errors import log
-from ._feed import MAX_CIRCUITS, POLL_SECONDS, Feed, Poller
+from ._feed import POLL_SECONDS, Feed, Poller
 from ._gate import Gate
 from ._inline import Inline
 from ._json import Json, Key, key_of
-from ._link import Link
+from ._link import MAX_CIRCUITS, Link
 from ._policy import cluster_options
 from ._reporter import Reporter
 from ._requester import Requester
+from ._search import Search
 from ._settings import Settings
 from ._shared import Shared
 from ._threads import Threads
@@ -38,6 +39,7 @@ class Runtime:
         self.needs_caller = False
         self._reporter, self._requester = Reporter(self.link), Requester(self.link)
         self._threads = Threads(self.link)
+        self._search = Search(self.link, self._threads)
         self._feeds: list[Feed] = []
         self._feeds_changed = threading.Condition(self.shared.lock)
         self._started_at: float | None = None
@@ -62,7 +64,10 @@ class Runtime:
 
     def watch(self, gate: Gate) -> None:
         """Keeps the view of a circuit current from now on. The first one starts the threads."""
-        self._start()
+        self._start(gate)
+        self._add(gate)
+
+    def _add(self, gate: Gate) -> None:
         with self.shared.lock:
             if gate.watched or self.shared.alone:
                 return
@@ -76,9 +81,10 @@ class Runtime:
             gate.watched = True
             if real_time() >= gate.registration.answered_at + POLL_SECONDS:
                 gate.distrust_view()
+                self._search.ask_all()
             gate.changed()
 
-    def _start(self) -> None:
+    def _start(self, first: Gate | None = None) -> None:
         shared, problem = self.shared, None
         with shared.lock:
             if self._started_at is not None or shared.alone:
@@ -89,6 +95,8 @@ class Runtime:
             elif not (self._threads_fail or _process.is_uwsgi_master()):
                 try:
                     self._start_threads()
+                    if first:  # Under the same lock, so that the first stream has it.
+                        self._add(first)
                     return
                 except RuntimeError as error:
                     problem, self._threads_fail = str(error), True
@@ -105,6 +113,7 @@ class Runtime:
         self._threads.repeat("reporter", self._reporter.step)
         self._threads.repeat("requester", self._requester.step)
         self._add_feed()
+        self.shared.on_wait, self.link.on_no_quorum = self._search.on_wait, self._search.on_no_quorum
         if self.shared.settings.on_connectivity:
             self._threads.start("connectivity", self._announce_connectivity)
         self._started_at, self.inline, self.needs_caller = real_time(), None, _process.can_be_terminated()

@@ -55,6 +55,8 @@ class Shared:
         self.patience = 0.0
         self.dropped = 0
         self.last_error: str | None = None
+        # `Search.on_wait`, once threads run.
+        self.on_wait: Callable[[float, float], float] = lambda _seconds, _now: inf
         self._on_pause = on_pause
         self._quiet_until: dict[str, float] = {}
 

@@ -36,7 +36,11 @@ class Hold:
 
 class Standing:
     def __init__(self, shared: Shared, name: Json, view: View) -> None:
-        self.view = view
+        # The view that decides, and the last one with a quorum. They differ only in the mode.
+        self.view = self._trusted = view
+        # The newest view, if that has no quorum, and the one of these whose mode is obeyed.
+        self.doubtful: View | None = None
+        self._obeyed: View | None = None
         self.report = Reporting({})
         # Whether `report` comes from a stream.
         self.streamed = False
@@ -59,11 +63,17 @@ class Standing:
         same = ticket.generation == current.generation and ticket.cluster == current.cluster
         return same and not ticket.permit
 
+    def is_offline(self, now: float) -> bool:
+        """Whether neither the cluster nor a mode decides."""
+        return (now >= self.offline_at or now >= self.unanswered_at) and now >= self.view.mode_until
+
     def local_breaker(self, now: float) -> Breaker | None:
         """The breaker of this process, if it decides now."""
+        if self.doubtful and now >= self.offline_at:
+            self.obey_newest_mode(now)
         view, hold = self.view, self.hold
-        offline = (now >= self.offline_at or now >= self.unanswered_at) and now >= view.mode_until
-        if not (offline or view.missing or self.suspended or (hold and now >= hold.until)):
+        lacks_view = (view.missing or view.only_mode) and now >= view.mode_until
+        if not (lacks_view or self.is_offline(now) or self.suspended or (hold and now >= hold.until)):
             self.breaker = None
         elif not self.breaker:
             self.breaker = Breaker(partial(self._shared.announce, self._name))
@@ -91,8 +101,35 @@ class Standing:
         if renewed or view.mode_until:
             self.end_hold()
             self.breaker, self.suspended, self.unanswered_at = None, False, inf
-        self.view = view
+        self.view = self._trusted = view
+        if not self.confirm_view(view.revision) and self._obeyed:
+            self._obeyed = None
+            self.obey_newest_mode(self._shared.now())
         return renewed
+
+    def note_doubtful(self, view: View, now: float) -> None:
+        """See "Modes without a quorum" in docs/internals/protocol.md."""
+        if view.revision > (self.doubtful or self._trusted).revision:
+            self.doubtful = view
+            if self._obeyed:
+                self.obey_newest_mode(now)
+
+    def obey_newest_mode(self, now: float) -> None:
+        if not (newest := self.doubtful) or newest is self._obeyed:
+            return
+        self._obeyed = newest
+        if has_mode := now < newest.mode_until:
+            self.end_hold()
+            self.breaker, self.suspended = None, False
+        if has_mode or self.view.mode_until:
+            self._trusted.tag = ""
+            self.view = self._trusted.with_mode_of(newest)
+
+    def confirm_view(self, revision: float) -> bool:
+        """The last view with a quorum holds at `revision`. Returns false if another is newer."""
+        if self.doubtful and revision >= self.doubtful.revision:
+            self.view, self.doubtful, self._obeyed = self._trusted, None, None
+        return not self.doubtful
 
     def obey(self, suspension: Json, now: float) -> None:
         named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)

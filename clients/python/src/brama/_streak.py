@@ -20,6 +20,7 @@ class Streak:
         "_runs",
         "_shares",
         "calls",
+        "failed_at",
         "failure",
         "item",
         "report",
@@ -40,6 +41,7 @@ class Streak:
         `shares` are the probabilities that a success and a failure are picked.
         """
         self.calls = bytearray()
+        self.failed_at: float | None = None
         self.item, self.failure, self.ticket = item, failure, standing.ticket
         self.report: Reporting = standing.report
         self._runs, self._rule = standing.runs, item.rule or ""
@@ -70,5 +72,5 @@ class Streak:
         run.failures += 1
         run.unpicked += self.report.share is not None
         self.calls.append(FAILED)
-        self.failure = failure
+        self.failure, self.failed_at = failure, now
         return True

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 
 from ._errors import ClusterError, log
 from ._json import Json, encode, key_of
+from ._link import no_quorum
 from ._process import is_uwsgi_master
 from ._runtime import Runtime
 from ._threads import new_thread
@@ -41,8 +42,13 @@ class Event:
     data: Json = field(default_factory=dict, repr=False)
 
     @property
+    def subtype(self) -> str | None:
+        """What has happened, if `type` has no value for it, such as "suspension_started"."""
+        return self.data.get("subtype") or None
+
+    @property
     def condition(self) -> str | None:
-        """Only for the events of "condition_change": healthy, limited, down or forced."""
+        """For "condition_change" and "condition_updated": healthy, limited, down or forced."""
         return self.data.get("condition")
 
 
@@ -143,7 +149,7 @@ class Subscription:
                 if self._stopped.is_set():
                     return
                 if "event" not in message and not message.get("progress", message).get("has_quorum"):
-                    raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
+                    raise no_quorum(connection.node)
                 self._query["from"], connection.failures = f"after:{cursor}", 0
                 self._started.set()
                 if "event" in message:

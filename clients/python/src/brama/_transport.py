@@ -8,6 +8,7 @@ from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from io import BytesIO
+from math import inf
 from typing import Any
 
 from ._clock import real_time
@@ -22,6 +23,10 @@ _MAX_HEAD_BYTES = 128 << 10
 _FRAMING = (b"content-length:", b"transfer-encoding:", b"connection:")
 # The ids and the data of server-sent events.
 Messages = Generator[tuple[str, Json], None, None]
+
+
+class Redirected(ClusterError):
+    """The client has ended an attempt, because another node has answered first."""
 
 
 class _Response(HTTPResponse):
@@ -49,12 +54,16 @@ class _Response(HTTPResponse):
 
 
 class Connection:
-    """The connection of one thread. Other threads may only `stop` it and end its pause."""
+    """The connection of one thread. Other threads may `stop`, `redirect` and `end_pause`."""
 
     def __init__(self, settings: Settings, nodes: Nodes, node: Node) -> None:
         self.node = node
         self.failures = 0
         self.stopped = False
+        # Since when a Sync or a Watch waits for its node. Infinite while the client itself works.
+        self.silent_since: float | None = None
+        self._successor: Node | None = None
+        self._redirected = False
         self._settings, self._nodes = settings, nodes
         self._woken = threading.Event()
         self._http: HTTPConnection | None = None
@@ -69,9 +78,13 @@ class Connection:
 
     def fail_over(self, error: ClusterError, stay: bool = False) -> None:
         """Chooses the next node, and pauses after each round. With `stay`, its node is a round."""
+        successor, self._successor = self._successor, None
+        self.failures += 1
+        if successor and successor != self.node and not stay:
+            self.use(successor)
+            return
         if not stay:
             self.use(self._nodes.after(self.node))
-        self.failures += 1
         rounds, rest = divmod(self.failures, 1 if stay else len(self._nodes.all()))
         if error.status in (401, 403, 404, 501) and not self._reload_token():
             self.pause(1)
@@ -118,6 +131,13 @@ class Connection:
         self.end_pause()
         self._shut_down()
 
+    def redirect(self, node: Node) -> None:
+        """Makes `node` the next one, and ends a Sync or a Watch that waits for another."""
+        self._successor = node
+        if self.silent_since is not None and self.node != node:
+            self._redirected = True
+            self._shut_down()
+
     def disown(self) -> None:
         """`stop` for the child of a fork, whose parent goes on with the socket.
 
@@ -152,6 +172,12 @@ class Connection:
             self._token = self._settings.read_token() or previous
         return self._token != previous
 
+    def _count_silence(self, since: float) -> None:
+        if self._redirected:
+            raise ConnectionAbortedError("another node has answered first")
+        if self.silent_since is not None:
+            self.silent_since = since
+
     def _connect(self, timeout: float) -> HTTPConnection:
         if self._http and self._http.sock and real_time() < self._used + _MAX_IDLE_SECONDS:
             with selectors.DefaultSelector() as selector:
@@ -161,6 +187,7 @@ class Connection:
                     return self._http
         self.close()
         self._reload_token()
+        self._count_silence(real_time())
         endpoint, address = self.node = self._nodes.resolve(self.node)
         assert address, "a resolved node has an address"
         sock = self._socket = socket.socket(address[0])
@@ -168,11 +195,14 @@ class Connection:
             raise ConnectionAbortedError("the client is closed")
         sock.settimeout(timeout)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._count_silence(real_time())
         sock.connect(address[1])
+        self._count_silence(inf)
         if endpoint.tls:
             sock = self._socket = self._settings.read_tls().wrap_socket(
                 sock, server_hostname=endpoint.host, do_handshake_on_connect=False
             )
+            self._count_silence(real_time())
             sock.do_handshake()
         http = self._http = HTTPConnection(endpoint.host, endpoint.port, timeout)
         # A connection that http.client opens by itself would have no TLS.
@@ -182,6 +212,7 @@ class Connection:
     @contextmanager
     def _exchange(self, path: str, body: Json | None, timeout: float) -> Iterator[HTTPResponse]:
         reason, answered = "NOT_CONNECTED", False
+        self._redirected, self.silent_since = False, inf if path.startswith("/v1/client/") else None
         try:
             http = self._connect(timeout)
             reason = "OUTCOME_UNKNOWN"
@@ -189,17 +220,22 @@ class Connection:
             if self._token:
                 headers["Authorization"] = f"Bearer {self._token}"
             http.request("POST" if body else "GET", path, encode(body) if body else None, headers)
+            self._count_silence(real_time())
             with http.getresponse() as response:
-                answered = True
+                answered, self.silent_since = True, None
                 self._nodes.note(self.node, failed=False)
                 if response.status != 200:
                     raise self._problem(response.read(_MAX_MESSAGE_BYTES), response.status)
                 yield response
         except (OSError, HTTPException, ValueError) as error:
             self.close()
+            if self._redirected:
+                raise Redirected(f"{self.node}: another node has answered first", reason) from error
             if not (answered or self.stopped):
                 self._nodes.note(self.node, failed=not isinstance(error, TimeoutError))
             raise ClusterError(f"{self.node}: {error}", reason) from error
+        finally:
+            self.silent_since = None
 
     def _problem(self, data: bytes, status: int) -> ClusterError:
         problem: Json = {"detail": f"HTTP status {status}", "reason": "", "status": status}

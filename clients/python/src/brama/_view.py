@@ -4,6 +4,7 @@ Durations become seconds or times of the monotonic clock. "Never" and "off" beco
 """
 
 import re
+from copy import copy
 from math import inf
 
 from ._json import Json
@@ -51,6 +52,8 @@ class View:
         self.reason: str | None = view.get("reason")
         self.retry_at = now + seconds(view, "retry_after_ms", inf)
         self.mode_until = now + seconds(view["mode"], "remaining_ms", inf) if "mode" in view else 0
+        # Whether it says nothing about the time after the mode; see `with_mode_of`.
+        self.only_mode = False
         # With `shedding`, a ramp says the same to older clients.
         ramp = {} if "shedding" in view else view.get("ramp", {})
         self.ramp_from = now - seconds(ramp, "elapsed_ms")
@@ -73,6 +76,15 @@ class View:
         self.ignored = {name for name, rule in classes if rule.get("ignored")}
         self.class_limits = {name: int(rule.get("hold_after", 0)) or inf for name, rule in classes}
         self.offline = OfflineRules(view.get("offline", {}))
+
+    def with_mode_of(self, other: "View") -> "View":
+        """This view with the mode of one that has no quorum, or with its absence."""
+        view, source = copy(self), other if other.mode_until else View({"admit": "all"}, 0)
+        view.admit, view.state, view.reason = source.admit, source.state, source.reason
+        view.retry_at, view.mode_until = source.retry_at, source.mode_until
+        view.ramp_until, view.shed_share, view.limit, view.down = -inf, None, None, False
+        view.only_mode = True
+        return view
 
     def rule_of(self, error_class: str) -> str:
         """The entry of `classes` that applies: the exact name, or its range. Empty for none."""

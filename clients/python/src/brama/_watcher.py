@@ -11,7 +11,7 @@ from ._clock import real_time
 from ._errors import ClusterError
 from ._feed import Feed
 from ._gate import Gate
-from ._link import Link
+from ._link import Link, no_quorum
 from ._nodes import Node, jitter
 from ._threads import Threads
 from ._transport import Connection
@@ -28,7 +28,7 @@ class Stream:
     def __init__(self, link: Link, node: Node, gates: list[Gate]) -> None:
         self.connection, self.size = link.connect(node), len(gates)
         self.spread = self.keep = self.expected_at = 0.0
-        self._link = link
+        self._link, self._gates = link, set(gates)
         circuits = [
             {
                 "name": gate.name,
@@ -60,15 +60,17 @@ class Stream:
             if not message.get("has_quorum"):
                 leave_at = min(leave_at, now + _NO_QUORUM_SECONDS + shared.patience)
                 if now >= leave_at or not self.expected_at or message.get("views"):
-                    raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
+                    raise no_quorum(connection.node)
                 connection.allow_silence(leave_at - now)
                 continue
             pace = message.get("pace", {})
             heartbeat, self.spread = seconds(pace, "heartbeat_ms") or 1, seconds(pace, "spread_ms")
             leave_at, self.expected_at, self.keep = inf, now + heartbeat, seconds(pace, "keep_ms")
             connection.allow_silence(2 * heartbeat + self.spread)
+            self._link.note_quorum(connection.node)
             self._link.apply(message, streamed=True)
             if not message.get("more"):
+                self._link.confirm_views(self._gates, message["header"].get("revision", 0))
                 return
         raise ClusterError(f"{connection.node}: the stream is closed")
 
