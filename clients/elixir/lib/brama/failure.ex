@@ -123,6 +123,8 @@ defmodule Brama.Failure do
   defp http_status(%{status_code: status} = term) when status in 100..599,
     do: answered(term, status)
 
+  # `Stripe.Error`, whose `extra` also has the body.
+  defp http_status(%{extra: %{http_status: status}}) when status in 100..599, do: status
   defp http_status({{_version, status, _phrase}, _, _body}) when status in 100..599, do: status
   defp http_status({:http_error, status, _response}) when status in 100..599, do: status
   # The response tuple of hackney, and the tuples that programs make of a response.

@@ -1,0 +1,16 @@
+defmodule Brama.BodyTest do
+  use ExUnit.Case
+
+  alias Brama.Outcome
+
+  test "the reason of a Stripe.Error lacks the response, and keeps an error of the network" do
+    Brama.TestNode.restart_client(:standalone)
+    assert reason(%{http_status: 402, raw_error: %{"email" => "a@b"}}) == "Stripe.Error: HTTP 402"
+    assert reason(%{hackney_reason: :econnrefused}) =~ "econnrefused"
+  end
+
+  defp reason(extra) do
+    outcome = Outcome.new({:failure, %{__struct__: Stripe.Error, extra: extra}})
+    Brama.Reason.text(Outcome.unprepared(outcome), Brama.Clock.deadline(30_000))
+  end
+end
