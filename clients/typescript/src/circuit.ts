@@ -42,6 +42,8 @@ export interface Status {
   readonly state: State;
   /** Nodes before 0.10.0 do not send it. */
   readonly condition?: Condition | undefined;
+  /** The condition that events tell. Nodes before 0.11.0 do not send it. */
+  readonly replicatedCondition?: Exclude<Condition, "failing"> | undefined;
   /** Consecutive failures. */
   readonly failureCount: number;
   readonly successes: number;
@@ -158,6 +160,7 @@ export class Circuit {
       ? {
           state: this.state,
           condition: this.state !== "closed" ? "down" : gate.state.failureCount > 0 ? "failing" : "healthy",
+          replicated_condition: this.state === "closed" ? "healthy" : "down",
           failure_count: gate.state.failureCount,
           totals: gate.recorder.outcomes.counts,
         }
@@ -165,10 +168,11 @@ export class Circuit {
     const { successes = 0, failures = 0, ignored = 0, rejected = 0 } = data.totals ?? {};
     const failureCount = data.failure_count ?? 0;
     const status = { state: data.state, failureCount, successes, failures, ignored, rejected, data };
-    const { condition, shedding, limit } = data;
+    const { condition, replicated_condition: replicatedCondition, shedding, limit } = data;
     return {
       ...status,
       ...(condition && { condition }),
+      ...(replicatedCondition && { replicatedCondition }),
       ...(shedding && { shedding }),
       ...(limit && { limit }),
     };

@@ -25,8 +25,9 @@ export interface SubscribeOptions {
   circuits?: readonly Circuit[] | undefined;
   scope?: string | undefined;
   /**
-   * The types of events, or `[]` for all. Default: `["state_change"]`. `condition_change` selects
-   * the events with which the fleet starts and stops rejecting calls, with any policy.
+   * The types or subtypes of events, or `[]` for all. Default: `["state_change"]`.
+   * `condition_change` selects the events with which the fleet starts and stops rejecting calls,
+   * with any policy. `condition_updated` selects all other changes of the replicated condition.
    */
   events?: readonly string[] | undefined;
   /** The cursor of an earlier event. Default: from now on. */

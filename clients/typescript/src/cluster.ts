@@ -44,20 +44,32 @@ export class Cluster {
     const { settings, dropped } = this.context;
     const version = `node/${VERSION}`;
     return {
-      client: { instance, service: settings.service, host, version, dropped_outcomes: dropped },
+      client: {
+        instance,
+        service: settings.service,
+        host,
+        pid: process.pid,
+        version,
+        dropped_outcomes: dropped,
+      },
       cluster_id: this.context.cluster,
       timeout_ms: Math.max(Math.floor(timeout * 0.95), 1),
     };
   }
 
-  /** Makes one attempt, and applies the views of its response. */
-  async sync(
+  /** Makes one attempt. It goes to the preferred node, unless the last one has failed. */
+  sync(connection: Connection, request: wire.SyncRequest, limit = Infinity): Promise<wire.SyncResponse> {
+    if (connection.failures === 0) connection.use(this.context.nodes.preferred);
+    return this.syncWith(connection, request, limit);
+  }
+
+  /** Makes one attempt on the node of `connection`, and applies the views of its response. */
+  async syncWith(
     connection: Connection,
     request: wire.SyncRequest,
     limit = Infinity,
   ): Promise<wire.SyncResponse> {
     const timeout = Math.min(limit, this.context.attemptTimeout);
-    if (connection.failures === 0) connection.use(this.context.nodes.preferred);
     const following: wire.Name[] = [];
     for (const { name, register } of request.circuits ?? []) {
       if (!register?.follow) continue;
@@ -75,11 +87,21 @@ export class Cluster {
     if (response.has_quorum) {
       this.onRegistered(following, response.policy_notes ?? request.circuits?.flatMap(notesOfOldNode) ?? []);
       this.apply(response, false);
-    } else if (!response.results?.length && !response.permits?.length) {
-      throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");
+    } else {
+      connection.node.lacksQuorum = true;
+      this.hearModes(response);
+      if (!response.results?.length && !response.permits?.length)
+        throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");
     }
     connection.failures = 0;
     return response;
+  }
+
+  private hearModes({ header, views = [] }: wire.SyncResponse): void {
+    if (this.context.cluster && this.context.cluster !== header.cluster_id) return;
+    for (const view of views) {
+      if (!view.error) this.gates.get(wire.keyOf(view.name))?.onViewWithoutQuorum(view, header.cluster_id);
+    }
   }
 
   private onRegistered(following: wire.Name[], notes: wire.PolicyNote[]): void {

@@ -13,12 +13,19 @@ const MAX_MESSAGE = 16 << 20;
 /** After a blocked event loop, timers run before the input that has arrived meanwhile. */
 const GRACE = 10;
 
+/** An attempt was given up for the preferred node. */
+class AbandonedError extends SilenceError {}
+
 /** One request or stream at a time. All failures are a `ClusterError`. */
 export class Connection {
   /** Attempts that have failed in a row. The owner resets it. */
   failures = 0;
   /** How long a stream may be silent. */
   silence = 0;
+  /** Since when a `Sync` or a `Watch` waits for the node, and not for this process. */
+  waitsSince = Infinity;
+  /** Other requests can be commands, which must not be sent twice. */
+  private isRepeatable = false;
   private link: { http: HttpLink; usedAt: number } | undefined;
   private timer: NodeJS.Timeout | undefined;
   private token = "";
@@ -40,6 +47,7 @@ export class Connection {
   /** Chooses the next node, and pauses after each round, but not beyond `deadline`. */
   async failOver(error: ClusterError, deadline = Infinity): Promise<void> {
     const { context } = this;
+    if (error.cause instanceof AbandonedError) return this.use(context.nodes.preferred);
     context.explain(error);
     // If all clients of a crowded node left it during an election, they would overload the next.
     const stays =
@@ -101,6 +109,12 @@ export class Connection {
     }
   }
 
+  /** Fails a `Sync` or a `Watch` without an answer. `failOver` then chooses the preferred node. */
+  abandon(): void {
+    if (this.waitsSince < Infinity)
+      this.link?.http.socket.destroy(new AbandonedError("another node has answered first"));
+  }
+
   /** Fails the running request, and all later ones. */
   close(): void {
     this.closed = true;
@@ -127,9 +141,12 @@ export class Connection {
     const used = this.link?.http;
     let http: HttpLink | undefined;
     let response: HttpResponse;
+    this.isRepeatable = path.startsWith("/v1/client/");
     try {
       http = await this.connect(now() + timeout);
       const body = json && JSON.stringify(json);
+      if (this.isRepeatable) this.waitsSince = now();
+      context.startedAt ||= now();
       response = await http.send({ authority: node.endpoint.label, path, token: this.token, body });
     } catch (error) {
       // A node can close an idle connection at any time, which says nothing against it.
@@ -137,6 +154,8 @@ export class Connection {
       const failure = this.broken(error, http ? "OUTCOME_UNKNOWN" : "NOT_CONNECTED");
       if (isNew && !this.closed) context.nodes.note(node, !(error instanceof SilenceError));
       throw failure;
+    } finally {
+      this.waitsSince = Infinity;
     }
     context.nodes.note(node, false);
     if (response.status !== 200) throw this.problem(await readAll(response), response.status);
@@ -165,6 +184,7 @@ export class Connection {
     ).unref();
     const http = new HttpLink(socket);
     this.link = { http, usedAt: now() };
+    if (this.isRepeatable) this.waitsSince = now();
     this.limit(deadline - now());
     await new Promise((resolve, reject) => {
       socket.once(tls ? "secureConnect" : "connect", resolve);

@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { Clock } from "./clock.js";
 import type { ClusterError } from "./errors.js";
 import type { Log } from "./log.js";
-import { Nodes } from "./nodes.js";
+import { type Node, Nodes } from "./nodes.js";
 import { RejectionLog } from "./rejection-log.js";
 import type { Settings } from "./settings.js";
 import { UnseenWork } from "./unseen.js";
@@ -27,12 +27,14 @@ export class Context {
   /** Standalone, or closed. */
   alone: boolean;
   /** What ends with the client. */
-  readonly connections = new Set<{ close(): void }>();
+  readonly connections = new Set<{ readonly node: Node; abandon(): void; close(): void }>();
   /** The current session, and the previous one. */
   sessions: [string, ...string[]] = [randomId()];
   /** The number of outcomes that were given up. */
   dropped = 0;
   lastError: string | undefined;
+  /** When the first request was written. The time before that is the start of the process. */
+  startedAt = 0;
   // What the nodes have said.
   cluster = "";
   pace = 0;
@@ -65,6 +67,12 @@ export class Context {
 
   get reportInterval(): number {
     return Math.max(this.settings.reportInterval, this.pace);
+  }
+
+  /** Makes `node` the one in use, also for the requests that wait for a node which `isLost`. */
+  moveTo(node: Node, isLost: (other: Node) => boolean): void {
+    this.nodes.preferred = node;
+    for (const each of this.connections) if (each.node !== node && isLost(each.node)) each.abandon();
   }
 
   drop(count: number, cause: string): void {

@@ -1,10 +1,12 @@
 /** What the two ways to get views have in common. */
 
 import type { Cluster } from "./cluster.js";
+import type { Connection } from "./connection.js";
 import type { Context } from "./context.js";
 import type { ClusterError } from "./errors.js";
 import type { Gate } from "./gate/gate.js";
 import type { Node } from "./nodes.js";
+import { Scout } from "./scout.js";
 import { cancel, later, now, Signal } from "./time.js";
 
 /** The most circuits in a request. */
@@ -13,6 +15,9 @@ export const MAX_CIRCUITS = 1000;
 /** Keeps the views of up to `MAX_CIRCUITS` circuits current. */
 export abstract class Feed {
   readonly gates: Gate[] = [];
+  readonly scout: Scout;
+  /** The connection on which it asks for views that it lacks. */
+  abstract readonly attempt: Connection | undefined;
   /** When the circuits begin to decide offline. Infinite while a node answers. */
   offlineAt: number;
   /** Until this time, calls wait for current views. */
@@ -28,6 +33,7 @@ export abstract class Feed {
     private readonly onChange: () => void,
   ) {
     this.context = cluster.context;
+    this.scout = new Scout(cluster, this);
     this.offlineAt = now() + this.context.settings.unreachableAfter;
     this.awaitOffline();
   }
@@ -42,13 +48,20 @@ export abstract class Feed {
   abstract resume(since: number, now: number): void;
 
   add(gate: Gate): void {
-    this.gates.push(gate);
+    const { scout } = this;
+    const position = this.gates.push(gate) - 1;
     gate.state.feed = this;
+    gate.state.search = {
+      hurry: (now, wait) => scout.hurry(now, wait),
+      expectsMode: () => scout.expects(position),
+    };
+    scout.hurry(now(), Infinity);
     this.work.notify();
   }
 
   stop(): void {
-    for (const gate of this.gates) gate.state.feed = undefined;
+    for (const gate of this.gates) gate.state.feed = gate.state.search = undefined;
+    this.scout.rest();
     this.setOfflineAt(-Infinity);
     this.work.notify();
   }
@@ -65,6 +78,10 @@ export abstract class Feed {
       this.context.log.write("info", `the cluster decides again, through ${node.endpoint.label}`);
     this.warned = false;
     this.awaitUntil = 0;
+    this.scout.rest();
+    this.context.moveTo(node, (other) => other.lacksQuorum);
+    for (const each of this.context.nodes.all) each.lacksQuorum = false;
+    if (now() >= this.offlineAt) for (const gate of this.gates) gate.recorder.onOnline();
     this.setOfflineAt(Infinity);
   }
 
@@ -72,6 +89,7 @@ export abstract class Feed {
   protected onLost(error: ClusterError, since: number): void {
     const { settings, log, alone, patience } = this.context;
     if (alone) return;
+    this.scout.wake();
     if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter + patience);
     if (now() >= this.offlineAt && !this.warned) {
       this.warned = true;
@@ -97,6 +115,7 @@ export abstract class Feed {
     this.offlineTimer = later(left, () => {
       // After a standstill, this gives the cluster its full time.
       this.context.clock.now();
+      this.scout.wake();
       this.awaitOffline();
       this.onChange();
     });

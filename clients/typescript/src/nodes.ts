@@ -15,6 +15,8 @@ export interface Node {
   readonly position: number;
   /** When its latest attempt was refused or reset, or found no address. Else `-Infinity`. */
   failedAt: number;
+  /** It answers, but has said that it has no quorum since the client last had current views. */
+  lacksQuorum: boolean;
 }
 
 const NO_ENDPOINT: Endpoint = { host: "", port: 0, tls: false, label: "no node" };
@@ -30,7 +32,7 @@ export class Nodes {
   unreachable = false;
   /** Called after each failed attempt that leaves the nodes `unreachable`. */
   onUnreachable: (() => void) | undefined;
-  private all: Node[];
+  all: readonly Node[];
   /** Spreads the clients over the addresses of a name. */
   private readonly lot = Math.random();
 
@@ -84,5 +86,5 @@ export class Nodes {
 }
 
 function nodeOf(endpoint: Endpoint, position: number): Node {
-  return { endpoint, position, failedAt: -Infinity };
+  return { endpoint, position, failedAt: -Infinity, lacksQuorum: false };
 }

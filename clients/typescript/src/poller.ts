@@ -11,7 +11,7 @@ const MAX_AGE = 1000;
 const REFRESH_AGE = 750;
 
 export class Poller extends Feed {
-  private readonly connection = new Connection(this.context);
+  readonly attempt = new Connection(this.context);
   private askedAt = -Infinity;
   private wanted = true;
 
@@ -31,7 +31,7 @@ export class Poller extends Feed {
 
   async step(): Promise<void> {
     if (!this.wanted) return this.work.wait();
-    const { context, connection } = this;
+    const { context, attempt: connection } = this;
     const askedAt = clock();
     // Only calls register a circuit. Otherwise the cluster could never remove an idle one.
     const circuits = this.gates.map((gate) => ({ ...gate.wanted(), register: undefined }));
@@ -41,7 +41,6 @@ export class Poller extends Feed {
       if (askedAt < context.clock.resumedAt) return;
       this.askedAt = askedAt;
       this.wanted = false;
-      context.nodes.preferred = connection.node;
       if (!context.alone) this.onCurrent(connection.node);
     } catch (thrown) {
       const error = asClusterError(thrown);

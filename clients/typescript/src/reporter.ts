@@ -42,7 +42,9 @@ export class Reporter {
   get hasWork(): boolean {
     return (
       this.sending.length > 0 ||
-      [...this.cluster.gates.values()].some((gate) => !gate.recorder.outcomes.isEmpty)
+      [...this.cluster.gates.values()].some(
+        ({ recorder }) => !recorder.outcomes.isEmpty || recorder.offline.isDue,
+      )
     );
   }
 
@@ -120,7 +122,11 @@ export class Reporter {
         this.beginSession();
       }
       this.sending = [];
-      for (const gate of batch.keys()) gate.onReported();
+      for (const gate of batch.keys()) {
+        gate.onReported();
+        // The answer has brought the circuit online. A flush includes what that causes.
+        if (gate.recorder.offline.isDue) due.set(gate, false);
+      }
     }
     this.flushed = flushes;
     this.progress.notify();

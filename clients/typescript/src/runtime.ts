@@ -91,7 +91,7 @@ export class Runtime {
         this.tellConnectivity(),
       );
       this.feeds.push(feed);
-      void this.repeat(feed.step.bind(feed));
+      for (const task of [feed, feed.scout]) void this.repeat(() => task.step());
     }
     feed.add(gate);
     gate.registration.request(now);

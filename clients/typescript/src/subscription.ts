@@ -9,11 +9,13 @@ import * as wire from "./wire.js";
 export interface CircuitEvent {
   /** Such as `circuit_opened`. `gap` says that the cluster no longer has some events. */
   readonly type: string;
+  /** What has happened, if `type` is too coarse: for example `condition_updated`. */
+  readonly subtype?: string | undefined;
   readonly circuit: string | undefined;
   readonly scope: string | undefined;
   readonly previousState: State | undefined;
   readonly newState: State | undefined;
-  /** The condition after an event that `condition_change` selects. */
+  /** The condition after `condition_updated`, and after an event that `condition_change` selects. */
   readonly condition?: Condition | undefined;
   readonly reason: string | undefined;
   /** For the option `after` of `subscribe`. */
@@ -150,10 +152,19 @@ export class Subscription {
   }
 
   async #deliver(data: wire.Event, cursor = ""): Promise<void> {
-    const { type, name, previous_state: previousState, new_state: newState, condition, reason } = data;
-    const names = { circuit: name?.identifier, scope: name?.scope, ...(condition && { condition }) };
+    const {
+      type,
+      subtype,
+      name,
+      previous_state: previousState,
+      new_state: newState,
+      condition,
+      reason,
+    } = data;
+    const names = { circuit: name?.identifier, scope: name?.scope };
+    const details = { ...(subtype && { subtype }), ...(condition && { condition }) };
     try {
-      await this.#callback({ type, ...names, previousState, newState, reason, cursor, data });
+      await this.#callback({ type, ...names, ...details, previousState, newState, reason, cursor, data });
     } catch (error) {
       this.#context.log.warn("the callback of a subscription failed", messageOf(error));
     }

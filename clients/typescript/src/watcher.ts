@@ -30,6 +30,10 @@ export class Watcher extends Feed {
   private extendAt = 0;
   private returnAt = Infinity;
 
+  get attempt(): Connection | undefined {
+    return this.opening?.connection;
+  }
+
   need(): number {
     return this.awaitUntil;
   }
@@ -91,7 +95,7 @@ export class Watcher extends Feed {
     this.current?.connection.close();
     this.current = stream;
     this.route.use(node);
-    this.context.nodes.preferred = this.context.nodes.streaming = node;
+    this.context.nodes.streaming = node;
     this.extendAt = clock() + Math.max(stream.circuits * TIME_PER_CIRCUIT, this.keep);
     this.returnAt = clock() + between(5000, 30_000);
     this.onCurrent(node);
@@ -102,8 +106,8 @@ export class Watcher extends Feed {
   private async follow(stream: Stream, onComplete: () => void): Promise<void> {
     const { context } = this;
     const { connection } = stream;
-    const circuits = this.gates.map(({ name, registration, streamed, view }) => {
-      return { name, seen: registration.seen, tag: streamed ? view.tag : "" };
+    const circuits = this.gates.map(({ name, registration, streamed, tag }) => {
+      return { name, seen: registration.seen, tag: streamed ? tag : "" };
     });
     const request = { ...this.cluster.envelope(context.attemptTimeout), circuits };
     let leaveAt = Infinity;
@@ -115,6 +119,7 @@ export class Watcher extends Feed {
         leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.patience);
         // Only a new stream would send these views again.
         if (now >= leaveAt || stream !== this.current || message.views?.length) {
+          connection.node.lacksQuorum = true;
           throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");
         }
         connection.silence = leaveAt - now;

@@ -151,6 +151,7 @@ export interface Item extends Tally {
   load?: Load;
   consecutive?: Counts;
   facts?: FailureFacts[];
+  offline?: { probe_age_ms: number | undefined; failure_age_ms: number | undefined };
   reason?: string;
   retry_after_ms?: number | undefined;
 }
@@ -193,6 +194,7 @@ export interface Status {
   [field: string]: unknown;
   state: State;
   condition?: Condition;
+  replicated_condition?: Exclude<Condition, "failing">;
   generation?: number;
   failure_count?: number;
   totals?: Counts;
@@ -203,6 +205,7 @@ export interface Status {
 export interface Event {
   [field: string]: unknown;
   type: string;
+  subtype?: string;
   name?: Name;
   previous_state?: State;
   new_state?: State;

@@ -123,18 +123,18 @@ export class Admission {
 
   /** The answer, or the time until which the caller waits for a change. */
   private decide(now: number, caller: Caller): Decision | number {
-    const { state, registration } = this;
+    const { state } = this;
     const { view } = state;
     const waitUntil = this.endOfWait(caller, VIEW_PART);
-    const freshAt = state.feed?.need(now) ?? 0;
-    if (!state.isOffline(now)) {
-      if (view.missing) registration.request(now);
-      const until = Math.min(waitUntil, view.missing ? registration.awaitUntil : freshAt);
-      if (now < until) return until;
-    }
+    const viewAt = this.awaitView(now, caller, waitUntil);
+    if (now < viewAt) return viewAt;
     const lender = caller.outer?.lendsPlace(view, state.cluster) ? caller.outer : undefined;
     const breaker = state.localBreaker(now);
     if (breaker) return this.decideLocally(breaker, now, caller, lender);
+    const forcing = state.heard.forcing(now);
+    if (forcing?.admit === "none")
+      return this.reject(now, forcing.state, forcing.reason, forcing.retryAt - now, "forced");
+    if (forcing) return this.start(new Ticket(view.generation, state.cluster, now), lender);
     if (state.hold) {
       if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
       return this.reject(now, view.state, state.hold.reason, RETRY_SOON, "hold");
@@ -158,6 +158,24 @@ export class Admission {
       return this.reject(now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
     }
     return this.start(new Ticket(view.generation, state.cluster, now), lender);
+  }
+
+  /** The time until which the caller waits for a view. Its deadline has set `limit`. */
+  private awaitView(now: number, caller: Caller, limit: number): number {
+    const { state, registration } = this;
+    const { view, heard, search } = state;
+    const freshAt = state.feed?.need(now) ?? 0;
+    if (!view.missing && !freshAt) return 0;
+    if (state.isOffline(now)) {
+      if (!view.missing || !search?.expectsMode()) return 0;
+    } else if (heard.forcing(now) && !search?.expectsMode()) return 0;
+    if (view.missing) registration.onCall(now);
+    // The client's own start, such as the loading of code, can at most double the wait.
+    const start = Math.max(Math.min(this.context.startedAt, limit) - caller.since, 0);
+    const until = Math.min(limit + start, view.missing ? registration.awaitUntil : freshAt);
+    if (now < until) search?.hurry(now, Math.min(until, limit) - caller.since);
+    else heard.obey();
+    return until;
   }
 
   private decideProbe(now: number, caller: Caller, lender: Ticket | undefined): Decision | number {

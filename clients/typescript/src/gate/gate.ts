@@ -62,9 +62,14 @@ export class Gate {
     return this.state.view;
   }
 
+  /** Empty if the circuit needs a view even though that has not changed. */
+  get tag(): string {
+    return this.state.heard.isKnown || !this.recorder.offline.isEmpty ? "" : this.view.tag;
+  }
+
   /** The entry of `circuits` in a Sync. */
   wanted(): wire.Wanted {
-    return this.registration.wanted(this.view);
+    return this.registration.wanted(this.view.missing ? "" : this.tag);
   }
 
   onView(message: wire.View, streamed: boolean): void {
@@ -80,13 +85,21 @@ export class Gate {
     }
     if (view.revision >= state.view.revision) {
       this.replaceView(view, now);
+      state.heard.onView(view, context.cluster);
       this.recorder.load.follow(message.limit, now);
       this.registration.onView(view, !!message.unregistered);
       const { suspension } = message;
       if (suspension?.sessions?.some((id) => context.sessions.includes(id))) state.suspend(suspension, now);
+      // A view does not show that requests for permits get answers again.
+      if (state.isOffline(now) || now < state.unansweredAt) this.recorder.onOnline();
     }
     if (message.error) this.registration.onRefused();
     state.changed();
+  }
+
+  onViewWithoutQuorum(message: wire.View, cluster: string): void {
+    this.state.heard.hear(new View(message, this.context.clock.now()), cluster, this.view);
+    this.state.changed();
   }
 
   onRefused(): void {
@@ -96,6 +109,7 @@ export class Gate {
 
   onPermit(grant: Ticket | undefined, pause = 0): void {
     this.state.unansweredAt = Infinity;
+    this.recorder.onOnline();
     this.permits.onAnswer(grant, this.context.clock.now() + pause);
     this.permits.returnUnused(this.view.generation);
     this.state.changed();
@@ -130,6 +144,7 @@ export class Gate {
 
   onNewCluster(): void {
     this.recorder.outcomes.expire(Infinity);
+    this.recorder.offline.clear();
     this.state.onNewCluster();
     this.registration.onNewCluster();
   }

@@ -8,6 +8,7 @@ import type { Outcome } from "../hooks.js";
 import type * as wire from "../wire.js";
 import { Load } from "./load.js";
 import type { LocalBreaker } from "./local-breaker.js";
+import { OfflineCalls } from "./offline-calls.js";
 import { Item, type Kind, Outcomes, type Taken } from "./outcomes.js";
 import { RateAlarm } from "./rate-alarm.js";
 import { SlowCalls } from "./slow-calls.js";
@@ -32,6 +33,7 @@ export interface Urgency {
 export class Recorder {
   readonly outcomes = new Outcomes();
   readonly load = new Load();
+  readonly offline = new OfflineCalls();
   reportNextSuccess = false;
   /** The calls that have succeeded in this process. */
   successes = 0;
@@ -107,12 +109,19 @@ export class Recorder {
     if (state.hold) state.hold.sent = true;
     state.probes.onSent();
     const taken = outcomes.take(name, state.report, state.view.generation, regular);
+    taken.unshift(...this.offline.take(name, this.context.clock.now()));
     if (state.report.load) {
       const share = Math.min(state.report.share ?? 0, this.context.maxShare);
       const load = this.load.state(share, this.context.clock.now());
       for (const { item } of taken) item.load = load;
     }
     return taken;
+  }
+
+  /** The view is current, perhaps after a time offline. */
+  onOnline(): void {
+    this.offline.onOnline(this.state.view);
+    if (this.offline.isDue) this.hurry();
   }
 
   /** The calls so far no longer count for a rate. */
@@ -149,6 +158,10 @@ export class Recorder {
     const breaker = state.localBreaker(now);
     if (failure) state.own.add(1, true, view.offline, now);
     else state.own.close();
+    if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
+      if (failure) this.offline.failureEnded = now;
+      else if (ticket.probes && ticket.probes === breaker?.probes) this.offline.probeBegan = ticket.began;
+    }
     // The success of a probe counts also after it has lost its place.
     if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
       this.endLocalProbe(breaker, failure, now);
@@ -182,7 +195,7 @@ export class Recorder {
     run.failures++;
     if (!picked) run.unpicked++;
     const limit = view.classes.get(rule)?.holdAfter ?? (breaker ? view.offline.failures : view.holdAfter);
-    if (run.failures < limit) return;
+    if (run.failures < limit || state.heard.forcing(now)) return;
     if (breaker) {
       if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
     } else if (!state.hold) {

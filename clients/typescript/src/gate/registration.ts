@@ -22,6 +22,7 @@ export class Registration {
   private unregistered = false;
   private retryAt = 0;
   private wasMissing = false;
+  private wasCalled = false;
   /** Whether the cluster has answered a registration with `follow`. Only the first one counts. */
   private hasFollowed = false;
   private readonly noted = new Set<string>();
@@ -43,16 +44,23 @@ export class Registration {
   }
 
   /** The entry of `circuits` in a Sync. */
-  wanted(view: View): wire.Wanted {
+  wanted(tag: string): wire.Wanted {
     const { name } = this.declaration;
     const register = !this.unregistered && clock() >= this.retryAt ? this.message() : undefined;
-    return { name, tag: view.missing ? "" : view.tag, seen: this.seen, register };
+    return { name, tag, seen: this.seen, register };
   }
 
   request(now: number): void {
     if (this.unregistered || this.awaitUntil || now < this.retryAt) return;
     this.awaitUntil = now + this.patience;
     this.send();
+  }
+
+  /** A call finds no view. The first one has the whole wait, however long the start has taken. */
+  onCall(now: number): void {
+    if (!this.wasCalled && this.awaitUntil) this.awaitUntil = now + this.patience;
+    this.wasCalled = true;
+    this.request(now);
   }
 
   /** The program wants the circuit, even if somebody has unregistered it. */

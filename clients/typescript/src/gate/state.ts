@@ -6,6 +6,7 @@ import { Rejections } from "../rejection-log.js";
 import { Signal } from "../time.js";
 import { Reporting, type Shedding, type View } from "../view.js";
 import type * as wire from "../wire.js";
+import { HeardMode } from "./heard-mode.js";
 import { LocalBreaker } from "./local-breaker.js";
 import { OwnBreaker } from "./own-breaker.js";
 import { Probes } from "./probes.js";
@@ -16,6 +17,14 @@ export interface ViewSource {
   readonly offlineAt: number;
   /** A call needs a view. Returns the time until which it waits for a more current one. */
   need(now: number): number;
+}
+
+/** The search for a circuit's view on further nodes. */
+export interface ViewSearch {
+  /** A call waits for the view, for at most `wait`. */
+  hurry(now: number, wait: number): void;
+  /** Whether a node without a quorum is about to tell the circuit's mode. */
+  expectsMode(): boolean;
 }
 
 /** Consecutive failures of this process that count for one rule. */
@@ -31,6 +40,8 @@ export class CircuitState {
   cluster = "";
   /** Undefined for a client without a cluster. */
   feed: ViewSource | undefined;
+  search: ViewSearch | undefined;
+  readonly heard = new HeardMode();
   /** Set while it decides. `localBreaker` brings this up to date. */
   breaker: LocalBreaker | undefined;
   readonly own = new OwnBreaker();
@@ -65,7 +76,7 @@ export class CircuitState {
   /** The shedding of an adaptive circuit that has stopped its fleet, while the view decides. */
   get stop(): Shedding | undefined {
     const { shedding } = this.view;
-    return shedding?.isDown && !this.breaker ? shedding : undefined;
+    return shedding?.isDown && !this.breaker && !this.heard.obeyed?.modeUntil ? shedding : undefined;
   }
 
   /** From this time on, a program that asks before it calls must be told to try. */
@@ -81,11 +92,21 @@ export class CircuitState {
     return !this.feed || now >= this.feed.offlineAt;
   }
 
+  /** Whether the client or this circuit alone is offline. */
+  isCutOff(now: number): boolean {
+    return this.isOffline(now) || now >= this.unansweredAt;
+  }
+
   /** The breaker of this process, if it decides now. */
   localBreaker(now: number): LocalBreaker | undefined {
-    const { view, hold } = this;
-    const offline = (this.isOffline(now) || now >= this.unansweredAt) && now >= view.modeUntil;
-    if (!(
+    const { view, hold, heard } = this;
+    if (heard.isKnown && this.isOffline(now)) heard.obey();
+    const hadMode = view.modeUntil > 0 || !!heard.obeyed?.modeUntil;
+    // A newer revision can have lifted the mode of the view.
+    const offline = (this.isCutOff(now) && now >= view.modeUntil) || (heard.obeyed && view.modeUntil > 0);
+    if (heard.forcing(now)) {
+      if (this.breaker ?? hold) this.followView();
+    } else if (!(
       offline ||
       view.missing ||
       this.suspended ||
@@ -96,7 +117,7 @@ export class CircuitState {
       this.breaker = new LocalBreaker();
       if (hold) {
         this.breaker.inherit(hold.reason, this.own.retryAt(view.offline, Math.min(now, hold.until)));
-      } else if ((view.admit === "none" || view.admit === "ask") && !view.modeUntil) {
+      } else if ((view.admit === "none" || view.admit === "ask") && !hadMode) {
         this.breaker.inherit(view.reason, view.admit === "none" ? view.retryAt : now);
       }
     }
@@ -106,12 +127,13 @@ export class CircuitState {
   /** What this process knows. The observers learn of each change that this finds. */
   at(now: number): State {
     const breaker = this.localBreaker(now);
-    const state = breaker ? breaker.stateAt(now) : this.view.state;
+    const view = this.heard.forcing(now) ?? this.view;
+    const state = breaker ? breaker.stateAt(now) : view.state;
     const { stop, rejections } = this;
     this.silentSince = stop && (this.silentSince ?? now);
     const shown = stop ? (now < this.silentAt ? "open" : "half_open") : state;
     if (shown !== this.announced) {
-      this.announce(this.announced, shown, (breaker ?? this.view).reason);
+      this.announce(this.announced, shown, (breaker ?? view).reason);
       this.announced = shown;
       this.awaitExpiry(now);
     }
@@ -180,7 +202,7 @@ export class CircuitState {
   }
 
   private admitsAll(state: State, now: number): boolean {
-    const { view } = this;
+    const view = this.heard.forcing(now) ?? this.view;
     if (!this.breaker) return view.admit === "all" && !this.hold && !view.shedding && now >= view.rampUntil;
     const choice = this.localChoice();
     return choice === "allow" || (choice === "local" && state === "closed");
@@ -191,8 +213,10 @@ export class CircuitState {
     this.cancelExpiry?.();
     this.cancelExpiry = undefined;
     const { breaker, view } = this;
+    const forcing = this.heard.forcing(now);
     let at = Infinity;
-    if (breaker) at = breaker.state === "open" ? breaker.retryAt : Infinity;
+    if (forcing) at = forcing.modeUntil;
+    else if (breaker) at = breaker.state === "open" ? breaker.retryAt : Infinity;
     else if (view.shedding) at = this.announced === "open" ? this.silentAt : Infinity;
     else if (now < view.rampUntil) at = view.rampUntil;
     if (at < Infinity) this.cancelExpiry = this.context.clock.after(at - now, () => this.changed());
