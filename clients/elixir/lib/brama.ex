@@ -147,7 +147,8 @@ defmodule Brama do
   that matches all of `:events`, `:connection`, `:scope` and the function `:filter`.
 
   `events: [:condition_change]` selects the events with which the fleet starts and stops rejecting
-  calls, with any policy.
+  calls, with any policy. `:condition_updated` selects all other changes of the replicated
+  condition. `:suspension_started` and `:suspension_ended` tell that most clients stay suspended.
 
   With `:connection` or `:scope`, this includes circuits that this VM has not registered.
   """

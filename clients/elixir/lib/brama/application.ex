@@ -11,6 +11,7 @@ defmodule Brama.Application do
   @impl true
   def start(_type, _args) do
     Settings.load!()
+    if not Settings.get().standalone, do: Brama.Preload.run()
     Brama.Log.create_table()
     Cluster.create_table()
     Callers.create_table()

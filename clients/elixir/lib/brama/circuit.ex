@@ -9,7 +9,7 @@ defmodule Brama.Circuit do
 
   alias Brama.{Clock, Cluster, EventDispatcher, Outcome, RejectionLog, Settings, Status}
   alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Repeats, Reports, Running}
-  alias Brama.Circuit.{Agenda, State}
+  alias Brama.Circuit.{Agenda, HeardMode, State}
 
   @max_sleep 3_600_000
 
@@ -34,6 +34,7 @@ defmodule Brama.Circuit do
     Agenda.put_interval(backup.name, nil)
     circuit = Reports.publish(State.new(backup))
     Cluster.Watcher.refresh()
+    Cluster.Scout.hurry(Settings.get().acquire_timeout)
     {:ok, circuit, {:continue, restarted?}}
   end
 
@@ -190,6 +191,10 @@ defmodule Brama.Circuit do
   defp info({:view, cluster_id, wire, source}, circuit),
     do: circuit |> State.set_cluster(cluster_id) |> State.put_view(wire, source)
 
+  defp info({:view_without_quorum, cluster_id, wire}, circuit),
+    do: State.hear(circuit, cluster_id, wire)
+
+  defp info(:surveyed, circuit), do: update_in(circuit.admission.heard, &HeardMode.surveyed/1)
   defp info({:cluster, id}, circuit), do: State.set_cluster(circuit, id)
   defp info({:offline, offline}, circuit), do: State.set_offline(circuit, offline)
   defp info({:answered, mark, count}, circuit), do: Reports.answered(circuit, mark, count)
@@ -245,6 +250,7 @@ defmodule Brama.Circuit do
     next =
       Enum.min(
         [circuit.admission.granted[:until] | State.deadlines(circuit)] ++
+          HeardMode.deadlines(circuit.admission.heard) ++
           Enum.map(parked, & &1.until)
       )
 

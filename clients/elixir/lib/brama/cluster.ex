@@ -5,7 +5,7 @@ defmodule Brama.Cluster do
   use Supervisor
 
   alias Brama.{Circuit, Clock, Error, Log, Name, Settings}
-  alias Brama.Cluster.{EventFeed, HTTP, Nodes, Pool, Reporter, Turns, Watcher}
+  alias Brama.Cluster.{EventFeed, HTTP, Nodes, Pool, Reporter, Scout, Turns, Watcher}
 
   @type result :: {:ok, map()} | {:error, Error.t()}
 
@@ -25,7 +25,7 @@ defmodule Brama.Cluster do
   def init(nil) do
     feed = if Settings.get().stream, do: [EventFeed], else: []
 
-    Supervisor.init([Nodes, Turns, Pool, Reporter, Watcher | feed],
+    Supervisor.init([Nodes, Turns, Pool, Reporter, Scout, Watcher | feed],
       strategy: :one_for_one,
       max_restarts: 100
     )
@@ -46,6 +46,9 @@ defmodule Brama.Cluster do
     # circuits. The nodes are `down` if each is among those whose last attempt has `failed`.
     put(in_flight: 0, streaming: nil, feed_live: false, last_error: nil, defaults: nil)
     put(nodes: nil, failed: [], down: false)
+
+    # The node of the last attempt to get a stream, and those that answer but have no quorum.
+    put(tried_node: 0, without_quorum: [])
   end
 
   @spec put(keyword()) :: true
@@ -108,13 +111,18 @@ defmodule Brama.Cluster do
     if id != get(:id), do: Circuit.broadcast({:cluster, id})
     put(id: id, max_share: reply["pace"]["max_share"] || 1)
 
-    Enum.each(reply["views"] || [], fn view ->
-      pid = circuits[view["name"] |> Name.from_wire() |> Name.to_wire()]
-      if pid, do: send(pid, {:view, id, view, source})
-    end)
+    send_views(reply, circuits, &{:view, id, &1, source})
   end
 
-  def deliver(_reply, _circuits, _source), do: :ok
+  def deliver(reply, circuits, _source),
+    do: send_views(reply, circuits, &{:view_without_quorum, reply["header"]["cluster_id"], &1})
+
+  defp send_views(reply, circuits, message) do
+    Enum.each(reply["views"] || [], fn view ->
+      pid = circuits[view["name"] |> Name.from_wire() |> Name.to_wire()]
+      if pid, do: send(pid, message.(view))
+    end)
+  end
 
   # Requests
 

@@ -11,7 +11,8 @@ defmodule Brama.EventDispatcher do
 
   @typedoc """
   `data` is the status with `previous_state` and `new_state`. `timestamp` is this VM's monotonic
-  time in milliseconds.
+  time in milliseconds. If the cluster's event has a `subtype` or an `incident`, `data` has them
+  as in its JSON.
   """
   @type event :: %{
           event: atom(),
@@ -91,7 +92,9 @@ defmodule Brama.EventDispatcher do
   defp notify(type, %{data: data} = about) do
     Subscription.notify(type, about, :own)
     state = if data[:previous_state] != data[:new_state], do: [:state_change], else: []
-    condition = if data[:condition], do: [:condition_change], else: []
+
+    condition =
+      if data[:condition] && type != :condition_updated, do: [:condition_change], else: []
 
     for type <- [type | (state ++ condition) -- [type]],
         do: {[:brama, :connection, type], %{system_time: System.system_time()}, about}

@@ -115,6 +115,7 @@ defmodule Brama.Settings do
       instance: Brama.Cluster.random_id(),
       service: Brama.Text.of(service() || System.get_env("RELEASE_NAME", "elixir")),
       host: to_string(host),
+      pid: String.to_integer(System.pid()),
       version: "elixir/" <> @version
     }
   end

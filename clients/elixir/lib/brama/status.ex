@@ -19,7 +19,9 @@ defmodule Brama.Status do
   admitted `share`, `cause`, `reason` and `since`. While it limits the running calls, `limit` has
   `running` for a client, `total`, `rate` and `share`. Only the status of a rejected call has a
   `cause`, which `message/1` puts into words. `Brama.status/2` and the events of `:condition_change`
-  have a `condition`, except for a status from a node before 0.10.0.
+  have a `condition`, except for a status from a node before 0.10.0. So does
+  `:condition_updated`. From 0.11.0 on, a status also has the `replicated_condition` that events
+  tell, which is never `:failing`.
   """
   @type t :: %{
           :identifier => Brama.id(),
@@ -76,17 +78,22 @@ defmodule Brama.Status do
   @doc false
   @spec condition(map(), map()) :: map()
   def condition(status, wire) do
-    condition = @conditions[wire["condition"]]
-    if condition, do: Map.put(status, :condition, condition), else: status
+    for key <- [:condition, :replicated_condition],
+        condition = @conditions[wire["#{key}"]],
+        into: status,
+        do: {key, condition}
   end
 
   # For a circuit about which the local breaker decides.
   @doc false
   @spec local_condition(t()) :: t()
-  def local_condition(%{state: :closed} = status),
-    do: Map.put(status, :condition, if(status.failure_count > 0, do: :failing, else: :healthy))
+  def local_condition(%{state: :closed} = status) do
+    condition = if status.failure_count > 0, do: :failing, else: :healthy
+    Map.merge(status, %{condition: condition, replicated_condition: :healthy})
+  end
 
-  def local_condition(status), do: Map.put(status, :condition, :down)
+  def local_condition(status),
+    do: Map.merge(status, %{condition: :down, replicated_condition: :down})
 
   # For a transition of which no node has given the condition.
   @doc false
@@ -131,6 +138,10 @@ defmodule Brama.Status do
   def after_event(status, event) do
     state = state(event["new_state"] || event["previous_state"])
     fields = %{state: state, failure_count: event["failure_count"], reason: event["reason"]}
+
+    fields =
+      for key <- [:subtype, :incident], value = event["#{key}"], into: fields, do: {key, value}
+
     opened_at = if state == :open, do: time(event["time"])
     status = status |> Map.merge(fields) |> opening(opened_at, time(event["expires_at"]))
 

@@ -13,6 +13,7 @@ defmodule Brama.Subscription do
     circuit_half_opened: :expiry,
     connection_removed: :cleanup
   }
+  @on_request ~w(condition_change condition_updated suspension_started suspension_ended)a
   @last_events_timeout 100
 
   @spec start_link({pid(), map()}) :: GenServer.on_start()
@@ -105,13 +106,13 @@ defmodule Brama.Subscription do
   end
 
   # An event has the name by which the subscriber has asked for it. Only those that ask get the
-  # changes of a condition that are no transition.
-  defp name(:condition_change, _data, nil), do: nil
+  # events of the cluster that are no transition and no removal.
+  defp name(type, _data, nil) when type in @on_request, do: nil
   defp name(type, _data, nil), do: type
 
   defp name(type, data, wanted) do
     change = if data[:previous_state] != data[:new_state], do: :state_change
-    condition = if data[:condition], do: :condition_change
+    condition = if data[:condition] && type != :condition_updated, do: :condition_change
     Enum.find([type, @aliases[type], change, condition], &(&1 in List.wrap(wanted)))
   end
 

@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Admission do
   # Decides about the calls that the gate cannot: those that wait, probes, and calls inside a probe.
 
   alias Brama.{Call, Clock, Cluster, Lender, Outcome, Permit, Settings}
-  alias Brama.Circuit.{Gate, Load, Reports, Running, State, View}
+  alias Brama.Circuit.{Gate, HeardMode, Load, Reports, Running, State, View}
 
   # `waiting` has the callers by their order. `asking` is the request for a permit that is in
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
@@ -12,6 +12,8 @@ defmodule Brama.Circuit.Admission do
   # At `unanswered_at`, the circuit goes offline because its requests get no answer. A call from
   # `ask_at` on then causes another request.
   #
+  # `heard` is what nodes without a quorum say about the mode.
+  #
   # At `backlog_end`, all shed calls are back if they follow their `retry_after`.
   #
   # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. `crowded` has the
@@ -19,7 +21,8 @@ defmodule Brama.Circuit.Admission do
   # `patient_in`. Since then, `siblings` wait until the outcome `ended` of a probe is answered. The
   # local breaker has a mark of its own, because each of its pauses begins another epoch.
   defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended] ++
-              [:asked_at, :unanswered_at, :ask_at, :backlog_end, crowded: [], siblings: %{}]
+              [:asked_at, :unanswered_at, :ask_at, :backlog_end, crowded: [], siblings: %{}] ++
+              [heard: %HeardMode{}]
 
   @type t :: %__MODULE__{}
 
@@ -45,7 +48,9 @@ defmodule Brama.Circuit.Admission do
 
   defp wait(circuit, key, caller) do
     decision = State.decision(circuit)
-    remind(key, limit(caller, decision))
+    limit = limit(caller, decision)
+    remind(key, limit)
+    if decision in [:missing, :stale], do: Cluster.Scout.hurry(limit - caller.since)
     circuit = if decision == :missing, do: State.register(circuit), else: circuit
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
@@ -110,9 +115,13 @@ defmodule Brama.Circuit.Admission do
     with {caller, rest} <- :gb_trees.take_any(key, circuit.admission.waiting),
          limit when limit != nil <- limit(caller, decision) do
       if Clock.passed?(limit) do
+        circuit = if decision in [:missing, :stale], do: State.end_wait(circuit), else: circuit
         circuit = Reports.publish(put_in(circuit.admission.waiting, rest))
 
         cond do
+          circuit.gate.admit in [:all, :none] and State.heard_mode(circuit) != nil ->
+            decide(circuit, circuit.gate.admit, caller)
+
           decision in [:missing, :stale] and State.admits_alone?(circuit) ->
             admit(circuit, caller, [])
 
@@ -331,7 +340,11 @@ defmodule Brama.Circuit.Admission do
   @spec answer(State.t(), tuple() | :unknown | :not_applied) :: State.t()
   def answer(%{admission: %{asking: {id, epoch}}} = circuit, result) do
     circuit = put_in(circuit.admission.asking, nil)
-    circuit = if is_tuple(result), do: end_unanswered(circuit), else: unanswered(circuit)
+
+    circuit =
+      if is_tuple(result),
+        do: circuit |> end_unanswered() |> Reports.online(),
+        else: unanswered(circuit)
 
     case result do
       {:admitted, generation} ->

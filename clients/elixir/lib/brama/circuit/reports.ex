@@ -9,6 +9,7 @@ defmodule Brama.Circuit.Reports do
     Breaker,
     Gate,
     Load,
+    OfflineCalls,
     Outbox,
     OwnBreaker,
     Running,
@@ -35,6 +36,7 @@ defmodule Brama.Circuit.Reports do
     :load,
     outbox: %Outbox{},
     own: %OwnBreaker{},
+    offline: %OfflineCalls{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
     # Consecutive failures by rule: how many, since when, and how many of them were not picked.
@@ -166,6 +168,7 @@ defmodule Brama.Circuit.Reports do
       else
         circuit
         |> note(outcome, System.system_time(:millisecond))
+        |> note_offline(outcome, epoch, started)
         |> record(outcome, epoch)
         |> announce(name, outcome, circuit)
       end
@@ -185,6 +188,45 @@ defmodule Brama.Circuit.Reports do
   end
 
   defp note(circuit, _outcome, _time), do: circuit
+
+  defp note_offline(circuit, %{kind: :failures}, _epoch, _started) do
+    if circuit.reports.offline.generation || State.cut_off?(circuit),
+      do: put_in(circuit.reports.offline.failure_ended, Clock.now()),
+      else: circuit
+  end
+
+  defp note_offline(
+         %{breaker: %{state: :half_open, generation: local}} = circuit,
+         %{kind: :successes},
+         {_, _, local},
+         started
+       )
+       when started != nil do
+    began = System.convert_time_unit(started, :native, :millisecond)
+
+    if State.cut_off?(circuit),
+      do: put_in(circuit.reports.offline.probe_began, began),
+      else: circuit
+  end
+
+  defp note_offline(circuit, _outcome, _epoch, _started), do: circuit
+
+  @doc "The view is current. Reports what the circuit has seen offline, also for a waiting flush."
+  @spec online(State.t()) :: State.t()
+  def online(%{reports: reports} = circuit) do
+    case OfflineCalls.online(reports.offline, circuit.view) do
+      %{generation: nil} ->
+        forget_offline(circuit)
+
+      offline ->
+        reports = %{reports | offline: offline, recorded: reports.recorded + 1}
+        parked = Enum.map(circuit.parked, &%{&1 | mark: reports.recorded})
+        request(%{circuit | reports: reports, parked: parked}, :urgent)
+    end
+  end
+
+  @spec forget_offline(State.t()) :: State.t()
+  def forget_offline(circuit), do: put_in(circuit.reports.offline, %OfflineCalls{})
 
   @doc """
   Tells subscribers of an outcome. One that changes the state has only the event of the transition.
@@ -272,7 +314,8 @@ defmodule Brama.Circuit.Reports do
       else: circuit
   end
 
-  defp counts_rejection?(%{view: view}), do: view.admit != :missing and view.mode == nil
+  defp counts_rejection?(%{view: view} = circuit),
+    do: view.admit != :missing and view.mode == nil and State.heard_mode(circuit) == nil
 
   defp follow_own(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
   defp follow_own(circuit, %{kind: :successes}), do: put_in(circuit.reports.own, %OwnBreaker{})
@@ -488,7 +531,8 @@ defmodule Brama.Circuit.Reports do
       Outbox.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))
 
     share = min(circuit.view.report["share"] || 0, Cluster.get(:max_share))
-    {items, load} = Load.state(reports.load, items, share)
+    {seen_offline, offline} = OfflineCalls.take(reports.offline)
+    {items, load} = Load.state(reports.load, seen_offline ++ items, share)
 
     part =
       if reports.due || items != [] || reports.answered < reports.recorded do
@@ -505,8 +549,8 @@ defmodule Brama.Circuit.Reports do
         Map.put(part, :declares?, wanted.register != nil and not circuit.declaration.answered)
       end
 
-    {part,
-     %{circuit | reports: %{reports | outbox: outbox, load: load, due: nil, regular: false}}}
+    reports = %{reports | outbox: outbox, offline: offline, load: load, due: nil, regular: false}
+    {part, %{circuit | reports: reports}}
   end
 
   @doc "The outcomes up to `mark` are answered. `count` is the cluster's failure count after them."

@@ -5,7 +5,7 @@ defmodule Brama.Circuit.State do
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Policy, Reason, Settings}
   alias Brama.{Stalls, Status, Text}
   alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Reports, Running, View}
-  alias Brama.Circuit.Load
+  alias Brama.Circuit.{HeardMode, Load, OfflineCalls}
 
   # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
@@ -77,7 +77,15 @@ defmodule Brama.Circuit.State do
 
     if Settings.get().standalone,
       do: decide_locally(%{circuit | breaker: backup.breaker}, :standalone),
-      else: set_offline(%{circuit | cluster_id: Cluster.get(:id)}, Cluster.get(:offline))
+      else:
+        %{circuit | cluster_id: Cluster.get(:id)}
+        |> set_offline(Cluster.get(:offline))
+        |> await_mode()
+  end
+
+  defp await_mode(circuit) do
+    wait = if circuit.offline and Cluster.Scout.hears_modes?(), do: Settings.get().acquire_timeout
+    put_in(circuit.admission.heard.awaited_until, Clock.deadline(wait))
   end
 
   @spec backup(t()) :: Backup.t()
@@ -137,16 +145,21 @@ defmodule Brama.Circuit.State do
   @doc "The `WantedCircuit` for a report or a stream."
   @spec wanted(t(), :sync | :watch) :: map()
   def wanted(circuit, :watch) do
-    tag = if not circuit.offline, do: circuit.stream_tag
+    tag = if not (circuit.offline or needs_view?(circuit)), do: circuit.stream_tag
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag}
   end
 
   def wanted(circuit, :sync) do
     paused? = circuit.unregistered or (Clock.left(circuit.refused_until) || 0) > 0
     register = if not paused?, do: Declaration.message(circuit)
-    tag = if circuit.view.admit != :missing, do: circuit.view.tag
+    tag = if circuit.view.admit != :missing and not needs_view?(circuit), do: circuit.view.tag
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
   end
+
+  # Even a view that has not changed settles these.
+  defp needs_view?(circuit),
+    do:
+      circuit.admission.heard.revision != nil or not OfflineCalls.empty?(circuit.reports.offline)
 
   @doc "Outcomes count for the rules of the cluster and the breaker that have admitted their calls."
   @spec epoch(t()) :: tuple()
@@ -155,10 +168,14 @@ defmodule Brama.Circuit.State do
       {circuit.cluster_id, circuit.view.generation, circuit.breaker && circuit.breaker.generation}
 
   @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
+  def decision(%{admission: %{heard: %{awaited_until: until}}}) when until != nil, do: :stale
+  def decision(%{admission: %{heard: %{obeyed: true, mode: %{admit: admit}}}}), do: admit
+
   def decision(%{breaker: nil, view: view} = circuit) do
     cond do
       circuit.stale_until -> :stale
       circuit.reports.hold -> :hold
+      view.mode != nil and circuit.admission.heard.obeyed -> :all
       view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
       true -> view.admit
     end
@@ -187,6 +204,7 @@ defmodule Brama.Circuit.State do
 
   def cause(circuit, decision) do
     cond do
+      heard_mode(circuit) -> :forced
       circuit.view.mode && (circuit.breaker == nil or mode?(circuit)) -> :forced
       circuit.local == :suspended -> :suspended
       circuit.local not in [nil, :standalone] -> :offline
@@ -208,6 +226,8 @@ defmodule Brama.Circuit.State do
   def admits_alone?(circuit), do: decision(follow_view(%{circuit | offline: true})) == :all
 
   @spec retry_at(t()) :: Clock.deadline()
+  def retry_at(%{admission: %{heard: %{obeyed: true, mode: %{retry_at: at}}}}), do: at
+
   def retry_at(circuit) do
     if circuit.breaker && not mode?(circuit),
       do: Breaker.open_until(circuit.breaker),
@@ -224,7 +244,7 @@ defmodule Brama.Circuit.State do
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
-    text = circuit.status.reason
+    text = (heard_mode(circuit) || circuit.status).reason
 
     cond do
       is_atom(own.reason) and admit != :none ->
@@ -240,6 +260,9 @@ defmodule Brama.Circuit.State do
         %{own | reason: text}
     end
   end
+
+  defp status_with_text(%{admission: %{heard: %{obeyed: true, mode: %{} = mode}}} = circuit),
+    do: %{circuit.status | state: mode.state, reason: mode.reason}
 
   defp status_with_text(%{breaker: breaker, status: status} = circuit) do
     if breaker && not mode?(circuit) do
@@ -313,16 +336,43 @@ defmodule Brama.Circuit.State do
 
   defp classes(circuit), do: circuit.view.classes
 
+  @doc "The mode of a node without a quorum, while that decides."
+  @spec heard_mode(t()) :: map() | nil
+  def heard_mode(%{admission: %{heard: heard}}), do: if(heard.obeyed, do: heard.mode)
+
+  @doc "Whether the local breaker decides because the cluster cannot."
+  @spec cut_off?(t()) :: boolean()
+  def cut_off?(circuit) do
+    (circuit.offline or circuit.local == :unanswered) and circuit.local != :suspended and
+      not mode?(circuit) and heard_mode(circuit) == nil
+  end
+
+  # Whether the mode of the view applies.
+  defp mode?(%{admission: %{heard: %{obeyed: true}}}), do: false
   defp mode?(%{view: %{mode: mode}}), do: mode != nil and not Clock.passed?(mode.until)
 
   # Time
 
   @doc "Applies the deadlines that have passed."
   @spec advance(t()) :: t()
-  def advance(%{breaker: nil} = circuit) do
+  def advance(%{admission: %{heard: %{revision: nil, awaited_until: nil}}} = circuit),
+    do: expire(circuit)
+
+  def advance(circuit) do
+    circuit = expire(circuit)
+    heard = HeardMode.advance(circuit.admission.heard)
+    alone? = circuit.offline or circuit.local == :missing
+    put_in(circuit.admission.heard, if(alone?, do: HeardMode.obey(heard), else: heard))
+  end
+
+  @doc "A wait for a view has run out, so the newest known mode decides."
+  @spec end_wait(t()) :: t()
+  def end_wait(circuit), do: update_in(circuit.admission.heard, &HeardMode.surveyed/1)
+
+  defp expire(%{breaker: nil} = circuit) do
     cond do
       over?(circuit.stale_until) ->
-        advance(%{circuit | stale_until: nil})
+        expire(end_wait(%{circuit | stale_until: nil}))
 
       over?(circuit.registering_until) ->
         decide_locally(circuit, :missing)
@@ -331,14 +381,14 @@ defmodule Brama.Circuit.State do
         open_locally(circuit, :hold, Reports.own_period(circuit))
 
       Clock.passed?(circuit.admission.unanswered_at) ->
-        advance(open_locally(circuit, :unanswered, 0))
+        expire(open_locally(circuit, :unanswered, 0))
 
       true ->
         circuit
     end
   end
 
-  def advance(circuit) do
+  defp expire(circuit) do
     circuit =
       if circuit.view.mode && not mode?(circuit),
         do: put_in(circuit.view.mode[:ended], true),
@@ -387,7 +437,7 @@ defmodule Brama.Circuit.State do
 
   def set_offline(%{local: local, offline: true} = circuit, false)
       when local in [:offline, :hold],
-      do: %{circuit | offline: false} |> Reports.end_hold() |> follow_view()
+      do: %{circuit | offline: false} |> Reports.end_hold() |> follow_view() |> Reports.online()
 
   def set_offline(circuit, offline), do: %{circuit | offline: offline}
 
@@ -401,7 +451,16 @@ defmodule Brama.Circuit.State do
     %{circuit | view: %{circuit.view | revision: 0, tag: nil}}
     |> unanswered()
     |> Reports.outdate()
+    |> Reports.forget_offline()
     |> Reports.end_hold()
+  end
+
+  @doc "Takes the mode from a view of a node without a quorum."
+  @spec hear(t(), String.t(), map()) :: t()
+  def hear(circuit, cluster_id, wire) do
+    if circuit.cluster_id in [nil, cluster_id] and wire["error"] == nil,
+      do: update_in(circuit.admission.heard, &HeardMode.hear(&1, cluster_id, wire, circuit.view)),
+      else: circuit
   end
 
   @spec put_view(t(), map(), Cluster.source()) :: t()
@@ -410,7 +469,7 @@ defmodule Brama.Circuit.State do
     current? = new.revision >= old.revision or wire["error"] != nil
     streamed? = source == :watch and new.admit != :missing
     returns? = source != :sync and old.admit == :missing and circuit.seen > 0
-    circuit = if current?, do: replace_view(circuit, new, wire), else: circuit
+    circuit = if current?, do: circuit |> replace_view(new, wire) |> reconcile(), else: circuit
     circuit = if returns?, do: follow_again(circuit), else: circuit
     report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
     tag = if source != :sync and current?, do: new.tag
@@ -418,6 +477,17 @@ defmodule Brama.Circuit.State do
     circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
     circuit = update_in(circuit.reports.load, &Load.follow(&1, circuit.view))
     if streamed?, do: Reports.obey_stream(%{circuit | watched: true}), else: circuit
+  end
+
+  # Settles what the circuit has learnt without a quorum.
+  defp reconcile(circuit) do
+    circuit =
+      update_in(circuit.admission.heard, &HeardMode.replace(&1, circuit.cluster_id, circuit.view))
+
+    # A view does not show that requests for permits get answers again.
+    if circuit.local == :unanswered and not circuit.offline,
+      do: circuit,
+      else: Reports.online(circuit)
   end
 
   # The VM that has restored a missing circuit can be older than this one.

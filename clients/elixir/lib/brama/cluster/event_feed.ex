@@ -3,8 +3,8 @@ defmodule Brama.Cluster.EventFeed do
   # Follows the cluster's transitions, conditions and removals, and resumes after its cursor on any
   # node. Views cannot replace this: they skip states.
   #
-  # A node before 0.10.0 refuses the name `condition_change`. With an `old_node`, the conditions
-  # follow from the transitions.
+  # A node refuses the names of later releases, so the feed drops one group of `newer` names after
+  # the other. Without any, the conditions follow from the transitions.
   use Task, restart: :permanent
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Settings, Status}
@@ -13,7 +13,10 @@ defmodule Brama.Cluster.EventFeed do
 
   @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
             connection_unregistered connection_removed)a
-  @by_name Map.new(@types, &{Atom.to_string(&1), &1})
+  @subtypes ~w(condition_updated suspension_started suspension_ended)a
+  # The names of 0.11.0 and of 0.10.0.
+  @newer [@subtypes, [:condition_change]]
+  @by_name Map.new(@types ++ @subtypes, &{Atom.to_string(&1), &1})
   @first_message 2_000
   # Nodes send their progress every 3 seconds by default.
   @silence 7_000
@@ -23,7 +26,7 @@ defmodule Brama.Cluster.EventFeed do
     Cluster.put(feed_by: Clock.deadline(Settings.get().acquire_timeout))
 
     Task.start_link(__MODULE__, :run, [
-      %{from: [], node: 0, failures: 0, until: nil, old_node: false}
+      %{from: [], node: 0, failures: 0, until: nil, newer: @newer}
     ])
   end
 
@@ -40,7 +43,7 @@ defmodule Brama.Cluster.EventFeed do
 
   @spec run(map()) :: no_return()
   def run(state) do
-    groups = if state.old_node, do: [:state_change], else: [:state_change, :condition_change]
+    groups = [:state_change | Enum.concat(state.newer)]
     query = URI.encode_query(state.from ++ for(type <- groups ++ @types, do: {:events, type}))
 
     state = %{state | until: Clock.deadline(@first_message)}
@@ -61,12 +64,12 @@ defmodule Brama.Cluster.EventFeed do
         Log.warning("subscribers may have missed events: #{error.message}")
         run(%{state | from: [from: "oldest"]})
 
-      error.status == 400 and not state.old_node ->
-        run(%{state | old_node: true})
+      error.status == 400 and state.newer != [] ->
+        run(%{state | newer: tl(state.newer)})
 
       true ->
         Cluster.back_off(error, state.failures + 1)
-        run(%{state | node: state.node + 1, failures: state.failures + 1, old_node: false})
+        run(%{state | node: state.node + 1, failures: state.failures + 1, newer: @newer})
     end
   end
 
@@ -76,7 +79,7 @@ defmodule Brama.Cluster.EventFeed do
     Cluster.put(feed_by: nil, feed_live: true)
 
     if message["event"]["name"],
-      do: forward(Map.put(message["event"], :derives_condition, state.old_node))
+      do: forward(Map.put(message["event"], :derives_condition, state.newer == []))
 
     failures = if state.from == [from: "after:" <> cursor], do: state.failures, else: 0
 
@@ -99,8 +102,8 @@ defmodule Brama.Cluster.EventFeed do
     other =
       if changed?, do: EventDispatcher.transition(Status.state(new)), else: :condition_change
 
-    type = @by_name[event["type"]] || other
-    previous = if type == :condition_change, do: new || previous, else: previous
+    type = @by_name[event["subtype"]] || @by_name[event["type"]] || other
+    previous = if type in [:condition_change | @subtypes], do: new || previous, else: previous
     event = Map.put(event, "previous_state", previous)
 
     if gate = Gate.lookup(name) do

@@ -120,6 +120,8 @@ defmodule Brama.Cluster.HTTP do
   end
 
   defp start(socket, endpoint, request, until) do
+    Nodes.await(endpoint, :answer)
+
     with :ok <- Socket.write(socket, request),
          {:ok, head} <- read_head(socket, @no_head, until) do
       Nodes.note(endpoint, :answered)

@@ -32,9 +32,30 @@ defmodule Brama.Cluster.Nodes do
   @spec count() :: pos_integer()
   def count, do: length(Cluster.get(:nodes) || Settings.get().endpoints)
 
+  @doc """
+  Notes that an attempt waits for the node. Its silence begins again with the first request,
+  because the VM can have loaded code while it connected.
+  """
+  @spec await(t(), :connection | :answer) :: term()
+  def await(node, what) do
+    known = for {_, _, awaited} <- :ets.lookup(Cluster, {:silent, node}), do: awaited
+
+    if known not in [[what], [:answer]],
+      do: :ets.insert(Cluster, {{:silent, node}, Clock.now(), what})
+  end
+
+  @doc "Since when the node with this number is asked and has answered nothing, or `nil`."
+  @spec silent_since(non_neg_integer()) :: integer() | nil
+  def silent_since(number) do
+    node = Enum.at(Cluster.get(:nodes) || [], number)
+    List.first(for {_, since, _} <- :ets.lookup(Cluster, {:silent, node}), do: since)
+  end
+
   @doc "Notes how an attempt has ended. `:failed` is for a refused or lost connection."
   @spec note(t(), :answered | :silent | :failed) :: :ok
   def note(node, result) do
+    if result != :silent, do: :ets.delete(Cluster, {:silent, node})
+
     if result != :answered or Cluster.get(:failed) != [],
       do: GenServer.cast(__MODULE__, {:note, node, result})
 
@@ -81,6 +102,7 @@ defmodule Brama.Cluster.Nodes do
     new = Enum.sort_by(nodes -- old, &(&1.address == nil or tuple_size(&1.address) == 8))
     nodes = Enum.filter(old, &(&1 in nodes)) ++ new
     Cluster.put(nodes: nodes)
+    for node <- old -- nodes, do: :ets.delete(Cluster, {:silent, node})
     put_failed(Cluster.get(:failed))
     Enum.each(state.waiting, &GenServer.reply(&1, nodes))
     timer = Process.send_after(self(), :resolve, @longest_interval)

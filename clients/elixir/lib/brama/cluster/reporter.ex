@@ -6,8 +6,9 @@ defmodule Brama.Cluster.Reporter do
   # that it is due, and once more if that becomes urgent.
   use GenServer
 
-  alias Brama.{Circuit, Clock, Cluster, Log, Name, Reason}
+  alias Brama.{Circuit, Clock, Cluster, Error, Log, Name, Reason}
   alias Brama.Circuit.{Agenda, Declaration, Gate, Outbox}
+  alias Brama.Cluster.Nodes
 
   @burst 8
   @gap 15
@@ -26,6 +27,10 @@ defmodule Brama.Cluster.Reporter do
   @doc "The interval of regular reports has this new limit."
   @spec reschedule(pos_integer()) :: :ok
   def reschedule(limit), do: GenServer.cast(__MODULE__, {:reschedule, limit})
+
+  @doc "Another node is in use now. A batch that has begun without a stream continues there."
+  @spec follow_node() :: term()
+  def follow_node, do: if(pid = Process.whereis(__MODULE__), do: send(pid, :follow_node))
 
   @impl true
   def init(nil) do
@@ -171,7 +176,7 @@ defmodule Brama.Cluster.Reporter do
       can_wait: Enum.all?(parts, &(&1.due != :urgent))
     }
 
-    case Cluster.sync_once(request) do
+    case attempt(request) do
       {:ok, reply} ->
         Cluster.deliver(reply, Map.new(parts, &{&1.wanted.name, &1.pid}), :sync)
         if reply["has_quorum"], do: deliver_notes(parts, reply["policy_notes"])
@@ -187,6 +192,33 @@ defmodule Brama.Cluster.Reporter do
           batch.give_up_at || if(error.maybe_applied, do: Clock.deadline(@give_up_after))
 
         recover(%{batch | give_up_at: give_up_at, failures: batch.failures + 1}, session, error)
+    end
+  end
+
+  # Without a stream, nothing shows that the node answers. A task lets the reporter leave it.
+  defp attempt(request) do
+    node = Cluster.get(:node)
+
+    if Cluster.get(:streaming),
+      do: Cluster.sync_once(request),
+      else: await(Task.async(Cluster, :sync_once, [request]), node)
+  end
+
+  # The request of the task has a deadline.
+  defp await(%Task{ref: ref} = task, node) do
+    receive do
+      {^ref, result} ->
+        Process.demonitor(ref, [:flush])
+        result
+
+      :follow_node ->
+        if rem(Cluster.get(:node) - node, Nodes.count()) == 0 do
+          await(task, node)
+        else
+          Task.shutdown(task, :brutal_kill)
+          message = "a node has not answered, so the client uses another one"
+          {:error, %Error{reason: "UNREACHABLE", message: message, maybe_applied: true}}
+        end
     end
   end
 

@@ -17,6 +17,7 @@ defmodule Brama.Cluster.Socket do
   def connect(%{address: address} = node, until) do
     family = if tuple_size(address) == 4, do: :inet, else: :inet6
     {transport, tls} = if node.scheme == "https", do: {:ssl, tls(node.host)}, else: {:gen_tcp, []}
+    Brama.Cluster.Nodes.await(node, :connection)
 
     with {:ok, socket} <-
            transport.connect(address, node.port, [family | @options] ++ tls, Clock.left(until)),

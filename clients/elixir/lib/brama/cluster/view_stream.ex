@@ -4,7 +4,7 @@ defmodule Brama.Cluster.ViewStream do
   # quorum. With `stream: false`, a `Sync` each second stands for the messages of a stream.
 
   alias Brama.{Circuit, Clock, Cluster, Name, Settings, Stalls}
-  alias Brama.Cluster.{HTTP, Nodes, Reporter}
+  alias Brama.Cluster.{HTTP, Nodes, Reporter, Scout}
 
   @without_quorum 500
   @poll_interval 1_000
@@ -58,6 +58,7 @@ defmodule Brama.Cluster.ViewStream do
   end
 
   defp prepare(state) do
+    Cluster.put(tried_node: state.node)
     wanted = for {name, pid} <- state.circuits, do: Circuit.call(pid, :wanted, %{name: name})
     node = Nodes.at(state.node, Clock.deadline(Cluster.attempt_timeout()))
 
@@ -109,6 +110,7 @@ defmodule Brama.Cluster.ViewStream do
     until = min(state.until, Clock.deadline(@without_quorum + Cluster.get(:patience)))
     # The node does not send these views again.
     lost? = state.first or message["views"] not in [nil, []]
+    Scout.no_quorum(state.node)
     set_live(%{state | until: if(not lost?, do: until)}, false)
   end
 

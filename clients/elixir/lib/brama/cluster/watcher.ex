@@ -10,7 +10,7 @@ defmodule Brama.Cluster.Watcher do
 
   alias Brama.{Cluster, Log, Settings, Telemetry}
   alias Brama.Circuit.Gate
-  alias Brama.Cluster.ViewStream
+  alias Brama.Cluster.{Scout, ViewStream}
 
   @circuits_per_stream 1_000
 
@@ -21,6 +21,10 @@ defmodule Brama.Cluster.Watcher do
   @spec refresh() :: :ok
   def refresh, do: GenServer.cast(__MODULE__, :refresh)
 
+  @doc "Opens the streams on this node, unless they work by now."
+  @spec move(non_neg_integer()) :: :ok
+  def move(node), do: GenServer.cast(__MODULE__, {:move, node})
+
   # `streams` says of each whether it has a quorum. `timers` has those that run, by their purpose.
   # `online` is what telemetry was told last.
   @impl true
@@ -29,6 +33,14 @@ defmodule Brama.Cluster.Watcher do
 
   @impl true
   def handle_cast(:refresh, state), do: {:noreply, review(%{state | stale: true})}
+
+  def handle_cast({:move, node}, state) do
+    if Cluster.get(:streaming),
+      do: {:noreply, state},
+      else:
+        {:noreply,
+         state |> retire() |> stop_timer(:reopen) |> reopen(node) |> retire() |> review()}
+  end
 
   @impl true
   def handle_info({:stream, pid, live?}, state) do
@@ -74,6 +86,7 @@ defmodule Brama.Cluster.Watcher do
   defp review(state) do
     working? = Enum.any?([state.streams, state.old], &(&1 != %{} and live?(&1)))
     Cluster.put(streaming: if(state.streams != %{}, do: working?))
+    Scout.review()
 
     cond do
       live?(state.streams) ->

@@ -1,0 +1,35 @@
+defmodule Brama.Circuit.OfflineCalls do
+  @moduledoc false
+  # What a circuit has seen offline. By this, the cluster can end an outage without a call.
+  #
+  # It has a `generation` while its item waits for a report.
+
+  alias Brama.Clock
+  alias Brama.Circuit.{Outbox, View}
+
+  defstruct [:probe_began, :failure_ended, :generation]
+
+  @type t :: %__MODULE__{}
+
+  @spec empty?(t()) :: boolean()
+  def empty?(calls), do: calls.probe_began == nil and calls.failure_ended == nil
+
+  @doc "The circuit is online again, with this view."
+  @spec online(t(), View.t()) :: t()
+  def online(calls, view) do
+    if view.admit in [:none, :ask] and view.mode == nil and not empty?(calls),
+      do: %{calls | generation: view.generation},
+      else: %__MODULE__{}
+  end
+
+  @doc "Removes the item, if it is due."
+  @spec take(t()) :: {[{Outbox.stamp(), map()}], t()}
+  def take(%{generation: nil} = calls), do: {[], calls}
+
+  def take(calls) do
+    {now, _} = stamp = Clock.stamp()
+    times = [probe_age_ms: calls.probe_began, failure_age_ms: calls.failure_ended]
+    ages = for {field, time} <- times, time != nil, into: %{}, do: {field, now - time}
+    {[{stamp, %{generation: calls.generation, summary: %{}, offline: ages}}], %__MODULE__{}}
+  end
+end
