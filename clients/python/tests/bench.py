@@ -67,6 +67,9 @@ def main() -> None:
         circuit, other = client.circuit("plain"), pybreaker.CircuitBreaker(fail_max=NEVER)
         timed = client.circuit("timed", brama.Policy(slow_call_duration=60))
         compare("success", circuit(work), other(work))
+        compare(
+            "success, adaptive", client.circuit("adaptive", brama.Policy(adaptive=True))(work), other(work)
+        )
         compare("success, slow-call limit", timed(work), other(work))
         compare("success, with", block(circuit.guard), block(other.calling))
         assert circuit.status().successes == 2 * ROUNDS * CALLS

@@ -10,7 +10,7 @@ from math import inf
 from ._errors import CallTimeout, Rejected, log
 from ._failure import is_interruption, is_rejection_by
 from ._gate import Gate
-from ._load import SHARED_PLACE
+from ._load import SHARED_PLACE, Cohort
 from ._loops import (
     AsyncWakeup,
     Wakeup,
@@ -37,7 +37,7 @@ _MAX_FAILURES_INSIDE = 3
 _OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
 _UNLIMITED = nullcontext()
 # The calls inside which the current code runs, if they lend a permit or a place.
-_outer: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_outer_calls", default=())
+outer_calls: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_outer_calls", default=())
 
 
 def view_seconds(shared: Shared) -> float:
@@ -72,6 +72,10 @@ def waiting(gate: Gate, wakeup: Wakeup | AsyncWakeup) -> Iterator[None]:
             gate.waiters.discard(wakeup.wake)
 
 
+def outer_calls_without(left: "Attempt") -> tuple["Attempt", ...]:
+    return tuple(call for call in outer_calls.get() if call is not left)
+
+
 class Attempt(Running):
     """Admit it once. Then end it; only its first end counts."""
 
@@ -84,8 +88,8 @@ class Attempt(Running):
     _patience: Patience
 
     def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
-        self._circuit, self._runtime, self.gate, self.rules = circuit, runtime, gate, rules
-        self.timeout = rules.timeout
+        self._circuit, self._runtime, self.gate = circuit, runtime, gate
+        self.rules, self.timeout = rules, rules.timeout
 
     # Admission. Each of these raises `Rejected`.
 
@@ -97,7 +101,7 @@ class Attempt(Running):
         if (ticket := gate.fast) and now < gate.shared.ticker.trusted_until and not self.timeout:
             self.ticket = ticket
             if gate.standing.report.load:
-                if _outer.get():
+                if outer_calls.get():
                     self._join_outer_calls()
                 self._count_as_running()
             if gate.standing.view.slow:
@@ -111,18 +115,9 @@ class Attempt(Running):
         self._patience = patience_of(gate, min(self.timeout or inf, visible_deadline()), now)
         return self._decide(first=True) is None
 
-    def enter_outermost(self, ticket: Ticket, began: float, success_mark: int) -> bool:
-        """Does `resume`, takes a place and does `enter`. Returns false inside another call."""
-        if _outer.get():
-            return False
-        self.ticket, self.began, self.success_mark = ticket, began, success_mark
-        self.cohort, self.lends = self.gate.load.begin(), True
-        _outer.set((self,))
-        return True
-
     def _join_outer_calls(self) -> bool:
         """Shares the place of a running call of its circuit. Returns whether that is a probe."""
-        for call in _outer.get():
+        for call in outer_calls.get():
             if call.gate is self.gate and not call.ended:
                 # A rejection inside an overdue sibling would cancel the probe, too.
                 if call.ticket.probe or (call.ticket is OVERDUE and self.gate.is_probing()):
@@ -138,6 +133,12 @@ class Attempt(Running):
         return self.failures_inside < (1 if standing.view.down else _MAX_FAILURES_INSIDE) and (
             self.ticket is standing.ticket or standing.is_current(self.ticket)
         )
+
+    def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort) -> "Attempt":
+        """Completes the bare object with which the fast path of a decorator lends a place."""
+        Attempt.__init__(self, circuit, runtime, self.gate, rules)
+        self.cohort, self.lends = cohort, True
+        return self
 
     def resume(self, ticket: Ticket, began: float, success_mark: int) -> "Attempt":
         """Takes over a call that the fast path of a decorator has admitted."""
@@ -215,13 +216,12 @@ class Attempt(Running):
     def enter(self) -> None:
         """Until `leave`, calls of the same circuit in this context share its place or permit."""
         if self.lends:
-            calls = _outer.get()
-            _outer.set((*[call for call in calls if not call.ended], self) if calls else (self,))
+            calls = outer_calls.get()
+            outer_calls.set((*[call for call in calls if not call.ended], self) if calls else (self,))
 
     def leave(self) -> None:
         if self.lends:
-            calls = _outer.get()
-            _outer.set(() if calls == (self,) else tuple(call for call in calls if call is not self))
+            outer_calls.set(() if outer_calls.get() == (self,) else outer_calls_without(self))
 
     def limit(self, awaits: bool) -> AbstractContextManager[None]:
         """Ends its block with `CallTimeout` at the `timeout`, unless a thread runs the block."""
@@ -272,15 +272,11 @@ class Attempt(Running):
     def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
         """`draw` is the random number with which a fast path has declined the call, if any."""
         if not self.ended:
-            self.release(kind, failure)
+            self.ended = True
+            if self.cohort is not None:
+                self.gate.load.end(self.cohort, self.began, kind, failure)
             self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
             self._finish(_OUTCOMES.get(self.counted, "ignored"))
-
-    def release(self, kind: Kind, failure: Failure | None = None) -> None:
-        """Ends the call and frees its place, but does not count its outcome."""
-        self.ended = True
-        if self.cohort is not None:
-            self.gate.load.end(self.cohort, self.began, kind, failure)
 
     def _finish(self, outcome: Outcome) -> None:
         if hook := self.rules.on_call:

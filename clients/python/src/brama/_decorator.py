@@ -8,7 +8,8 @@ from functools import partial, wraps
 from types import CoroutineType
 from typing import Any, Protocol
 
-from ._attempt import Attempt
+from . import _attempt
+from ._attempt import Attempt, outer_calls_without
 from ._errors import Rejected
 from ._gate import Gate
 from ._later import FINISHED, Deferred, Followed, follow, resolved, run_async
@@ -18,6 +19,7 @@ from ._runtime import Runtime
 from ._takers import goes_to_await
 
 Function = Callable[..., Any]
+_allocate = object.__new__
 _UNARY_RPC = re.compile(r"grpc\.aio\..*UnaryMultiCallable")
 _AWAITABLE_TYPE = re.compile("Awaitable|Coroutine|RequestContextManager|^ResponseT$")
 
@@ -127,14 +129,18 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         recorder, placed = gate.recorder, None
         mark = recorder.success_mark
         if gate.standing.report.load:
-            placed = Attempt(circuit, runtime, gate, rules)
-            if not placed.enter_outermost(ticket, began, mark):
+            outer = _attempt.outer_calls  # cloudpickle could not copy it as a global.
+            if outer.get():
                 return admit_and_run(args, kwargs)
+            # Until `take_over`, it has only what an inner call reads.
+            placed, cohort = _allocate(Attempt), gate.load.begin()
+            placed.gate, placed.ticket = gate, ticket
+            token = outer.set(calls := (placed,))
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
             if placed:
-                placed.raised(error)
+                placed.take_over(circuit, runtime, rules, cohort).resume(ticket, began, mark).raised(error)
                 raise
             kind, failure = rules.judge(error, shared.now() - began, recorder.success_mark > mark)
             draw = shared.random()
@@ -143,15 +149,24 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             raise
         finally:
             if placed:
-                placed.leave()
+                if outer.get() is calls:
+                    outer.reset(token)
+                else:  # A call has begun inside, and goes on.
+                    outer.set(outer_calls_without(placed))
         if is_finished := type(result) in FINISHED:
             returned, draw = object, shared.random()
             with shared.lock:
                 if began >= shared.ticker.resumed_at and recorder.count_quietly(ticket, draw):
                     if placed:
-                        placed.release("successes")
+                        placed.ended = True
+                        gate.load.end(cohort, began, "successes")
                     return result
-        attempt = placed or Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark)
+        attempt = (
+            placed.take_over(circuit, runtime, rules, cohort)
+            if placed
+            else Attempt(circuit, runtime, gate, rules)
+        )
+        attempt.resume(ticket, began, mark)
         if not is_finished:
             return noted(follow(attempt, result))
         attempt.end("successes", None, draw)
