@@ -49,7 +49,8 @@ use brama_core::status::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Sheddi
 
 use self::check::{Trial, Waits};
 use self::demand::Demand;
-use self::limit::{Limit, Step};
+use self::limit::Limit;
+use self::numbers::PICKS;
 use self::outage::Outage;
 use self::refusals::Refusal;
 use self::stop::Refused;
@@ -76,7 +77,7 @@ const IDLE_MS: u64 = 30_000;
 /// The least factor by which a limit must change to be proposed. Each change goes to all clients.
 const TOLERANCE: f64 = 1.05;
 /// The least factor by which a trickle must change to be proposed. A trickle need not be exact.
-const TRICKLE_TOLERANCE: f64 = 1.4;
+const STOP_TOLERANCE: f64 = 1.4;
 
 /// What the controller knows of the load of one adaptive circuit.
 #[derive(Debug, Default)]
@@ -101,7 +102,7 @@ struct Pending {
     /// `None`: the shedding ends.
     shed: Option<Shed>,
     reason: Reason,
-    decided_at: ClusterTime,
+    at: ClusterTime,
 }
 
 /// The client of a report.
@@ -121,6 +122,9 @@ enum Phase {
     Limited(Limit, Box<Trial>),
     Stopped(Outage),
 }
+
+/// The rate for the clients that obey only a share, and the limit of all others.
+type Admitted = (f64, RunningLimit);
 
 /// The measurements by which the laws decide.
 #[derive(Clone, Copy)]
@@ -148,22 +152,17 @@ impl Adaptive {
         clients: usize,
         at: ClusterTime,
     ) -> bool {
-        let begun = reporter.as_mut().map_or(0.0, |reporter| {
-            let gap = reporter.reported_at.map(|last| seconds(last, at));
-            reporter.load.count(calls, more, gap)
-        });
+        let last = reporter.as_ref().and_then(|reporter| reporter.reported_at);
+        let (from, gap) = (last.unwrap_or(at), last.map(|last| seconds(last, at)));
+        let begun = (reporter.as_mut()).map_or(0.0, |reporter| reporter.load.count(calls, more, gap));
         let new = Tally::of(calls, more, begun, seconds(self.traffic.reported_at, at));
-        let from = reporter.as_ref().and_then(|reporter| reporter.reported_at);
-        let client = reporter.map(|reporter| (reporter.session, reporter.working, reporter.load));
         // A dead dependency fails the calls that are usually ignored too. The trickle must be sized
         // for the time after it, when only some calls can show the recovery.
         if !self.is_stopped() {
-            self.traffic.count_ignored(calls, more);
-            from.inspect(|from| self.refused.count(&new, more, *from, at));
+            self.traffic.count_ignored(&new, calls.is_late);
+            last.inspect(|_| self.refused.count(&new, more, from, at));
         }
-        let has_trouble = self
-            .traffic
-            .count(calls, more, client, clients, self.is_free(), at);
+        let has_trouble = (self.traffic).count(calls, more, reporter, clients, self.is_free(), at);
         // On a follower, the phase can have a limit that nobody applies.
         if self.is_free() || !self.applied.is_some_and(|shed| shed.shedding.rejects_calls()) {
             self.streaks.count(&new, self.traffic.report_lag(clients), at);
@@ -176,7 +175,7 @@ impl Adaptive {
             }
             // Until the stop is applied, the calls from before it are not late.
             Phase::Stopped(_) if !self.applied.is_some_and(|shed| shed.is_stopped) => true,
-            Phase::Stopped(outage) => outage.count(calls, more, &new, from.unwrap_or(at), at),
+            Phase::Stopped(outage) => outage.count(calls, more, &new, from, at),
         }
     }
 
@@ -225,7 +224,8 @@ impl Adaptive {
                 let streak = self.streaks.of(Refusal::Throttled);
                 f64::from(streak.is_some_and(|streak| now < streak.since.plus_ms(MAX_PAUSE_MS)))
             }
-            Phase::Limited(limit, _) => limit.failures_of_load(&self.traffic, now),
+            Phase::Limited(limit, _) if limit.is_recovering() => 0.0,
+            Phase::Limited(..) => self.traffic.last(self.latency(), PICKS, now).failure_rate(),
             Phase::Stopped(_) => 1.0,
         }
     }
@@ -239,31 +239,23 @@ impl Adaptive {
                 self.phase = phase;
                 reason
             });
-            let shed = self.admit(judge, &demand);
+            let (shed, at) = (self.admit(judge, &demand), judge.now);
             if !are_alike(shed, self.applied) {
-                let reason = reason.unwrap_or_else(|| self.usual_reason(&demand, judge.now));
-                self.pending = Some(Box::new(Pending {
-                    shed,
-                    reason,
-                    decided_at: judge.now,
-                }));
+                let reason = reason.unwrap_or_else(|| self.usual_reason(&demand, at));
+                self.pending = Some(Box::new(Pending { shed, reason, at }));
             }
         }
-        let renewed = judge.circuit.shed.filter(|(_, ends_at)| {
-            judge.has_come(ClusterTime::from_micros(
-                ends_at.as_micros().saturating_sub(1000 * LEASE_MS / 2),
-            ))
-        });
+        let half_lease = |end: ClusterTime| end.as_micros().saturating_sub(1000 * LEASE_MS / 2);
+        let renewed = (judge.circuit.shed)
+            .filter(|(_, end)| judge.has_come(ClusterTime::from_micros(half_lease(*end))));
         let (shed, reason) = match (self.pending.as_deref(), renewed) {
             (Some(pending), _) => (pending.shed, pending.reason.clone()),
             (None, Some((shed, _))) => (Some(shed), Rule::Renew.with([("share", shed.shedding.share())])),
             (None, None) => return,
         };
         let lease_ms = LEASE_MS;
-        judge.act(
-            shed.map_or(Action::EndShedding, |shed| Action::Shed { shed, lease_ms }),
-            reason,
-        );
+        let action = shed.map_or(Action::EndShedding, |shed| Action::Shed { shed, lease_ms });
+        judge.act(action, reason);
     }
 
     /// Continues from the replicated decision if that is not its own: another controller or an
@@ -272,9 +264,7 @@ impl Adaptive {
         let (applied, now) = (judge.circuit.shed.map(|(shed, _)| shed), judge.now);
         let before = std::mem::replace(&mut self.applied, applied);
         let has_changed = before != applied;
-        let own = self
-            .pending
-            .take_if(|own| has_changed || own.decided_at.plus_ms(PENDING_MS) <= now);
+        let own = (self.pending).take_if(|own| has_changed || own.at.plus_ms(PENDING_MS) <= now);
         if !has_changed && own.is_none() {
             return;
         }
@@ -283,15 +273,9 @@ impl Adaptive {
             return;
         };
         // Below feature level 11, a decision loses its wait.
-        let own_wait = own
-            .as_ref()
-            .and_then(|own| own.shed?.wait)
-            .filter(|_| !judge.circuit.stores_waits && !shed.shedding.rejects_calls());
-        if let Some(wait) = shed
-            .wait
-            .or(own_wait)
-            .filter(|_| before.is_none_or(|before| before.wait.is_none()))
-        {
+        let is_lost = !judge.circuit.stores_waits && !shed.shedding.rejects_calls();
+        let own_wait = own.as_ref().and_then(|own| own.shed?.wait).filter(|_| is_lost);
+        if let (None, Some(wait)) = (before.and_then(|shed| shed.wait), shed.wait.or(own_wait)) {
             self.waits.insert(wait, now);
         }
         if own.is_some_and(|own| are_alike(own.shed, applied)) {
@@ -308,11 +292,8 @@ impl Adaptive {
             Phase::Limited(limit, _) => limit.rate = shed.rate,
             _ => {
                 // The leader has seen the same refusals a moment earlier.
-                let (rule, baseline) = self
-                    .streaks
-                    .measured()
-                    .filter(|_| self.is_free() && has_changed)
-                    .unzip();
+                let measured = self.streaks.measured();
+                let (rule, baseline) = measured.filter(|_| self.is_free() && has_changed).unzip();
                 let limit = Limit::resume(shed.rate, self.capacity, &self.traffic, now);
                 self.phase = self.limited(limit, rule.unwrap_or(Rule::Recovery), baseline);
             }
@@ -353,13 +334,11 @@ impl Adaptive {
             Phase::Free => None,
         };
         if let Some(start) = Limit::propose(current, &self.streaks, &self.waits, fleet, judge) {
-            let mut limit = Limit::begin(&start, now);
-            limit.step(fleet);
+            let mut limit = Limit::new(start.law, start.rate, true, now);
+            limit.step(&mut self.capacity, fleet);
             self.capacity = Some(limit.rate);
-            return Some((
-                self.limited(limit, start.reason.rule, start.baseline),
-                start.reason,
-            ));
+            let phase = self.limited(limit, start.reason.rule, start.baseline);
+            return Some((phase, start.reason));
         }
         if self.refused.is_outage(fleet, judge) || judge.nothing_succeeds(current, self.limited_at, fleet) {
             let usual_failure_rate = judge.table.usual_failures.highest();
@@ -375,10 +354,8 @@ impl Adaptive {
         let Phase::Limited(limit, trial) = &mut self.phase else {
             return None;
         };
-        match limit.step(fleet) {
-            Step::IsUnused => return Some((Phase::Free, limit.reason(Rule::Unused, fleet))),
-            Step::IsFull { capacity } => self.capacity = Some(capacity),
-            Step::Moves => {}
+        if limit.step(&mut self.capacity, fleet) {
+            return Some((Phase::Free, limit.reason(Rule::Unused, fleet)));
         }
         let (objection, least) = trial.objection(limit.claim(fleet), fleet)?;
         self.waits.propose(trial.rule, least, now);
@@ -396,9 +373,8 @@ impl Adaptive {
         let is_relapse = shedding.is_some_and(|shedding| outage.is_relapse(shedding.since));
         let mut limit = Limit::after_stop(self.capacity, is_relapse, fleet);
         // The search has grown while the answer was on its way.
-        limit.rate = limit
-            .rate
-            .max(shedding.map_or(0.0, |shedding| shedding.share()) * fleet.demand.total);
+        let searching = shedding.map_or(0.0, |shedding| shedding.share()) * fleet.demand.total;
+        limit.rate = limit.rate.max(searching);
         let reason = Rule::Recovery.with([("stopped_for", outage.age(fleet.now)), ("rate", limit.rate)]);
         match !outage.takes_turns && self.waits.allows(Rule::Recovery, fleet.last_yield(), fleet.now) {
             true => (self.limited(limit, Rule::Recovery, None), reason),
@@ -465,16 +441,10 @@ fn are_alike(a: Option<Shed>, b: Option<Shed>) -> bool {
     let (Some(a), Some(b)) = (a, b) else {
         return a.is_none() && b.is_none();
     };
-    let tolerance = if a.is_stopped {
-        TRICKLE_TOLERANCE
-    } else {
-        TOLERANCE
-    };
+    let tolerance = if a.is_stopped { STOP_TOLERANCE } else { TOLERANCE };
     let numbers = |shed: Shed| {
-        let RunningLimit {
-            running, rate, share, ..
-        } = shed.limit.unwrap_or_default();
-        [shed.shedding.share(), running, rate, share]
+        let limit = shed.limit.unwrap_or_default();
+        [shed.shedding.share(), limit.running, limit.rate, limit.share]
     };
     let mut pairs = numbers(a).into_iter().zip(numbers(b));
     (a.is_stopped, a.shedding.cause) == (b.is_stopped, b.shedding.cause)

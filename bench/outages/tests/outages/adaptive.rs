@@ -124,10 +124,10 @@ fn clients_that_obey_only_a_share_fare_as_at_level_8() {
         ("down", adaptive(), 93.0),
         ("overload", adaptive(), 72.0),
         ("cold", adaptive(), 60.0),
-        ("overload", with_limit, 77.0),
+        ("overload", with_limit, 78.0),
     ] {
         let scenario = named(name).with(|s| s.parameters.released_clients = true);
-        let (score, _) = run_seeds(3, &scenario, &policy);
+        let (score, _) = run_seeds(4, &scenario, &policy);
         assert!(score.good >= good, "{name}: {score:?}");
     }
 }

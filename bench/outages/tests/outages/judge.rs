@@ -127,11 +127,13 @@ fn broken(tally: &Tally) -> [u32; 6] {
 #[test]
 fn a_guard_that_knows_the_faults_has_all_properties() {
     let cases = (0..size(150, 1000)).map(|seed| Case::generate(seed, &LIMITS, seed % 2 == 0));
-    // This guard also rejects a call whose retry would succeed, and admits one that is ignored.
-    for case in cases.filter(|case| case.retries == 0 && !case.ignores_always) {
+    // This guard also rejects a call whose retry would succeed.
+    for case in cases.filter(|case| case.retries == 0) {
         let incidents = case.faults.iter().map(|fault| fault.time.start..f64::INFINITY);
         let trial = local(&case, Local::AllKnowing, incidents.collect());
-        assert_eq!(trial.verdict().broken().next(), None, "{trial}");
+        // It admits ignored calls, which count as calls in an outage.
+        let applies = |property: &Property| !case.ignores_always || *property != Property::Shared;
+        assert_eq!(trial.verdict().broken().find(applies), None, "{trial}");
     }
 }
 

@@ -8,8 +8,7 @@ use brama_core::ClusterTime;
 
 use super::demand::LONGEST_CALL;
 use super::queue::NOISE;
-use super::seconds;
-use crate::table::load::ClientLoad;
+use super::{Reporter, seconds};
 
 /// Two successes belong to different kinds of calls if their times differ by more than this factor.
 const APART: f64 = 3.0;
@@ -39,15 +38,10 @@ pub(super) enum Pace {
 }
 
 impl LastAnswers {
-    /// Judges a success that has just ended. `clients`: how many clients have had a success.
-    pub(super) fn judge(
-        &mut self,
-        session: u128,
-        load: &ClientLoad,
-        clients: usize,
-        at: ClusterTime,
-    ) -> Pace {
-        let (client, took, answers) = (session as u64, load.latency, || self.0.iter().flatten());
+    /// Judges a success that has just ended.
+    pub(super) fn judge(&mut self, reporter: &Reporter, at: ClusterTime) -> Pace {
+        let (client, load, clients) = (reporter.session as u64, &reporter.load, reporter.working);
+        let (took, answers) = (load.latency, || self.0.iter().flatten());
         let age = |other: &Answer| other.took + seconds(other.at, at);
         let overtaking = || answers().filter(|other| age(other) < NOISE * took && APART * other.took < took);
         // A client can always discount its own time.
@@ -63,10 +57,7 @@ impl LastAnswers {
         let others = answers().filter(|other| other.client != client).count();
         let is_doubtful =
             slower.count() >= others.max(2) || (others == 0 && took > LONGEST_CALL && load.timeout_ms == 0);
-        let own = self
-            .0
-            .iter()
-            .position(|other| other.is_some_and(|other| other.client == client));
+        let own = answers().position(|other| other.client == client);
         let place = own.unwrap_or(self.0.len() - 1);
         self.0[place] = Some(Answer { client, at, took });
         self.0[..=place].rotate_right(1);

@@ -219,11 +219,8 @@ impl Trial {
         if fails_as_before {
             // Nobody counts the calls inside a rejected one, but the earlier rate has them.
             let with_inner = baseline.share * calls.wanted(WITH_INNER * counted_share);
-            let error = if self.rule == Rule::Throttled {
-                LOW_BASELINE
-            } else {
-                1.0
-            };
+            let is_short = self.rule == Rule::Throttled;
+            let error = if is_short { LOW_BASELINE } else { 1.0 };
             expected = expected.max(with_inner.min(error * baseline.rate * calls.time));
         }
         let avoided = (expected / baseline.share.max(LOST) - expected - calls.failures).clamp(0.0, expected);
@@ -240,8 +237,8 @@ impl Trial {
     /// Finds that the successes fall with the rate, while the sign of load stays.
     fn falls_in_vain(&mut self, claim: Claim, fleet: &Fleet) -> Option<(Reason, Yield)> {
         let Fleet { traffic, demand, now } = *fleet;
-        self.fall.take_if(|_| !claim.is_falling);
         if !claim.is_falling {
+            self.fall = None;
             return None;
         }
         let fall = self.fall.get_or_insert_with(|| {
@@ -262,13 +259,9 @@ impl Trial {
         }
         let rate = calls.rate(calls.successes);
         (fall.best_successes, fall.measures_from) = (fall.best_successes.max(rate), now);
-        let has_fallen =
-            rate < KEPT_OF_BEST * fall.best_successes && claim.rate < KEPT_OF_BEST * fall.first_rate;
-        let inputs = [
-            ("successes", rate),
-            ("best", fall.best_successes),
-            ("rate", claim.rate),
-        ];
+        let best = fall.best_successes;
+        let has_fallen = rate < KEPT_OF_BEST * best && claim.rate < KEPT_OF_BEST * fall.first_rate;
+        let inputs = [("successes", rate), ("best", best), ("rate", claim.rate)];
         let share = rate / demand.total;
         (has_fallen && rate > 0.0).then(|| (Rule::CostsSuccesses.with(inputs), Yield { rate, share }))
     }

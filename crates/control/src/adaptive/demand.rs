@@ -83,11 +83,8 @@ impl Demand {
             let is_current =
                 seconds(client.reported_at, judge.now) <= (2.0 * traffic.latency).max(DEMAND_TIME);
             unknown += weight * f64::from(load.time == 0.0);
-            let time = load.time.max(if load.calls < FEW {
-                usual_gap
-            } else {
-                DEMAND_TIME / 2.0
-            });
+            let is_rare = load.calls < FEW;
+            let time = load.time.max(if is_rare { usual_gap } else { DEMAND_TIME / 2.0 });
             asks.push(Ask {
                 rate: counted_share * load.calls / time,
                 ended_rate: counted_share * load.ended / time,
@@ -142,19 +139,14 @@ impl Demand {
         let fleet = |places: f64| self.sum(|rate| used_places(rate * time, places));
         // More places than the busiest client needs would only let a burst in.
         let busiest = self.groups.last().map_or(0.0, |(_, rate)| rate * time);
+        let most = (1.0 + busiest).min(total).max(1.0);
         // Places act sooner than a rate does, so they stay while they are only a little too many.
-        let (running, paced) = match fleet(1.0) <= total + total.sqrt() / 2.0 {
-            true => (
-                solve(fleet, total, 1.0, (1.0 + busiest).min(total).max(1.0)),
-                self.unlimited(),
-            ),
-            false => (1.0, self.pace(rate, |rate| used_places(rate * time, 1.0) / time)),
+        let (mut limit, running) = match fleet(1.0) <= total + total.sqrt() / 2.0 {
+            true => (self.unlimited(), solve(fleet, total, 1.0, most)),
+            false => (self.pace(rate, |rate| used_places(rate * time, 1.0) / time), 1.0),
         };
-        RunningLimit {
-            running,
-            total,
-            ..paced
-        }
+        (limit.running, limit.total) = (running, total);
+        limit
     }
 
     /// The limit at which the fleet begins `rate` calls that take `time` each.
@@ -287,11 +279,10 @@ fn solve(function: impl Fn(f64) -> f64, target: f64, mut low: f64, mut high: f64
     // This leaves an error of a thousandth if the bounds differ by a factor of 100.
     for _ in 0..12 {
         let middle = (low * high).sqrt();
-        *(if function(middle) < target {
-            &mut low
-        } else {
-            &mut high
-        }) = middle;
+        match function(middle) < target {
+            true => low = middle,
+            false => high = middle,
+        }
     }
     high.max(low)
 }

@@ -3,7 +3,6 @@
 //! A limit is *pressed* while the sign of too much load lasts. Its rate then falls.
 
 use brama_core::ClusterTime;
-use brama_core::status::shedding::RunningLimit;
 
 use super::check::{Claim, Waits};
 use super::numbers::{BELOW_CAPACITY, LAG, MANY_PICKS, PAUSE, PICKS};
@@ -12,7 +11,7 @@ use super::refusals::Refusal;
 use super::streak::Streaks;
 use super::tally::{Tally, Yield};
 use super::traffic::Traffic;
-use super::{Fleet, after, queue, ramp, refusals, seconds};
+use super::{Admitted, Fleet, after, queue, ramp, refusals, seconds};
 use crate::judge::Judge;
 use crate::tuning::OUTLIER;
 use crate::{Reason, Rule};
@@ -64,26 +63,17 @@ pub(super) enum Law {
     Ramp,
 }
 
-pub(super) enum Step {
-    Moves,
-    /// The dependency answers `capacity` calls a second, and no more.
-    IsFull {
-        capacity: f64,
-    },
-    /// The limit is well above the demand.
-    IsUnused,
-}
-
 /// What a law makes of the last calls.
-pub(super) struct Change {
-    pub(super) rate: f64,
-    pub(super) is_pressed: bool,
-    /// Whether the dependency needs a break to work again.
-    pub(super) drains: bool,
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Pressure {
+    Relieved,
+    Pressed,
+    /// The dependency needs a break to work again.
+    Draining,
 }
 
 impl Limit {
-    fn new(law: Law, rate: f64, is_pressed: bool, now: ClusterTime) -> Self {
+    pub(super) fn new(law: Law, rate: f64, is_pressed: bool, now: ClusterTime) -> Self {
         Self {
             law,
             rate: rate.max(LEAST_RATE),
@@ -102,18 +92,16 @@ impl Limit {
         fleet: &Fleet,
         judge: &Judge,
     ) -> Option<Start> {
-        let allowed = |start: Option<Start>| {
-            start.filter(|start| {
-                let free = start
-                    .baseline
-                    .map_or_else(|| fleet.last_yield(), Tally::best_yield);
-                waits.allows(start.reason.rule, free, fleet.now)
-            })
+        let free = |start: &Start| {
+            start
+                .baseline
+                .map_or_else(|| fleet.last_yield(), Tally::best_yield)
         };
-        let refused = |refusal| allowed(refusals::begin(refusal, streaks.of(refusal)?, fleet, judge));
-        let queue = || allowed(queue::begin(fleet, judge));
+        let is_allowed = |start: &Start| waits.allows(start.reason.rule, free(start), fleet.now);
+        let refused = |refusal| refusals::begin(refusal, streaks, fleet, judge).filter(is_allowed);
+        let queue = || queue::begin(fleet, judge).filter(is_allowed);
         let is_pressed = |limit: &Self| limit.unpressed_for(fleet.now) <= fleet.traffic.latency.max(1.0);
-        let ramp = || allowed(ramp::begin(current, fleet, judge));
+        let ramp = || ramp::begin(current, fleet, judge).filter(is_allowed);
         let mut start = match current.map(Self::pressed_law) {
             // Refusals need a measurement without any limit.
             None => (refused(Refusal::Throttled).or_else(|| refused(Refusal::Failures)))
@@ -125,10 +113,6 @@ impl Limit {
         }?;
         start.rate = current.map_or(start.rate, |limit| start.rate.min(limit.rate));
         Some(start)
-    }
-
-    pub(super) fn begin(start: &Start, now: ClusterTime) -> Self {
-        Self::new(start.law, start.rate, true, now)
     }
 
     /// Continues a limit at `rate`, without a sign of load.
@@ -148,11 +132,7 @@ impl Limit {
             0.0 => fleet.demand.total,
             usual => usual.max(fleet.wanted()),
         };
-        let part = if fleet.traffic.latency > 0.0 {
-            OF_DEMAND / 2.0
-        } else {
-            OF_DEMAND
-        };
+        let part = OF_DEMAND / if fleet.traffic.latency > 0.0 { 2.0 } else { 1.0 };
         let gentle = (part * demand).max(if is_relapse { 0.0 } else { LIGHT_LOAD.min(demand) });
         let rate = capacity.map_or(gentle, |capacity| BELOW_CAPACITY * capacity);
         Self::resume(rate, capacity, fleet.traffic, fleet.now)
@@ -172,55 +152,38 @@ impl Limit {
         seconds(self.pressed_at.unwrap_or(self.since), now)
     }
 
-    /// See [`Adaptive::failures_of_load`](super::Adaptive::failures_of_load).
-    pub(super) fn failures_of_load(&self, traffic: &Traffic, now: ClusterTime) -> f64 {
-        let calls = traffic.last(traffic.latency, PICKS, now);
-        self.pressed_at.map_or(0.0, |_| calls.share(calls.failures))
-    }
-
     pub(super) fn next_step_at(&self, fleet: &Fleet) -> ClusterTime {
         let time = (fleet.traffic.latency / 4.0).max(fleet.demand.clients / VIEWS_PER_SECOND);
         after(self.stepped_at, time.max(STEP_TIME))
     }
 
-    /// Moves the rate if a step is due. The first one is due at once.
-    pub(super) fn step(&mut self, fleet: &Fleet) -> Step {
+    /// Moves the rate if a step is due, as the first one is at once. A pressed limit measures the
+    /// `capacity`. Returns whether the limit is unused: well above the demand.
+    pub(super) fn step(&mut self, capacity: &mut Option<f64>, fleet: &Fleet) -> bool {
         let Fleet { traffic, now, .. } = *fleet;
         if now < self.next_step_at(fleet) && now > self.since {
-            return Step::Moves;
+            return false;
         }
         let time = seconds(std::mem::replace(&mut self.stepped_at, now), now);
         let mut law = self.law;
-        let Change {
-            rate,
-            is_pressed,
-            drains,
-        } = match &mut law {
+        let (rate, pressure) = match &mut law {
             Law::Queue(queue) => queue.step(self, fleet, time),
             Law::Refusals(refusal) => refusals::step(self, *refusal, fleet, time),
             Law::Ramp => ramp::step(self, fleet, time),
         };
         self.law = law;
         self.rate = (rate.clamp(self.rate / 2.0, 2.0 * self.rate)).max(1.0 / traffic.latency.max(PAUSE));
-        if drains {
-            (self.pressed_at, self.drained_at) = (Some(now), now);
-            Step::Moves
-        } else if is_pressed {
-            self.pressed_at = Some(now);
-            let calls = traffic.last_since(self.since.max(self.drained_at), traffic.latency, PICKS, now);
-            match calls.picks_of(calls.successes) >= PICKS / 2.0 {
-                true => Step::IsFull {
-                    capacity: calls.rate(calls.successes),
-                },
-                false => Step::Moves,
-            }
-        } else {
-            let spare = if self.is_recovering() { 1.0 } else { ABOVE_DEMAND };
-            match self.rate < spare * fleet.wanted() {
-                true => Step::Moves,
-                false => Step::IsUnused,
-            }
+        if pressure == Pressure::Relieved {
+            return self.rate >= fleet.wanted() * if self.is_recovering() { 1.0 } else { ABOVE_DEMAND };
         }
+        self.pressed_at = Some(now);
+        let calls = traffic.last_since(self.since.max(self.drained_at), traffic.latency, PICKS, now);
+        if pressure == Pressure::Draining {
+            self.drained_at = now;
+        } else if calls.picks_of(calls.successes) >= PICKS / 2.0 {
+            *capacity = Some(calls.rate(calls.successes));
+        }
+        false
     }
 
     /// What the [check](super::check) judges.
@@ -243,7 +206,7 @@ impl Limit {
             ("rate", self.rate),
             ("demand", fleet.demand.total),
             ("latency", fleet.traffic.latency),
-            ("failure_rate", last.share(last.failures)),
+            ("failure_rate", last.failure_rate()),
             ("unpressed_for", self.unpressed_for(fleet.now)),
         ])
     }
@@ -252,8 +215,7 @@ impl Limit {
         self.drained_at == self.stepped_at
     }
 
-    /// The rate for the clients that obey only a share, and the limit of all others.
-    pub(super) fn admit(&self, fleet: &Fleet) -> (f64, RunningLimit) {
+    pub(super) fn admit(&self, fleet: &Fleet) -> Admitted {
         let rate = self.rate * if self.drains() { DRAINING } else { 1.0 };
         match self.law {
             Law::Queue(queue) => queue.admit(self, rate, fleet),
@@ -265,12 +227,15 @@ impl Limit {
 impl Fleet<'_> {
     /// Whether `clients` clients are enough to speak for the fleet. One alone can be sick.
     pub(super) fn are_several(&self, clients: usize, judge: &Judge) -> bool {
-        clients as f64
-            >= self
-                .demand
-                .clients
-                .min(2.0)
-                .max(judge.circuit.policy.min_reporters.into())
+        let least = judge.circuit.policy.min_reporters;
+        clients as f64 >= self.demand.clients.min(2.0).max(least.into())
+    }
+
+    /// Whether several clients have failed within the last `time` seconds and `picks` picks.
+    pub(super) fn several_fail(&self, time: f64, picks: f64, judge: &Judge) -> bool {
+        let time = self.traffic.last(time, picks, self.now).time;
+        let failing = (judge.clients()).filter(|(_, client)| seconds(client.failed_at, self.now) <= time);
+        self.are_several(failing.count(), judge)
     }
 
     /// What the dependency has just served.

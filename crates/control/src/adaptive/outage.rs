@@ -7,17 +7,17 @@
 //! | by turns | rejections cancel the admitted calls | all calls of a few clients, until one ends |
 //!
 //! While calls are rejected and no admitted one ends, the share or the turn doubles in steps.
+//! Beside a trickle or a turn, the quietest clients call until their first failure.
 
 use std::cmp::Reverse;
 
 use brama_core::ClusterTime;
 use brama_core::controller::decision::{Action, MAX_CLIENTS, ProbeOrder};
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
-use brama_core::status::shedding::RunningLimit;
 
 use super::numbers::{FEW, PAUSE, SETTLING};
 use super::tally::{Cancelled, Tally};
-use super::{Fleet, IDLE_MS, after, seconds};
+use super::{Admitted, Fleet, IDLE_MS, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
 use crate::table::client::Client;
@@ -31,19 +31,24 @@ const CALLS_BY_AGE: f64 = 0.15;
 const CALLS_BY_EXPIRY: f64 = 0.8;
 /// The number of early calls that can refute a wrong stop, as when nine calls in ten fail. Calls
 /// that hang get none, because they could fill a queue.
-const CONFIRMING: f64 = 14.0;
-/// The longest pause of the trickle, in seconds. So the fleet returns sooner than breakers of 3 s.
-const LONGEST_PAUSE: f64 = 2.0;
+const CONFIRMING: f64 = 12.0;
+/// The longest pause, in seconds. So the fleet returns sooner than breakers of 3 s.
+const LONGEST_PAUSE: f64 = 2.5;
+/// A pause of the trickle ends when the fleet has wanted so many calls, but only after so many
+/// seconds. The second pair is for turns, and counts requests.
+const TRICKLE_PAUSE: (f64, f64) = (20.0, 2.0);
+const TURN_PAUSE: (f64, f64) = (10.0, 1.5);
 /// A trickle below this many calls a second pauses after each refusal, and then has
 /// `max(SEARCH, FEW * mean)`. A low share would leave long gaps by chance.
 const SEARCH: f64 = 4.0;
 /// The most views a second that pauses may cause. Each pause sends two to each client. A larger
 /// fleet gets a steady trickle of at least one call a second.
 const VIEWS_PER_SECOND: f64 = 500.0;
-/// Calls that hang fail too late for pauses. Their trickle has at least
-/// `min(1, STEADY_TIME / age, clients / STEADY_CLIENTS)` calls a second.
+/// A large and busy fleet loses much by a late return. So the trickle has at least
+/// `min(1, STEADY_TIME / age, clients / STEADY_CLIENTS, demand / STEADY_DEMAND)` calls a second.
 const STEADY_TIME: f64 = 70.0;
 const STEADY_CLIENTS: f64 = 8.0;
+const STEADY_DEMAND: f64 = 30.0;
 /// A trickle of calls that hang is at most this part of the capacity, or else of the demand, so
 /// that a queue drains.
 const OF_CAPACITY: f64 = 0.25;
@@ -51,15 +56,9 @@ const OF_CAPACITY: f64 = 0.25;
 const UNEVEN: f64 = 2.0;
 /// The seconds after which a turn doubles, if calls fail at once.
 const TURN_STEP: f64 = 0.5;
-/// A turn costs a whole request. So its pause can last this many seconds, unless the fleet has
-/// [`REQUESTS_PER_TURN`] requests sooner.
-const TURN_PAUSE: f64 = 2.5;
-const REQUESTS_PER_TURN: f64 = 10.0;
-/// Turns have no pause in the first `DOUBT * usual_failure_rate` seconds. One stray failure cancels
-/// a whole request, so many turns can fail although the dependency works.
-const DOUBT: f64 = 15.0;
-/// A rare caller has less than this part of the mean rate.
-const RARE: f64 = 0.5;
+/// A failure says little if calls often fail anyway. So the search ages at the pace
+/// `1 - DOUBT * usual_failure_rate`, and a doubtful stop gets more calls that can refute it.
+const DOUBT: f64 = 0.9;
 /// The most clients that may call when the trickle is overdue. All can do so at the same moment.
 const OVERDUE_CLIENTS: usize = 8;
 
@@ -68,7 +67,7 @@ const OVERDUE_CLIENTS: usize = 8;
 pub(super) struct Outage {
     since: ClusterTime,
     /// See [`DOUBT`].
-    doubted_until: ClusterTime,
+    pace: f64,
     /// Calls count as hanging until this many further reports have only quick failures.
     hangs_for: u8,
     /// The last failure, or the last end of a turn.
@@ -89,24 +88,15 @@ pub(super) struct Outage {
     pub(super) takes_turns: bool,
     /// The turns since the last failure that have had only ignored calls.
     skipped: usize,
-    /// Whether the last outcome was a success or a wrong request, or a turn has had a success.
+    /// Whether a call has succeeded, or has got the answer to a wrong request.
     pub(super) has_answer: bool,
-}
-
-/// What a stop admits.
-struct Search {
-    /// The calls a second, for the clients that obey only a share.
-    rate: f64,
-    limit: RunningLimit,
-    /// The clients that are exempt from the share of the limit.
-    exempt: Vec<u128>,
 }
 
 impl Outage {
     pub(super) fn new(hangs: bool, counted_share: f64, usual_failure_rate: f64, now: ClusterTime) -> Self {
         Self {
             since: now,
-            doubted_until: after(now, DOUBT * usual_failure_rate),
+            pace: 1.0 - DOUBT * usual_failure_rate,
             hangs_for: FEW as u8 * u8::from(hangs),
             ended_at: now,
             seen_at: now,
@@ -147,10 +137,9 @@ impl Outage {
                 None => self.hangs_for,
             };
             (self.ended_at, self.steps_from, self.skipped, self.silences) = (at, at, 0, 0.0);
-            // The calls of a turn begin together, so their order says nothing.
-            let in_turn = self.takes_turns && (self.has_answer || all.successes > 0);
-            self.has_answer = in_turn || all.trailing_failures <= more.invalid;
-        } else if all.ignored > 0 && self.takes_turns && seconds(self.ended_at, at) > TURN_PAUSE + SETTLING {
+            self.has_answer |= all.successes + more.invalid > 0;
+        } else if all.ignored > 0 && self.takes_turns && seconds(self.ended_at, at) > LONGEST_PAUSE + SETTLING
+        {
             (self.ended_at, self.steps_from, self.skipped) = (at, at, self.skipped + 1);
         } else if self.cancelled.are_many() && !self.takes_turns {
             (self.takes_turns, self.ended_at, self.steps_from) = (true, at, at);
@@ -190,21 +179,12 @@ impl Outage {
         seconds(self.since, now)
     }
 
-    /// Exempts clients, and returns the rate and the limit of the search.
-    pub(super) fn admit(
-        &self,
-        capacity: Option<f64>,
-        fleet: &Fleet,
-        judge: &mut Judge,
-    ) -> (f64, RunningLimit) {
-        let hangs = self.hangs_for > 0;
-        let age = self.age(if hangs { fleet.now } else { self.ended_at });
-        // No pause is longer than a short open period of a plain breaker at that age.
-        let pause = 1.0 + age * (judge.tuning.period_growth - 1.0);
-        let mut search = match self.takes_turns {
-            true if self.ended_at < self.doubted_until => self.turn(0.0, fleet, judge),
-            true => self.turn(pause.min(age / 2.0), fleet, judge),
-            false => self.trickle(1.0 + age, pause.min(LONGEST_PAUSE), capacity, fleet, judge),
+    /// Returns what the search admits, and exempts clients from its share.
+    pub(super) fn admit(&self, capacity: Option<f64>, fleet: &Fleet, judge: &mut Judge) -> Admitted {
+        let mut chosen = quiet_clients(judge);
+        let (rate, mut limit) = match self.takes_turns {
+            true => self.turn(&mut chosen, fleet, judge),
+            false => self.trickle(capacity, fleet, judge),
         };
         // A client that has the turn reports nothing while its calls run, but the others do.
         let others_at = self.takes_turns.then_some(self.rejected_at);
@@ -216,37 +196,42 @@ impl Outage {
             // A rare caller displaces another client. A busy fleet would pass client by client.
             let stays = |id| !self.is_woken && is_exempt(id, judge);
             clients.sort_by_key(|(id, client)| Reverse((stays(*id), client.reported_at)));
-            search.exempt = first_ids(&clients, OVERDUE_CLIENTS);
+            chosen = first_ids(&clients, OVERDUE_CLIENTS);
             // A share also reaches a new process.
             if clients.len() as f64 * judge.table.sample_weight() <= OVERDUE_CLIENTS as f64 {
-                (search.limit.share, search.exempt) = (1.0, Vec::new());
+                (limit.share, chosen) = (1.0, Vec::new());
             }
-            if !self.takes_turns && search.limit.total <= OVERDUE_CLIENTS as f64 {
-                (search.limit.running, search.limit.rate) = (1.0, 0.0);
+            if !self.takes_turns && limit.total <= OVERDUE_CLIENTS as f64 {
+                (limit.running, limit.rate) = (1.0, 0.0);
             }
         }
-        exempt(&search.exempt, judge);
-        (search.rate, search.limit)
+        exempt(&chosen, judge);
+        (rate, limit)
     }
 
-    fn trickle(
-        &self,
-        age: f64,
-        pause: f64,
-        capacity: Option<f64>,
-        fleet: &Fleet,
-        judge: &mut Judge,
-    ) -> Search {
+    /// The age by which the search slows down, and its longest pause at a demand of `rate`. That is
+    /// no longer than the short open period of a plain breaker at that age.
+    fn age_and_pause(&self, (wanted, least): (f64, f64), rate: f64, judge: &Judge) -> (f64, f64) {
+        let hangs = self.hangs_for > 0;
+        let age = self.pace * self.age(if hangs { judge.now } else { self.ended_at });
+        let period = 1.0 + age * (judge.tuning.period_growth - 1.0);
+        (age, period.min((wanted / rate).clamp(least, LONGEST_PAUSE)))
+    }
+
+    fn trickle(&self, capacity: Option<f64>, fleet: &Fleet, judge: &mut Judge) -> Admitted {
         let Fleet { traffic, demand, .. } = *fleet;
-        let (hangs, expiry_ms) = (self.hangs_for > 0, judge.circuit.policy.opening_ms(1));
+        let (age, pause) = self.age_and_pause(TRICKLE_PAUSE, demand.total, judge);
+        let (age, hangs) = (1.0 + age, self.hangs_for > 0);
+        let expiry_ms = judge.circuit.policy.opening_ms(1);
         let by_expiry = expiry_ms.map_or(0.0, |ms| 1000.0 * CALLS_BY_EXPIRY / ms as f64);
         let mean = (demand.clients * (CALLS_BY_AGE / age + by_expiry))
             .max(CONFIRMING * f64::from(!hangs) / age.powi(2));
-        let mean = mean.min(FIRST_TRICKLE / age.sqrt()).max(1.0 / pause);
+        let size = (demand.clients / STEADY_CLIENTS).min(demand.total / STEADY_DEMAND);
+        let least = size.min(STEADY_TIME / age).min(1.0).max(1.0 / pause);
+        let mean = mean.min(FIRST_TRICKLE / age.sqrt()).max(least);
         let (mean, rate) = if hangs {
-            let least = (STEADY_TIME / age).min(demand.clients / STEADY_CLIENTS).min(1.0);
-            let most = OF_CAPACITY * capacity.unwrap_or(demand.total);
-            (mean.max(least).min(most), mean.max(least).min(most))
+            let rate = mean.min(OF_CAPACITY * capacity.unwrap_or(demand.total));
+            (rate, rate)
         } else if mean < SEARCH && 2.0 * mean * demand.clients < VIEWS_PER_SECOND {
             (mean, SEARCH.max(FEW * mean))
         } else {
@@ -255,38 +240,38 @@ impl Outage {
         let step = |factor: f64| FEW / (factor * rate).min(demand.total);
         let factor = self.growth(1.0 / mean - 1.0 / rate, step, demand.total / rate, fleet, judge);
         let most = UNEVEN * if factor > 1.0 { factor * rate } else { mean };
-        Search {
-            rate: factor * rate,
-            limit: demand.trickle(factor * rate, most, traffic.latency),
-            exempt: quiet_clients(judge),
-        }
+        let rate = factor * rate;
+        (rate, demand.trickle(rate, most, traffic.latency))
     }
 
-    /// Exempts the clients with the oldest failures. It chooses enough clients for about one
+    /// Chooses the clients with the oldest failures, until their share of the calls gives about one
     /// request in a step. If it needs more clients than it can exempt, it admits the whole fleet.
-    fn turn(&self, pause: f64, fleet: &Fleet, judge: &mut Judge) -> Search {
+    fn turn(&self, chosen: &mut Vec<u128>, fleet: &Fleet, judge: &mut Judge) -> Admitted {
         let mut clients: Vec<_> = judge.present().collect();
         clients.sort_by_key(|(_, client)| client.failed_at);
-        let most = clients.len().min(MAX_CLIENTS) * usize::from(judge.circuit.exempts_from_stops);
         let requests = self.requests / self.age(self.rejected_at).max(SETTLING);
-        let pause = pause.min((REQUESTS_PER_TURN / requests).clamp(LONGEST_PAUSE, TURN_PAUSE));
+        let (age, pause) = self.age_and_pause(TURN_PAUSE, requests, judge);
         let in_step = (TURN_STEP + self.time_to_fail(fleet).min(PAUSE)) * requests;
-        let first = (most as f64 / in_step.max(2.0)).round().max(1.0);
-        let factor = self.growth(pause, |_| TURN_STEP, (most + 1) as f64 / first, fleet, judge);
-        let (size, total) = ((first * factor) as usize, fleet.demand.total);
-        let is_for_all = size > most && (!clients.is_empty() || judge.table.clients.is_empty());
-        // The last client that has not failed can be the only healthy one, so it has no pause.
-        let unfailed = clients.iter().filter(|(_, client)| has_not_failed(client));
-        let least = usize::from(unfailed.count() == 1);
-        clients.rotate_left(self.skipped * first as usize % most.max(1));
-        let size = match factor > 1.0 {
-            true => with_rare_callers(&clients, size),
-            false => size.max(least),
-        };
-        Search {
-            rate: if is_for_all { total } else { 1.0 / LONGEST_PAUSE },
-            limit: fleet.demand.all_or_none(is_for_all),
-            exempt: first_ids(&clients, size.min(most)),
+        let first = 1.0 / in_step.max(2.0);
+        let share = first * self.growth(pause.min(age / 2.0), |_| TURN_STEP, 2.0 / first, fleet, judge);
+        let skipped = self.skipped * (first * clients.len() as f64).ceil() as usize % clients.len().max(1);
+        clients.rotate_left(skipped);
+        // A client that retries its rejections must not make all others seem to call rarely.
+        let mut rates: Vec<_> = clients.iter().map(|(_, client)| client.rate()).collect();
+        rates.sort_by(f64::total_cmp);
+        let weight = |rate: f64| rate.min(OUTLIER * rates[rates.len() / 2]);
+        let mut left = share * rates.iter().copied().map(weight).sum::<f64>();
+        for (id, client) in &clients {
+            chosen.extend((left > 0.0).then_some(*id));
+            left -= weight(client.rate());
+        }
+        let most = MAX_CLIENTS * usize::from(judge.circuit.exempts_from_stops);
+        let is_awaited = !clients.is_empty() || judge.table.clients.is_empty();
+        let is_for_all = is_awaited && (share > 1.0 || (share > 0.0 && chosen.len() > most));
+        chosen.truncate(most);
+        match is_for_all {
+            true => (fleet.demand.total, fleet.demand.all_or_none(true)),
+            false => (1.0 / LONGEST_PAUSE, fleet.demand.all_or_none(false)),
         }
     }
 
@@ -331,29 +316,15 @@ fn exempt(clients: &[u128], judge: &mut Judge) {
 }
 
 /// The quietest clients that have not failed are exempt, each until its first failure. If only the
-/// busy clients are sick, the trickle would hardly ever reach another.
+/// busy clients are sick, the search would hardly ever reach another.
 fn quiet_clients(judge: &Judge) -> Vec<u128> {
     let mut exempt: Vec<_> = match judge.circuit.probe_order {
         Some(_) => judge.clients().filter(|(id, _)| is_exempt(*id, judge)).collect(),
         None => judge.healthy().collect(),
     };
-    exempt.retain(|(_, client)| has_not_failed(client));
+    exempt.retain(|(_, client)| client.succeeded.is_some_and(|(_, last)| last > client.failed_at));
     exempt.sort_by(|(_, a), (_, b)| a.rate().total_cmp(&b.rate()));
     first_ids(&exempt, judge.tuning.witnesses)
-}
-
-/// The number of first clients among which `size` are no rare callers. Those have the oldest
-/// failures, and would leave one step after the other unused.
-fn with_rare_callers(clients: &[(u128, &Client)], size: usize) -> usize {
-    let rates = || clients.iter().map(|(_, client)| client.rate());
-    let rare = RARE * rates().sum::<f64>() / clients.len() as f64;
-    let others = (1..).zip(rates()).filter(|(_, rate)| *rate >= rare);
-    let last = others.take(size).last();
-    last.map_or(0, |(count, _)| count).max(size)
-}
-
-fn has_not_failed(client: &Client) -> bool {
-    client.succeeded.is_some_and(|(_, last)| last > client.failed_at)
 }
 
 fn is_exempt(id: u128, judge: &Judge) -> bool {

@@ -4,13 +4,11 @@
 //! dependency with a queue answers at its capacity, so the rate follows the answers. By Little's
 //! law, the fleet may then run that rate times the target latency.
 
-use brama_core::status::shedding::RunningLimit;
-
-use super::limit::{Change, Law, Limit, Start};
+use super::limit::{Law, Limit, Pressure, Start};
 use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, MOST_GROWTH, PICKS, QUEUE_TIMEOUTS};
 use super::tally::Tally;
 use super::traffic::{Calls, RISEN, Rise, Traffic};
-use super::{Fleet, seconds};
+use super::{Admitted, Fleet, seconds};
 use crate::Rule;
 use crate::judge::Judge;
 
@@ -67,10 +65,7 @@ impl Fleet<'_> {
 
     /// The latency that the limit keeps, for calls that need `usual` without a queue.
     fn target(&self, budget: f64, usual: f64) -> f64 {
-        let most = self
-            .demand
-            .timeout
-            .map_or(f64::MAX, |timeout| HIGHEST_TARGET * timeout);
+        let most = HIGHEST_TARGET * self.demand.timeout.unwrap_or(f64::MAX);
         let of_usual = (ABOVE_USUAL * usual).min(most);
         of_usual.max(TARGET * self.stated_budget().unwrap_or(budget))
     }
@@ -83,7 +78,7 @@ impl Fleet<'_> {
             return 0.0;
         }
         // Not every program gives a timeout its class.
-        let usual = traffic.usual.share(traffic.usual.failures) * calls.ended();
+        let usual = traffic.usual.failure_rate() * calls.ended();
         calls.timeouts.max(calls.failures - calls.throttled - usual)
     }
 }
@@ -99,10 +94,8 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
     let Fleet { traffic, demand, now } = *fleet;
     let (rise, latency) = (traffic.rise?, traffic.latency);
     let (first, budget) = (rise.first.get()?, fleet.stated_budget().unwrap_or(rise.longest));
-    let (target, last) = (
-        fleet.target(budget, traffic.usual_latency()),
-        traffic.last(latency / 2.0, LATENCY_PICKS, now),
-    );
+    let target = fleet.target(budget, traffic.usual_latency());
+    let last = traffic.last(latency / 2.0, LATENCY_PICKS, now);
     let answered = traffic.last_since(rise.since, 2.0 * latency, MANY_PICKS, traffic.succeeded_at);
     let picks = answered.picks_of(answered.successes);
     if picks < FEW {
@@ -115,14 +108,12 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
     let times_out = ended.share(fleet.timeouts(&ended, target)) > MOST;
     // A quiet client reports its calls late. But in a queue, all that began after the last answered
     // one still run.
-    let running = demand
-        .running
-        .max(demand.total * last.latency.get().unwrap_or(0.0));
+    let running = (demand.total * last.latency.get().unwrap_or(0.0)).max(demand.running);
     // A dependency that is only slower has one latency, and answers as many calls as begin.
     let is_rising = latency > NOISE * first;
     let is_new = (1.0..MEMORY).contains(&(seconds(rise.since, now) / latency.max(first)));
     let falls_behind =
-        is_new && last.share(last.failures) < MANY_TIMEOUTS && exceeds(running, 2.0 * answers * latency);
+        is_new && last.failure_rate() < MANY_TIMEOUTS && exceeds(running, 2.0 * answers * latency);
     let will_time_out = fleet.stated_budget().is_some()
         && NOISE * latency > target
         && exceeds(running, answers * (OVERFULL * target).max(NOISE * latency))
@@ -180,15 +171,8 @@ impl Queue {
     }
 
     fn target(self, fleet: &Fleet) -> f64 {
-        let usual = fleet.traffic.usual_latency();
-        fleet.target(
-            self.budget,
-            if self.is_settled {
-                usual.max(self.lowest)
-            } else {
-                usual
-            },
-        )
+        let lowest = if self.is_settled { self.lowest } else { 0.0 };
+        fleet.target(self.budget, fleet.traffic.usual_latency().max(lowest))
     }
 
     /// Returns the last latency, in which a timeout counts with the whole budget, and the share of
@@ -204,12 +188,16 @@ impl Queue {
     }
 
     /// Moves the rate towards the target latency. `time`: the seconds since the last step.
-    pub(super) fn step(&mut self, limit: &Limit, fleet: &Fleet, time: f64) -> Change {
+    pub(super) fn step(&mut self, limit: &Limit, fleet: &Fleet, time: f64) -> (f64, Pressure) {
         let Fleet { traffic, now, .. } = *fleet;
-        self.measure_lowest(limit, fleet);
+        let since = limit.drained_at.max(limit.since);
+        let measured = traffic.last_since(limit.since, 0.0, PICKS, now).latency;
+        if let Some(latency) = measured.get().filter(|_| measured.count >= LATENCY_PICKS) {
+            self.lowest = self.lowest.min(latency);
+            self.is_settled |= seconds(since, now) > MEMORY * (latency + LAG);
+        }
         let (target, (latency, timed_out)) = (self.target(fleet), self.latency(limit, fleet));
         let drains = self.drains(limit, fleet, time, timed_out > MOST);
-        let since = limit.drained_at.max(limit.since);
         let calls = traffic.last_since(since, time, LATENCY_PICKS, now);
         // The dependency also serves the calls that have timed out.
         let answers =
@@ -232,29 +220,13 @@ impl Queue {
         let wanted = (answers * room.powf(GAIN)).max(least * limit.rate);
         let memory = (latency.max(traffic.usual_latency()) + LAG) * if is_full { 1.0 } else { MEMORY };
         // A rate that has filled the queue until calls time out is too high.
-        let cut = if timed_out > MOST && !limit.drains() {
-            BELOW_CAPACITY
-        } else {
-            1.0
-        };
-        Change {
-            rate: cut * limit.rate + (wanted - limit.rate) * (time / memory).min(1.0),
-            is_pressed,
-            drains,
-        }
-    }
-
-    fn measure_lowest(&mut self, limit: &Limit, fleet: &Fleet) {
-        let Fleet { traffic, now, .. } = *fleet;
-        let calls = traffic.last_since(limit.since, 0.0, PICKS, now);
-        if let Some(latency) = calls
-            .latency
-            .get()
-            .filter(|_| calls.latency.count >= LATENCY_PICKS)
-        {
-            self.lowest = self.lowest.min(latency);
-            let age = seconds(limit.drained_at.max(limit.since), now);
-            self.is_settled |= age > MEMORY * (latency + LAG);
+        let is_too_high = timed_out > MOST && !limit.drains();
+        let cut = if is_too_high { BELOW_CAPACITY } else { 1.0 };
+        let rate = cut * limit.rate + (wanted - limit.rate) * (time / memory).min(1.0);
+        match (drains, is_pressed) {
+            (true, _) => (rate, Pressure::Draining),
+            (_, true) => (rate, Pressure::Pressed),
+            _ => (rate, Pressure::Relieved),
         }
     }
 
@@ -278,8 +250,7 @@ impl Queue {
         }
     }
 
-    /// See [`Limit::admit`].
-    pub(super) fn admit(self, limit: &Limit, rate: f64, fleet: &Fleet) -> (f64, RunningLimit) {
+    pub(super) fn admit(self, limit: &Limit, rate: f64, fleet: &Fleet) -> Admitted {
         let (target, (latency, _)) = (self.target(fleet), self.latency(limit, fleet));
         // paced = rate * (target + LAG) / (latency + LAG)
         // A concurrency limit slows the calls like this by itself, and without the lag.

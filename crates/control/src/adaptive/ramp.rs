@@ -5,7 +5,7 @@
 
 use brama_core::ClusterTime;
 
-use super::limit::{Change, Law, Limit, Start};
+use super::limit::{Law, Limit, Pressure, Start};
 use super::numbers::{MOST_GROWTH, PICKS};
 use super::{Fleet, seconds};
 use crate::Rule;
@@ -41,10 +41,7 @@ fn slow_answers(since: ClusterTime, fleet: &Fleet) -> Option<f64> {
 pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Option<Start> {
     let since = current.map_or(ClusterTime::ZERO, |limit| limit.since);
     let answers = slow_answers(since, fleet).filter(|_| fleet.traffic.latency == 0.0)?;
-    let time = fleet.traffic.last(TIME, 2.0 * PICKS, fleet.now).time;
-    let is_recent = |at| seconds(at, fleet.now) <= time;
-    let slow = judge.clients().filter(|(_, client)| is_recent(client.failed_at));
-    (fleet.are_several(slow.count(), judge)).then(|| Start {
+    fleet.several_fail(TIME, 2.0 * PICKS, judge).then(|| Start {
         law: Law::Ramp,
         rate: OF_ANSWERS * answers,
         reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
@@ -54,38 +51,26 @@ pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Op
 
 /// Lowers the rate while calls are slow, and otherwise raises it. `time`: the seconds since the
 /// last step.
-pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> Change {
+pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> (f64, Pressure) {
     if let Some(answers) = slow_answers(limit.since, fleet) {
         // The first answers after a stop are those of too few calls.
         let is_early = seconds(limit.since, fleet.now) < TIME;
-        return Change {
-            rate: if is_early {
-                limit.rate
-            } else {
-                OF_ANSWERS * answers
-            },
-            is_pressed: true,
-            drains: false,
+        let rate = if is_early {
+            limit.rate
+        } else {
+            OF_ANSWERS * answers
         };
+        return (rate, Pressure::Pressed);
     }
     let near = fleet.demand.slow.map_or(1.0, |_| ABOVE_ANSWERS);
+    let above = near + (limit.unpressed_for(fleet.now) / HASTE).powi(2);
     // Long calls are answered late, so a recovery also goes on without answers.
     let (growth, above, picks, least) = match limit.is_recovering() {
         true => (2_f64.ln() / DOUBLING, MOST_GROWTH, PICKS / 1.5, time.exp()),
-        false => (
-            GROWTH,
-            near + (limit.unpressed_for(fleet.now) / HASTE).powi(2),
-            4.0 * PICKS,
-            1.0,
-        ),
+        false => (GROWTH, above, 4.0 * PICKS, 1.0),
     };
     let calls = fleet.traffic.last_since(limit.since, 0.0, picks, fleet.now);
     let most = above * calls.rate(calls.ended());
-    Change {
-        rate: (limit.rate * (growth * time).exp())
-            .min(most)
-            .max(least * limit.rate),
-        is_pressed: false,
-        drains: false,
-    }
+    let rate = (limit.rate * (growth * time).exp()).min(most);
+    (rate.max(least * limit.rate), Pressure::Relieved)
 }

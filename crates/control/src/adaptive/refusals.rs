@@ -1,9 +1,9 @@
 //! Keeps the rate just above that which a dependency accepts, if it refuses the other calls.
 
 use super::check::FIRST_WAIT;
-use super::limit::{Change, Law, Limit, Start};
+use super::limit::{Law, Limit, Pressure, Start};
 use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, PICKS, SETTLING};
-use super::streak::{MEASURED, Streak};
+use super::streak::{MEASURED, Streaks};
 use super::tally::Tally;
 use super::traffic::Calls;
 use super::{Fleet, seconds};
@@ -12,12 +12,12 @@ use crate::judge::Judge;
 use crate::tuning::REPORT_TIME;
 
 /// The share of 429s that begins a limit. No limit aims at a higher share of refusals.
-const MANY_THROTTLED: f64 = 0.1;
+pub(super) const MANY_THROTTLED: f64 = 0.1;
 /// The refusals a second from which a limit begins at once. A wrong limit costs about 50 calls
 /// until the check ends it, so fewer refusals must first last for [`FIRST_WAIT`].
 const WORTHWHILE: f64 = 4.0;
 /// The share of failures other than 429s that begins a limit.
-const MANY_FAILURES: f64 = 0.6;
+pub(super) const MANY_FAILURES: f64 = 0.6;
 /// A collapse is sudden: it needs `failure_rate - usual_failure_rate >= SUDDEN`.
 const SUDDEN: f64 = 0.35;
 /// A limit aims at `refused_share = REFUSED / sqrt(rate)`. Calls at random times need that excess
@@ -41,14 +41,6 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    /// The share of such refusals that begins a limit.
-    pub(super) fn many(self) -> f64 {
-        match self {
-            Self::Throttled => MANY_THROTTLED,
-            Self::Failures => MANY_FAILURES,
-        }
-    }
-
     /// The refusals of this kind among exact counts, which do not tell timeouts from other
     /// failures.
     pub(super) fn count(self, calls: &Tally) -> f64 {
@@ -60,19 +52,17 @@ impl Refusal {
 
     /// The refusals of this kind among picked calls, without the usual failures.
     fn of(self, calls: &Calls, fleet: &Fleet) -> f64 {
-        let usual = &fleet.traffic.usual;
+        let usual = fleet.traffic.usual.failure_rate() * calls.ended();
         match self {
             Self::Throttled => calls.throttled,
-            Self::Failures => {
-                let others = calls.timeouts + calls.throttled + usual.share(usual.failures) * calls.ended();
-                (calls.failures - others).max(0.0)
-            }
+            Self::Failures => (calls.failures - (calls.timeouts + calls.throttled + usual)).max(0.0),
         }
     }
 }
 
 /// The limit for the refusals of several clients.
-pub(super) fn begin(refusal: Refusal, streak: &Streak, fleet: &Fleet, judge: &Judge) -> Option<Start> {
+pub(super) fn begin(refusal: Refusal, streaks: &Streaks, fleet: &Fleet, judge: &Judge) -> Option<Start> {
+    let streak = streaks.of(refusal)?;
     let (Fleet { traffic, demand, now }, calls) = (*fleet, &streak.calls);
     let (free, last) = (calls.free_yield(), traffic.last(REPORT_TIME, PICKS, now));
     let is_blocked =
@@ -85,7 +75,7 @@ pub(super) fn begin(refusal: Refusal, streak: &Streak, fleet: &Fleet, judge: &Ju
     let refused = refusal.count(calls);
     let is_worthwhile = refused >= MEASURED
         && (refused >= WORTHWHILE * calls.time || seconds(streak.since, now) >= FIRST_WAIT);
-    if !is_worthwhile || !is_measured || !lasts || !several_fail(fleet, judge) {
+    if !is_worthwhile || !is_measured || !lasts || !fleet.several_fail(LAG, PICKS, judge) {
         return None;
     }
     let (rule, rate) = match refusal {
@@ -112,15 +102,6 @@ pub(super) fn begin(refusal: Refusal, streak: &Streak, fleet: &Fleet, judge: &Ju
     })
 }
 
-/// Whether several clients have just failed.
-fn several_fail(fleet: &Fleet, judge: &Judge) -> bool {
-    let time = fleet.traffic.last(LAG, PICKS, fleet.now).time;
-    let failing = judge
-        .clients()
-        .filter(|(_, client)| seconds(client.failed_at, fleet.now) <= time);
-    fleet.are_several(failing.count(), judge)
-}
-
 /// Whether most calls have begun to fail, and some still succeed.
 fn has_collapsed(fleet: &Fleet) -> bool {
     let Fleet { traffic, now, .. } = *fleet;
@@ -128,7 +109,7 @@ fn has_collapsed(fleet: &Fleet) -> bool {
     let all = traffic.last(REPORT_TIME + 3.0 * traffic.latency, MANY_PICKS, now);
     all.picks >= MANY_PICKS
         && [all, traffic.last(0.0, MANY_PICKS, now)].iter().all(|calls| {
-            calls.share(calls.failures) >= MANY_FAILURES
+            calls.failure_rate() >= MANY_FAILURES
                 && calls.share(Refusal::Failures.of(calls, fleet)) >= SUDDEN
                 && calls.picks_of(calls.successes) >= FEW
         })
@@ -136,32 +117,21 @@ fn has_collapsed(fleet: &Fleet) -> bool {
 
 /// Moves the rate towards the share of refusals at which the limit aims. `time`: the seconds since
 /// the last step.
-pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) -> Change {
-    let calls = fleet.traffic.last_since(
-        limit.since.max(limit.drained_at),
-        REPORT_TIME.max(time),
-        0.0,
-        fleet.now,
-    );
+pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) -> (f64, Pressure) {
+    let since = limit.since.max(limit.drained_at);
+    let calls = (fleet.traffic).last_since(since, REPORT_TIME.max(time), 0.0, fleet.now);
     // The successes of long calls come too late for a share of the ended calls.
     let refused = (calls.rate(refusal.of(&calls, fleet)) / limit.rate).min(1.0);
     // A quota that counts refused calls blocks all of them for a while.
     let last = fleet.traffic.last(fleet.traffic.latency, PICKS / 2.0, fleet.now);
     if refusal == Refusal::Throttled && last.share(last.throttled) > BLOCKED {
         let is_new = seconds(limit.drained_at, fleet.now) > LAG;
-        return Change {
-            rate: limit.rate * if is_new { BELOW_CAPACITY } else { 1.0 },
-            is_pressed: true,
-            drains: true,
-        };
+        let cut = if is_new { BELOW_CAPACITY } else { 1.0 };
+        return (cut * limit.rate, Pressure::Draining);
     }
     // The limit begins at the accepted rate, and its first refusals come from the earlier load.
     if refusal == Refusal::Throttled && seconds(limit.since, fleet.now) < SETTLING {
-        return Change {
-            rate: limit.rate,
-            is_pressed: true,
-            drains: false,
-        };
+        return (limit.rate, Pressure::Pressed);
     }
     let reaction = (PICKS / limit.rate).clamp(LAG, HASTE);
     let (reaction, least_share, haste) = match refusal {
@@ -178,9 +148,9 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
     // Reports and the tokens of the clients lag, so the rate would fall too far.
     let accepted = fleet.traffic.last(LAG + fleet.traffic.latency, PICKS, fleet.now);
     let least = accepted.rate(accepted.successes).min(limit.rate);
-    Change {
-        rate: (limit.rate * ((growth - refused) * time / reaction).exp()).max(least),
-        is_pressed: refused > wanted,
-        drains: false,
+    let rate = (limit.rate * ((growth - refused) * time / reaction).exp()).max(least);
+    match refused > wanted {
+        true => (rate, Pressure::Pressed),
+        false => (rate, Pressure::Relieved),
     }
 }

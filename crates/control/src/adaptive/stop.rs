@@ -11,10 +11,15 @@ use super::traffic::Calls;
 use super::{Fleet, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
+use crate::table::client::Client;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 
 /// The shortest run of picked failures that stops a fleet.
 const MIN_RUN: u64 = 10;
+/// A wrong stop lasts as long as a call. So failures must go on for
+/// `min(OF_LATENCY * latency, LONGEST_BLIP)` seconds.
+const OF_LATENCY: f64 = 0.25;
+const LONGEST_BLIP: f64 = 2.5;
 /// A single client with fewer calls a second has a plain breaker: it has no load to shed.
 const FEW_CALLS: f64 = 10.0;
 /// Under a limit, failures are stray errors while `failures < STRAY * admitted`.
@@ -41,23 +46,30 @@ impl Refused {
     /// Counts a report with the calls of one client between `from` and `at`.
     pub(super) fn count(&mut self, new: &Tally, more: &AdaptiveCalls, from: ClusterTime, at: ClusterTime) {
         let failures = new.failures - new.throttled - more.timeouts as f64;
-        if self.failures == 0.0 {
-            (self.since, self.failures) = (at, f64::from(failures > 0.0));
+        let are_stray = self.failures < MIN_RUN as f64 && seconds(self.failed_at, at) > SETTLING;
+        if self.failures == 0.0 || are_stray || self.accepted >= self.by_chance() {
+            (self.since, self.failed_at) = (at, at);
+            (self.failures, self.accepted) = (f64::from(failures > 0.0), 0.0);
         } else if from >= self.since {
             self.accepted = (self.accepted + new.successes + more.invalid as f64 + new.begun).max(0.0);
             if failures > 0.0 {
                 (self.failed_at, self.failures) = (at, self.failures + failures);
             }
-            if self.accepted >= FEW + ACCEPTED * self.failures {
-                *self = Self::default();
-            }
         }
+    }
+
+    /// The calls that a dead dependency can seem to accept.
+    fn by_chance(&self) -> f64 {
+        FEW + ACCEPTED * self.failures
     }
 
     /// Whether the refusals are neither a blip, nor chance, nor those of a few clients.
     pub(super) fn is_outage(&self, fleet: &Fleet, judge: &Judge) -> bool {
         let failing = (judge.present()).filter(|(_, client)| client.failed_at >= self.since);
         let least = judge.circuit.policy.min_reporters.max(1).into();
+        // A busy client without a failure shows that the others are only sick.
+        let calls = |client: &Client| client.rate() * self.since.ms_until(client.reported_at) as f64;
+        let works = |client: &Client| client.failed_at < self.since && calls(client) >= self.by_chance();
         fleet.traffic.latency > 0.0
             && fleet.traffic.rise.is_none()
             && self.failures >= 2.0 * MEASURED
@@ -65,28 +77,26 @@ impl Refused {
             && seconds(self.since, self.failed_at) >= SETTLING
             && judge.is_no_chance(self.failures as u64)
             && failing.count() as f64 >= (MOST_CLIENTS * judge.present().count() as f64).max(least)
+            && !judge.present().any(|(_, client)| works(client))
     }
 }
 
 impl Judge<'_> {
     /// Opens the circuit of a single client with few calls at `max_attempts`.
     pub(super) fn opens_for_single_client(&mut self) -> bool {
-        let mut present = self.present();
-        let (Some((_, client)), None) = (present.next(), present.next()) else {
+        let Some((id, client)) = self.present().next() else {
             return false;
         };
-        drop(present);
-        let is_alone = self.clients().all(|(_, other)| {
-            std::ptr::eq(client, other) || other.reported_at.plus_ms(self.tuning.max_silence_ms) < self.now
-        });
+        let is_gone = |other: &Client| {
+            !self.is_present(other) && other.reported_at.plus_ms(self.tuning.max_silence_ms) < self.now
+        };
+        let is_alone = self.clients().all(|(key, other)| key == id || is_gone(other));
         let has_few_calls = 1000.0 * client.rate() < FEW_CALLS || (client.successes as f64) < FEW_CALLS;
         // After a silence, the first client of a stopped fleet seems to be alone.
         let has_incident = self.circuit.shed.is_some() || self.table.run.has_stopped;
         let may_open = self.circuit.policy.min_reporters <= 1 && !has_incident;
-        let rule = client
-            .met_rule()
-            .filter(|_| is_alone && has_few_calls && may_open);
-        rule.inspect(|rule| self.open(Some((*rule).clone()), Rule::SingleClient))
+        let rule = (client.met_rule()).filter(|_| is_alone && has_few_calls && may_open);
+        rule.map(|rule| self.open(Some(rule.clone()), Rule::SingleClient))
             .is_some()
     }
 
@@ -99,7 +109,8 @@ impl Judge<'_> {
         fleet: &Fleet,
     ) -> bool {
         let run = &self.table.run;
-        let Some(began_at) = run.began_at else {
+        // The success that has ended a stop need not be picked, and then resets only `failures`.
+        let Some(began_at) = run.began_at.filter(|_| run.failures > 0) else {
             return false;
         };
         let failed_at = self.clients().map(|(_, client)| client.failed_at).max();
@@ -108,22 +119,21 @@ impl Judge<'_> {
             return failed_at > Some(limited_at);
         }
         let latest = began_at.plus_ms(self.tuning.max_silence_ms);
-        let due_at = after(began_at, self.time_for_a_success(limit, fleet, began_at));
+        // A stray failure can have begun the run long before a blip.
+        let blip = (fleet.traffic.latency * OF_LATENCY).min(LONGEST_BLIP);
+        let blip_ends_at = after(
+            run.met_at.filter(|_| blip > REPORT_TIME).unwrap_or(began_at),
+            blip,
+        );
+        let due_at = after(began_at, self.time_for_a_success(limit, fleet, began_at)).max(blip_ends_at);
         // With a limit, the circuit has its incident already.
-        if !self.has_come(if limit.is_some() {
-            due_at
-        } else {
-            due_at.min(latest)
-        }) {
+        if !self.has_come(limit.map_or(due_at.min(latest), |_| due_at)) {
             return false;
         }
         let failing = self.clients().filter(|(_, client)| client.failures() > 0).count();
         // Without times, a run of picks can be a queue that is just as long as the timeout.
-        let length = if fleet.traffic.latency > 0.0 {
-            run.length()
-        } else {
-            run.failures
-        };
+        let has_times = fleet.traffic.latency > 0.0;
+        let length = if has_times { run.length() } else { run.failures };
         let is_long = length >= MIN_RUN && failing.max(1) >= self.circuit.policy.min_reporters as usize;
         let is_certain = run.proven >= MIN_RUN && self.is_no_chance(run.counted);
         let is_alone = self.is_no_chance(run.failures) && !self.make_calls(self.healthy());
@@ -136,7 +146,9 @@ impl Judge<'_> {
         // Callers of the plain API have no row.
         let is_late = self.has_come(latest)
             && !has_left
-            && (is_fresh || failing == 0 || failed_at >= Some(after(began_at, REPORT_TIME)));
+            && (is_fresh
+                || failing == 0
+                || failed_at >= Some(after(began_at, REPORT_TIME).max(blip_ends_at)));
         (is_long && is_late)
             || (!self.circuit.suspended.is_empty()
                 && (is_late || (is_fresh && self.is_no_chance(run.failures)))
@@ -148,7 +160,8 @@ impl Judge<'_> {
         let Fleet { traffic, demand, now } = *fleet;
         let failed = traffic.last_since(began_at, 0.0, MIN_RUN as f64, now);
         let (times_out, timeout) = (failed.timeouts > 0.0, demand.timeout.unwrap_or(traffic.latency));
-        let is_patient = |timeout_ms: u64| timeout_ms as f64 / 1000.0 > 2.0 * timeout;
+        let is_patient =
+            |(_, client): (u128, &Client)| client.load.timeout_ms as f64 / 1000.0 > 2.0 * timeout;
         let is_stray = |limit: &Limit| failed.rate(failed.failures) < STRAY * limit.rate.min(demand.total);
         match limit.and_then(Limit::pressed_law) {
             Some(Law::Queue(_)) if traffic.rise.is_some() && !fleet.are_refused(&failed, timeout) => {
@@ -157,13 +170,7 @@ impl Judge<'_> {
             // A quota has room again soon.
             _ if failed.throttled > failed.failures / 2.0 => PAUSE,
             // A client with a longer timeout can still succeed.
-            _ if times_out
-                && self
-                    .healthy()
-                    .any(|(_, client)| is_patient(client.load.timeout_ms)) =>
-            {
-                2.0 * timeout
-            }
+            _ if times_out && self.healthy().any(is_patient) => 2.0 * timeout,
             // The calls that hang have taken all places of the limit.
             _ if times_out && limit.is_some() => timeout,
             // Quick errors of a few calls arrive before the slow successes of all others.
@@ -191,13 +198,9 @@ pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool)
     let last = traffic.last(1.0, MANY_PICKS, traffic.succeeded_at);
     let failed = traffic.last(0.0, MIN_RUN as f64, now);
     let times_out = failed.timeouts > 0.0;
+    let are_refused = |timeout| fleet.are_refused(&failed, timeout);
     let has_queued = match limit.and_then(Limit::pressed_law) {
-        _ if demand
-            .timeout
-            .is_some_and(|timeout| fleet.are_refused(&failed, timeout)) =>
-        {
-            false
-        }
+        _ if demand.timeout.is_some_and(are_refused) => false,
         // Far below the last answers, a queue would have drained.
         Some(Law::Queue(_)) if OUTLIER * admitted < last.rate(last.successes) => false,
         Some(Law::Queue(_)) => return (Some(admitted), true),

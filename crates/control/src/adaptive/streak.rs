@@ -4,7 +4,8 @@ use brama_core::ClusterTime;
 
 use super::check::RECENT;
 use super::numbers::{PAUSE, SETTLING};
-use super::refusals::Refusal;
+use super::refusals::Refusal::{self, Failures, Throttled};
+use super::refusals::{MANY_FAILURES, MANY_THROTTLED};
 use super::seconds;
 use super::tally::Tally;
 use crate::Rule;
@@ -14,7 +15,7 @@ use crate::tuning::REPORT_TIME;
 pub(super) const MEASURED: f64 = 20.0;
 
 /// The calls since refusals of one kind have become frequent.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Streak {
     pub(super) since: ClusterTime,
     /// The calls of the streak. They decay exponentially, with a memory of `8 * MEASURED` refusals
@@ -47,9 +48,9 @@ impl Streaks {
 
     /// The calls of a measured streak, and the rule that begins a limit for it.
     pub(super) fn measured(&self) -> Option<(Rule, Tally)> {
-        let (rule, streak) = match self.of(Refusal::Throttled) {
+        let (rule, streak) = match self.of(Throttled) {
             Some(streak) => (Rule::Throttled, streak),
-            None => (Rule::Collapse, self.of(Refusal::Failures)?),
+            None => (Rule::Collapse, self.of(Failures)?),
         };
         streak.is_measured().then_some((rule, streak.calls))
     }
@@ -57,40 +58,27 @@ impl Streaks {
     /// Counts the calls of a report. `lag`: the seconds for which reports still have calls from
     /// before the streak.
     pub(super) fn count(&mut self, new: &Tally, lag: f64, at: ClusterTime) {
-        for refusal in [Refusal::Throttled, Refusal::Failures] {
+        for (refusal, many) in [(Throttled, MANY_THROTTLED), (Failures, MANY_FAILURES)] {
             let (place, refused) = (&mut self.0[refusal as usize], refusal.count(new));
             // An idle time would lower the measured rates.
             place.take_if(|_| new.time > RECENT);
-            if refused > 0.0 {
-                place.get_or_insert_with(|| {
-                    Box::new(Streak {
-                        since: at,
-                        calls: Tally::default(),
-                        longest_gap: REPORT_TIME,
-                        incomplete_for: 0.0,
-                    })
-                });
+            if refused > 0.0 && place.is_none() {
+                place.insert(Box::default()).since = at;
             }
-            let Some(Streak {
-                since,
-                calls,
-                longest_gap,
-                incomplete_for,
-            }) = place.as_deref_mut()
-            else {
-                continue;
-            };
-            let gap = new.time.min(seconds(*since, at));
-            *incomplete_for = if gap > 2.0 * *longest_gap {
+            let Some(streak) = place else { continue };
+            let (age, calls) = (seconds(streak.since, at), &mut streak.calls);
+            let gap = new.time.min(age);
+            let is_unusual = gap > 2.0 * streak.longest_gap.max(REPORT_TIME);
+            streak.incomplete_for = if is_unusual {
                 PAUSE
             } else {
-                *incomplete_for - gap
+                streak.incomplete_for - gap
             };
-            *longest_gap = longest_gap.max(gap);
-            if seconds(*since, at) - new.time >= lag {
+            streak.longest_gap = streak.longest_gap.max(gap);
+            if age - new.time >= lag {
                 calls.add((-(refused / (8.0 * MEASURED)).min(new.time / 2.0)).exp(), new);
             }
-            if refusal.count(calls) + 2.0 < refusal.many() * (calls.successes + calls.failures) {
+            if refusal.count(calls) + 2.0 < many * (calls.successes + calls.failures) {
                 *place = None;
             }
         }

@@ -136,12 +136,9 @@ impl Tally {
     /// As [`Tally::free_yield`], with one standard error added to the share:
     /// `sqrt(share * (1 - share) / calls)`.
     pub(super) fn best_yield(self) -> Yield {
-        let Yield { rate, share } = self.free_yield();
-        let error = (share * (1.0 - share) / self.wanted(0.0).max(1.0)).sqrt();
-        Yield {
-            rate,
-            share: share + error,
-        }
+        let mut best = self.free_yield();
+        best.share += (best.share * (1.0 - best.share) / self.wanted(0.0).max(1.0)).sqrt();
+        best
     }
 
     /// The yield under a limit. `counted_share`: see [`Tally::wanted`].

@@ -6,13 +6,13 @@ use brama_core::{ClusterTime, Summary};
 
 use super::check::{Claim, Trial, Waits};
 use super::demand::Demand;
-use super::limit::{Law, Limit, Start, Step};
+use super::limit::{Law, Limit};
 use super::queue::Queue;
 use super::refusals::Refusal;
 use super::streak::Streaks;
 use super::tally::{Cancelled, Tally, Yield};
 use super::traffic::Traffic;
-use super::{Fleet, after, stop};
+use super::{Fleet, Reporter, after, stop};
 use crate::Rule;
 use crate::table::load::ClientLoad;
 
@@ -120,7 +120,12 @@ impl Bench {
         (self.traffic).count(
             &calls,
             &more,
-            Some((client as u128, CLIENTS, load)),
+            Some(Reporter {
+                session: client as u128,
+                working: CLIENTS,
+                load,
+                reported_at: None,
+            }),
             CLIENTS,
             true,
             self.now,
@@ -141,24 +146,17 @@ impl Bench {
     }
 
     fn limit(&self, law: Law, rate: f64) -> Limit {
-        let reason = Rule::Adjust.with([]);
-        Limit::begin(
-            &Start {
-                law,
-                rate,
-                reason,
-                baseline: None,
-            },
-            self.now,
-        )
+        Limit::new(law, rate, true, self.now)
     }
 
-    /// Plays the calls with a step after each fifth of a second. Returns the last step.
-    fn step(&mut self, limit: &mut Limit, time: f64, rate: f64, calls: &[Call]) -> Step {
+    /// Plays the calls with a step after each fifth of a second. Returns whether the last step
+    /// finds the limit unused, and the capacity that it measures.
+    fn step(&mut self, limit: &mut Limit, time: f64, rate: f64, calls: &[Call]) -> (bool, Option<f64>) {
         let demand = Demand::equal(100.0, 0.0);
         let step = |_| {
             self.play(0.2, rate, calls);
-            limit.step(&self.fleet(&demand))
+            let mut capacity = None;
+            (limit.step(&mut capacity, &self.fleet(&demand)), capacity)
         };
         (0..(5.0 * time) as usize).map(step).last().unwrap()
     }
@@ -256,14 +254,14 @@ fn the_law_of_a_queue_follows_the_answers_and_keeps_half_of_the_timeout() {
     let mut bench = Bench::after(Took(0.1));
     let mut limit = bench.limit(Law::Queue(Queue::empty(&bench.traffic)), 40.0);
     let step = bench.step(&mut limit, 3.0, 20.0, &[Took(0.75)]);
-    assert!(matches!(step, Step::IsFull { capacity } if (capacity - 20.0).abs() < 2.0));
+    assert!(matches!(step, (false, Some(capacity)) if (capacity - 20.0).abs() < 2.0));
     assert!((17.0..23.0).contains(&limit.rate), "{}", limit.rate);
     // Little's law: running calls = rate * latency.
     let (_, running) = limit.admit(&bench.fleet(&Demand::equal(100.0, 0.0)));
     assert!((running.total - 0.5 * limit.rate).abs() < 0.01, "{running:?}");
     assert!(matches!(
         bench.step(&mut limit, 8.0, 100.0, &[Took(0.1)]),
-        Step::IsUnused
+        (true, None)
     ));
 }
 
@@ -290,7 +288,7 @@ fn the_law_of_refusals_falls_to_the_accepted_rate_and_grows_without_refusals() {
         assert!((45.0..55.0).contains(&limit.rate), "{refusal:?}: {}", limit.rate);
         assert!(matches!(
             bench.step(&mut limit, 12.0, 100.0, &[Took(0.1)]),
-            Step::IsUnused
+            (true, None)
         ));
     }
 }

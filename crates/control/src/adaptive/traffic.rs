@@ -7,8 +7,8 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
 use super::answers::{LastAnswers, Pace};
 use super::numbers::{FEW, MANY_PICKS, PAUSE, SILENT_CALLS};
-use super::seconds;
-use crate::table::load::ClientLoad;
+use super::tally::Tally;
+use super::{Reporter, seconds};
 use crate::tuning::REPORT_TIME;
 
 /// The number of slices in the history of calls.
@@ -136,6 +136,10 @@ impl Calls {
         calls / self.ended().max(f64::MIN_POSITIVE)
     }
 
+    pub(super) fn failure_rate(&self) -> f64 {
+        self.share(self.failures)
+    }
+
     /// The number of picks from which the count `calls` is estimated.
     pub(super) fn picks_of(&self, calls: f64) -> f64 {
         self.share(calls) * self.picks
@@ -167,11 +171,7 @@ impl Calls {
     fn of(calls: &ReportedCalls, more: &AdaptiveCalls, clients: usize) -> Self {
         let all = &calls.summary;
         let (weight, successes, failures) = match calls.picked.filter(|_| clients > FEW_CLIENTS) {
-            Some(picked) => (
-                more.calls_per_pick,
-                picked.calls - picked.failures - picked.slow,
-                picked.failures,
-            ),
+            Some(of) => (more.calls_per_pick, of.calls - of.failures - of.slow, of.failures),
             None => (1.0, all.successes, all.failures),
         };
         let part = |count: u64| failures as f64 * (count as f64 / all.failures.max(1) as f64).min(1.0);
@@ -195,12 +195,11 @@ impl Calls {
 
 impl Traffic {
     /// Returns whether the calls can be a sign of too much load, at most once for each slice.
-    /// `client`: the session, the `working` and the load of a [`Reporter`](super::Reporter).
     pub(super) fn count(
         &mut self,
         calls: &ReportedCalls,
         more: &AdaptiveCalls,
-        client: Option<(u128, usize, &mut ClientLoad)>,
+        reporter: Option<Reporter>,
         clients: usize,
         is_free: bool,
         at: ClusterTime,
@@ -209,19 +208,15 @@ impl Traffic {
         if calls.is_late || calls.is_suspended {
             return false;
         }
-        let all = &calls.summary;
         let mut new = Calls::of(calls, more, clients);
         if new.picks == 0.0 && new.slow.count == 0.0 {
             return false;
         }
-        if let Some((session, working, load)) =
-            client.filter(|(.., load)| new.successes > 0.0 && load.latency > 0.0)
-        {
+        if let Some(reporter) = reporter.filter(|own| new.successes > 0.0 && own.load.latency > 0.0) {
             // A success can seem longer than its timeout if its process has stalled.
-            let took = load
-                .latency
-                .min(load.timeout(self.usual_latency()).unwrap_or(f64::MAX));
-            let counted = match self.answers.judge(session, load, working, at) {
+            let timeout = reporter.load.timeout(self.usual_latency());
+            let took = reporter.load.latency.min(timeout.unwrap_or(f64::MAX));
+            let counted = match self.answers.judge(&reporter, at) {
                 Pace::Typical => {
                     self.count_rise(took, is_free, at);
                     Some(took)
@@ -230,6 +225,7 @@ impl Traffic {
                 Pace::Overtaken(longest) => self.rise.map(|_| took.min(longest)),
                 Pace::Doubtful => None,
             };
+            let load = reporter.load;
             load.count_excess(load.latency - counted.unwrap_or(self.latency));
             if let Some(took) = counted {
                 new.latency.add(took, 1.0);
@@ -238,10 +234,8 @@ impl Traffic {
                 self.of_timeout += (used - self.of_timeout) / FEW;
             }
         }
-        if calls
-            .picked
-            .map_or(all.successes > 0, |picked| picked.calls > picked.failures)
-        {
+        let is_picked = calls.picked.map(|picked| picked.calls > picked.failures);
+        if is_picked.unwrap_or(calls.summary.successes > 0) {
             (self.succeeded_at, self.silence) = (at, None);
         } else if new.failures > 0.0 {
             self.silence.get_or_insert(seconds(self.succeeded_at, at));
@@ -264,13 +258,9 @@ impl Traffic {
     }
 
     /// Counts the calls of a report for [`Traffic::counted_share`].
-    pub(super) fn count_ignored(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls) {
-        let all = &calls.summary;
-        if !calls.is_late && !calls.is_suspended {
-            (self.ignored).add(
-                (all.ignored + more.invalid) as f64,
-                (all.ignored + all.successes + all.failures) as f64,
-            );
+    pub(super) fn count_ignored(&mut self, new: &Tally, is_late: bool) {
+        if !is_late {
+            self.ignored.add(new.ignored, new.ended());
         }
     }
 
@@ -301,7 +291,10 @@ impl Traffic {
         }
         rise.longest = rise.longest.max(took);
         if is_free && seconds(rise.since, at) > usual_time && Some(self.typical) <= rise.first.get() {
-            self.accept_latency(at);
+            // A latency that stays without a limit becomes the usual one.
+            let latency = self.last(self.latency, MANY_PICKS, at).latency.get();
+            self.usual.latency.sum = self.usual.latency.count * latency.unwrap_or(self.latency);
+            self.rise = None;
         }
     }
 
@@ -314,13 +307,6 @@ impl Traffic {
 
     fn usual_time(&self) -> f64 {
         USUAL_TIME.max(USUAL_CALLS * self.latency)
-    }
-
-    /// Takes the latency of the last calls as the usual one.
-    fn accept_latency(&mut self, now: ClusterTime) {
-        let latency = self.last(self.latency, MANY_PICKS, now).latency.get();
-        self.usual.latency.sum = self.usual.latency.count * latency.unwrap_or(self.latency);
-        self.rise = None;
     }
 
     fn begin_slice(&mut self, is_free: bool, at: ClusterTime) {
@@ -376,11 +362,7 @@ impl Traffic {
 
     /// As [`Traffic::last`], but no calls from before `since`.
     pub(super) fn last_since(&self, since: ClusterTime, time: f64, picks: f64, until: ClusterTime) -> Calls {
-        let slices = self
-            .slices
-            .iter()
-            .rev()
-            .skip_while(|slice| slice.first_at > until);
+        let slices = self.slices.iter().rev().filter(|slice| slice.first_at <= until);
         let mut slices = slices.take_while(|slice| slice.first_at >= since).peekable();
         let mut sum = Calls {
             time: seconds(slices.peek().map_or(since, |slice| slice.last_at), until),

@@ -38,6 +38,10 @@ fn share(fleet: &Fleet) -> f64 {
 /// A quarter of a second, in which each client rejects calls and these have an ignored one.
 fn reject(fleet: &mut Fleet, ignoring: &[u128]) {
     fleet.pass(250);
+    report_rejections(fleet, ignoring);
+}
+
+fn report_rejections(fleet: &mut Fleet, ignoring: &[u128]) {
     for client in fleet.clients.clone() {
         let ignored = ignoring.contains(&client).into();
         fleet.report(
@@ -52,33 +56,67 @@ fn reject(fleet: &mut Fleet, ignoring: &[u128]) {
     }
 }
 
-#[test]
-fn the_pauses_of_the_trickle_grow_to_two_seconds() {
-    let mut fleet = stopped(12, "503");
+/// The first pauses of the trickle of a stopped fleet, in milliseconds.
+fn pauses(mut fleet: Fleet, count: usize) -> Vec<u64> {
     let pause_ms = |_| {
         let failed_at = fleet.now;
-        fleet.fail(1..=12);
-        while share(&fleet) < 1e-4 {
+        fleet.fail(fleet.clients.clone());
+        for step in 1.. {
+            if share(&fleet) >= 1e-4 {
+                break;
+            }
             fleet.pass(50);
+            if step % 5 == 0 {
+                report_rejections(&mut fleet, &[]);
+            }
         }
         failed_at.ms_until(fleet.now)
     };
-    let pauses: Vec<_> = (0..40).map(pause_ms).collect();
-    assert!(
-        pauses.is_sorted() && pauses[0] < 500 && (1500..2000).contains(&pauses[39]),
-        "{pauses:?}"
-    );
+    (0..count).map(pause_ms).collect()
 }
 
 #[test]
-fn cancelled_calls_lift_no_stop_but_let_few_clients_make_whole_requests() {
+fn the_pauses_of_the_trickle_grow_to_two_seconds_but_later_in_a_large_and_busy_fleet() {
+    for (clients, later) in [(3, 1500..2000), (12, 500..1000)] {
+        let pauses = pauses(stopped(clients, "503"), 200);
+        assert!(pauses.is_sorted() && pauses[0] < 500, "{pauses:?}");
+        assert!(
+            later.contains(&pauses[39]) && (1500..2000).contains(&pauses[199]),
+            "{pauses:?}"
+        );
+    }
+}
+
+#[test]
+fn the_search_slows_down_later_if_most_calls_usually_fail() {
+    let (mut fleet, mut calls) = (
+        Fleet::new(3, Policy::new().adaptive(true).max_attempts(u32::MAX)),
+        0,
+    );
+    fleet.run(60_000, |_| {
+        calls += 1;
+        calls % 5 == 0
+    });
+    for _ in 0..100 {
+        if !is_stopped(&fleet) {
+            fleet.run(250, |_| false);
+        }
+    }
+    let [doubtful, certain] = [fleet, stopped(3, "503")].map(|mut fleet| {
+        fleet.run(6000, |_| false);
+        pauses(fleet, 1)[0]
+    });
+    assert!(2 * doubtful < certain, "{doubtful}, {certain}");
+}
+
+#[test]
+fn cancelled_calls_lift_no_stop_but_let_one_client_make_whole_requests() {
     let (mut fleet, mut turns) = (stopped(12, "timeout"), BTreeSet::new());
     (0..8).for_each(|_| reject(&mut fleet, &[1]));
     for _ in 0..240 {
         let exempt = exempt(&fleet);
-        // A turn with only ignored calls doubles once before it moves on.
         assert!(
-            is_stopped(&fleet) && share(&fleet) < 1e-4 && exempt.len() <= 2,
+            is_stopped(&fleet) && share(&fleet) < 1e-4 && exempt.len() <= 1,
             "{exempt:?}"
         );
         turns.extend(exempt.clone());
@@ -93,10 +131,12 @@ fn cancelled_calls_lift_no_stop_but_let_few_clients_make_whole_requests() {
 }
 
 #[test]
-fn a_success_before_a_failure_ends_a_stop_only_in_a_turn() {
-    for (ignoring, stays) in [(&[1][..], false), (&[], true)] {
+fn a_success_before_a_failure_ends_a_stop() {
+    for ignoring in [&[1][..], &[]] {
         let mut fleet = stopped(12, "timeout");
         (0..8).for_each(|_| reject(&mut fleet, ignoring));
+        fleet.report(1, None, Summary::of(Outcome::Failure));
+        assert!(is_stopped(&fleet));
         let calls = Summary {
             successes: 1,
             failures: 1,
@@ -106,7 +146,7 @@ fn a_success_before_a_failure_ends_a_stop_only_in_a_turn() {
             ..Summary::default()
         };
         fleet.report(1, None, calls);
-        assert_eq!(is_stopped(&fleet), stays);
+        assert!(!is_stopped(&fleet));
     }
 }
 
