@@ -1,14 +1,10 @@
 package brama
 
 import (
-	"context"
 	"errors"
-	"net"
 	"net/http"
-	"net/http/httptrace"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -64,10 +60,11 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	if outer := call.ticket.outer; outer != nil && outer.hasGoroutine {
 		defer outer.markGoroutine()()
 	}
-	sent, isOwnFault := t.prepare(call.ctx, request)
+	traced := traceRequest(call.ctx, request, t.base())
+	sent := &traced.request
 	response, err := t.base().RoundTrip(sent)
 	if err != nil {
-		if isOwnFault(err, call.sawSuccess()) {
+		if traced.isOwnFault(call.ctx, err, call.sawSuccess()) {
 			call.Ignore()
 		}
 		call.Done(err)
@@ -78,32 +75,6 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	}
 	t.follow(&call, response)
 	return response, nil
-}
-
-// prepare copies the request. isOwnFault reports whether its error comes from this process.
-func (t *Transport) prepare(ctx context.Context, request *http.Request) (_ *http.Request, isOwnFault func(err error, sawSuccess bool) bool) {
-	var uploadFailed, invalid, queued atomic.Bool
-	trace := &httptrace.ClientTrace{
-		WroteRequest: func(wrote httptrace.WroteRequestInfo) { invalid.Store(inspect(wrote.Err).mistake) },
-	}
-	if base, ok := t.base().(*http.Transport); ok && base.MaxConnsPerHost > 0 {
-		trace.GetConn = func(string) { queued.Store(true) }
-		trace.DNSStart = func(httptrace.DNSStartInfo) { queued.Store(false) }
-		trace.ConnectStart = func(string, string) { queued.Store(false) }
-		trace.GotConn = func(httptrace.GotConnInfo) { queued.Store(false) }
-	}
-	sent := request.WithContext(httptrace.WithClientTrace(ctx, trace))
-	if canFail(sent) {
-		watchUpload(sent, &uploadFailed)
-	}
-	return sent, func(err error, sawSuccess bool) bool {
-		// net/http finds some mistakes while it writes, and closes the connection. It then returns
-		// the error of its writer or that of its reader, whichever it sees first.
-		hidesMistake := invalid.Load() && errors.Is(err, net.ErrClosed)
-		deadline, hasDeadline := ctx.Deadline()
-		hasEnded := ctx.Err() != nil || (hasDeadline && time.Until(deadline) <= 0)
-		return uploadFailed.Load() || hidesMistake || (queued.Load() && hasEnded && sawSuccess)
-	}
 }
 
 // follow ends the call with the head of the response, or leaves that to the body.
