@@ -38,7 +38,10 @@ type Client struct {
 	// The number of complete streams, and the node that has begun the last one.
 	streams    atomic.Int32
 	streamNode atomic.Pointer[node]
+	move       atomic.Pointer[move]
 	lastError  atomic.Pointer[ClusterError]
+	// The instant of the last answer without a quorum since a watcher has connected, or 0.
+	noQuorumAt atomic.Int64
 	// The goroutine for OnStateChange and OnConnectivity was started.
 	hasCallbacks atomic.Bool
 	// These change only with applying held. The pointer to the id changes only with the id.
@@ -74,6 +77,7 @@ func NewClient(config Config) (*Client, error) {
 	host, _ := os.Hostname() // The name is only for people.
 	info := clientInfo{
 		Instance: randomID(), Service: cmp.Or(config.Service, "go"), Host: cmp.Or(host, "unknown"), Version: "go/" + Version,
+		PID: os.Getpid(),
 	}
 	c := &Client{
 		config: config, info: info,
@@ -94,8 +98,7 @@ func NewClient(config Config) (*Client, error) {
 		for _, e := range endpoints {
 			c.nodes.add(e)
 		}
-		first := c.nodes.first()
-		c.streamNode.Store(&first)
+		c.moveTo(c.nodes.first())
 	}
 	c.network = &network{client: c, idle: map[node][]*connection{}}
 	c.reporter = newReporter(c)
@@ -203,12 +206,14 @@ func (c *Client) addGate(circuit name, declared registration, listeners []listen
 func (c *Client) connect(g *gate) {
 	if count := len(c.watchers); count == 0 || !c.watchers[count-1].add(g) {
 		w := &watcher{
-			client: c, added: newSignal(), route: route{client: c, current: *c.streamNode.Load()},
+			client: c, added: newSignal(), route: route{client: c, move: c.move.Load(), current: *c.streamNode.Load()},
 			offlineAt: clock().add(c.config.UnreachableAfter),
 		}
+		w.search = newSearch(w)
 		w.add(g)
 		c.watchers = append(c.watchers, w)
 		c.spawn(w.run)
+		c.spawn(w.search.run)
 	}
 	c.registrar.add(g)
 }

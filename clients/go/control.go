@@ -32,6 +32,9 @@ type Status struct {
 	Data json.RawMessage `json:"-"`
 	// Condition is empty with nodes before 0.10.0.
 	Condition Condition `json:"condition"`
+	// ReplicatedCondition is the condition that events tell, so it is never ConditionFailing. It is
+	// empty with nodes before 0.11.0.
+	ReplicatedCondition Condition `json:"replicated_condition"`
 }
 
 // Shedding says that a closed circuit admits only a part of the calls.
@@ -182,7 +185,8 @@ func (g *gate) localStatus() (status Status) {
 		}
 		if status.Condition = ConditionHealthy; status.State != StateClosed {
 			status.Condition = ConditionDown
-		} else if status.FailureCount > 0 {
+		}
+		if status.ReplicatedCondition = status.Condition; status.State == StateClosed && status.FailureCount > 0 {
 			status.Condition = ConditionFailing
 		}
 	})

@@ -71,6 +71,10 @@ type gate struct {
 	recoveredAt       instant
 	reportNextSuccess bool
 
+	search   *nodeSearch // nil without a watcher.
+	heard    heardMode
+	recovery recovery
+
 	holdUntil  instant // never without a hold.
 	holdReason string
 	holdSent   bool
@@ -148,12 +152,7 @@ func (g *gate) currentState() State {
 // it has set g.rejection.
 func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 	v := &g.view
-	if v.missing() && now < g.offlineAt {
-		if until := min(call.view, g.awaitRegistration(now)); now < until {
-			return nil, until
-		}
-	}
-	if until := min(call.view, g.staleUntil, g.offlineAt); now < until {
+	if until := g.awaitView(now, call); now < until {
 		return nil, until
 	}
 	g.refresh(now)
@@ -324,7 +323,7 @@ func (g *gate) refresh(now instant) {
 			state = StateOpen
 		}
 		admitsAll = state == StateClosed
-		steady = admitsAll && now >= g.offlineAt
+		steady = admitsAll && now >= g.offlineAt && !g.awaitsMode(now)
 	}
 	if g.rejecting && admitsAll {
 		g.rejecting = false
@@ -345,7 +344,7 @@ func (g *gate) refresh(now instant) {
 	}
 	// The fast paths change first, because a listener can make a call at once and without the lock.
 	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
-	if state != g.state && (!v.missing() || g.decidesWithoutView(now) || b.state != StateClosed) {
+	if state != g.state && (!v.missing() || v.modeUntil != 0 || g.decidesWithoutView(now) || b.state != StateClosed) {
 		g.client.announce(g, g.state, state, reason)
 		g.state = state
 	}
@@ -375,8 +374,9 @@ func (g *gate) decidesWithoutView(now instant) bool {
 // refreshBreaker makes sure that there is a breaker exactly while the view does not decide.
 func (g *gate) refreshBreaker(now instant) {
 	v := &g.view
-	offline := now >= min(g.offlineAt, g.unansweredAt) && now >= v.modeUntil
-	if !offline && !v.missing() && !g.suspended && now < g.holdUntil {
+	g.obeyHeardMode(now)
+	offline := (now >= min(g.offlineAt, g.unansweredAt) || v.missing()) && now >= v.modeUntil
+	if !offline && !g.suspended && now < g.holdUntil {
 		g.breaker = nil
 		return
 	}

@@ -59,6 +59,9 @@ func (g *gate) end(t *ticket, o outcome) kind {
 	if t.lender != nil && o.kind == failed && !g.view.ignores(o.class) {
 		t.lender.progress.Add(1)
 	}
+	if g.breaker != nil || g.recovery.generation != 0 {
+		g.noteRecovery(t, &o)
+	}
 	draw := 0.0
 	if g.share > 0 {
 		draw = rand.Float64()
@@ -263,7 +266,7 @@ func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 	case limit == 0 || r.failures < limit:
 	case b != nil && b.state == StateClosed:
 		b.open(publicReason(o.text()), now.add(v.offline.open))
-	case b == nil && g.holdUntil == never:
+	case b == nil && g.holdUntil == never && v.modeUntil == 0:
 		if now.since(r.began)/time.Duration(limit) <= g.report.Burst.duration() {
 			i.picked.add(failed, r.unpicked)
 		}

@@ -72,7 +72,7 @@ func (g *gate) take(isRegular bool) (items []takenItem, every time.Duration) {
 	if g.refresh(now); g.report.Load {
 		g.load.state(items, g.share, now)
 	}
-	return items, g.report.limit(forever)
+	return append(items, g.recovery.take(g.name, now)...), g.report.limit(forever)
 }
 
 // discard removes all outcomes, and returns their number.
@@ -138,7 +138,7 @@ func (g *gate) onNewCluster() {
 		g.beginEpoch(now)
 		g.view.tag, g.view.revision, g.streamed = "", 0, false
 		g.seen, g.unregistered, g.registerAt, g.lastSuspension = 0, false, 0, 0
-		g.hasFollowed = false
+		g.hasFollowed, g.heard, g.recovery = false, heardMode{}, recovery{}
 	})
 }
 
@@ -154,6 +154,11 @@ func (g *gate) onView(message *circuitView, fromStream bool) {
 		}
 		if message.Revision >= g.view.revision {
 			g.replaceView(newView(message, &g.registration.policy, g.client.config.Standalone, now), now)
+			g.reviewHeardMode()
+			// A stream that has never ended does not show that permits get answers again.
+			if g.offlineAt != never || now < g.unansweredAt {
+				g.reportRecovery()
+			}
 			g.followAfterRemoval()
 			g.unregistered = g.view.missing() && (g.unregistered || message.Unregistered)
 			if g.unregistered || !g.view.missing() {

@@ -85,6 +85,19 @@ func (n *nodes) after(at node) (next node, count int) {
 	return node{entry.endpoint, entry.sockets[0]}, count
 }
 
+// roundAfter lists all nodes. It begins after at, and ends with it.
+func (n *nodes) roundAfter(at node) (all []node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, entry := range n.entries {
+		for _, socket := range entry.sockets {
+			all = append(all, node{entry.endpoint, socket})
+		}
+	}
+	next := slices.Index(all, at) + 1
+	return slices.Concat(all[next:], all[:next])
+}
+
 // confirm looks the name up if that is due. It returns at, or else a current address of the name.
 func (n *nodes) confirm(ctx context.Context, at node) node {
 	entry := n.entries[n.indexOf(at)]

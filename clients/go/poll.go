@@ -10,7 +10,7 @@ const pollInterval = time.Second
 // poll takes the place of a stream for one interval: "Without a stream" in
 // docs/internals/protocol.md.
 func (w *watcher) poll(ctx context.Context) *ClusterError {
-	at, gates, began := w.route.node(ctx), w.watched(), clock()
+	at, gates, began := w.nextNode(ctx), w.watched(), clock()
 	w.notePause(began)
 	if err := w.readViews(ctx, at, gates, w.connected()); err != nil || w.notePause(clock()) {
 		return err

@@ -50,6 +50,7 @@ func (g *gate) acquire(life context.Context) {
 		}
 		if answer != nil {
 			g.unansweredAt = never
+			g.reportRecovery()
 		} else if g.view.admit == admitAsk {
 			g.unansweredAt = min(g.unansweredAt, askedAt.add(c.config.UnreachableAfter))
 		}

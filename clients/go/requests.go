@@ -15,6 +15,7 @@ const maxRequests = 8
 func (c *Client) sync(ctx context.Context, node node, message syncRequest) (*syncResponse, *ClusterError) {
 	ctx, cancel := context.WithTimeout(ctx, c.attemptTimeout())
 	defer cancel()
+	defer c.cancelAtMove(node, cancel)()
 	deadline, _ := ctx.Deadline()
 	message.Client, message.TimeoutMs = c.identity(), nodeTimeout(time.Until(deadline))
 	setProcessAge(message.Circuits)
@@ -32,7 +33,7 @@ func (c *Client) sync(ctx context.Context, node node, message syncRequest) (*syn
 	if response.HasQuorum {
 		c.takeNotes(message.Circuits, response.PolicyNotes)
 		c.apply(node, &response, false)
-	} else if len(message.Items) == 0 && len(message.Acquire) == 0 {
+	} else if c.hearModes(&response); len(message.Items) == 0 && len(message.Acquire) == 0 {
 		return nil, noQuorum(node)
 	}
 	return &response, nil

@@ -24,22 +24,40 @@ type route struct {
 	token         string
 	// It ends a pause, and can be nil.
 	wake signal
+	// The last move that the route knows. With nil, it follows none.
+	move *move
 }
 
 func (c *Client) route() route {
-	return route{client: c, current: *c.streamNode.Load(), followsStream: true}
+	return route{client: c, move: c.move.Load(), current: *c.streamNode.Load(), followsStream: true}
 }
 
 // node is that of the next attempt. It can wait for the lookup of a name.
 func (r *route) node(ctx context.Context) node {
+	if r.hasMoved() {
+		r.move = r.client.move.Load()
+		r.current = r.move.to
+	}
 	r.current = r.client.nodes.confirm(ctx, r.current)
 	return r.current
+}
+
+// hasMoved reports whether a new move leads away from the current node.
+func (r *route) hasMoved() bool {
+	last := r.client.move.Load()
+	if r.move != nil && last.to == r.current {
+		r.move = last
+	}
+	return r.move != nil && r.move != last
 }
 
 // next follows a failed attempt. It pauses after each round.
 func (r *route) next(ctx context.Context, err *ClusterError) {
 	c := r.client
 	c.log(slog.LevelDebug, "a request has failed", "error", err)
+	if r.hasMoved() {
+		return
+	}
 	r.failures++
 	next, count := c.nodes.after(r.current)
 	stays := r.followsStream && err.Reason == reasonNoLeader && c.crowdDelay() > 0 && c.streams.Load() > 0

@@ -32,8 +32,11 @@ type Event struct {
 	Cursor string
 	// Data has all fields of the message Event in events.proto. It is nil without a cluster.
 	Data json.RawMessage
-	// Condition is that after an event which "condition_change" selects. Other events have none.
+	// Condition is that after an event which "condition_change" or "condition_updated" selects.
+	// Most other events have none.
 	Condition Condition
+	// Subtype tells newer events of one Type apart, such as "suspension_started". It can be empty.
+	Subtype string
 }
 
 // A Filter chooses events. The zero value chooses the changes of state of all circuits from now on.
@@ -42,9 +45,9 @@ type Filter struct {
 	// without a scope.
 	Circuits []*Circuit
 	Scopes   []string
-	// Types has types of events, or the group "state_change", which is the default. The group
-	// "condition_change" has the events with which the fleet starts and stops rejecting calls, with
-	// any policy.
+	// Types has types and subtypes of events, or the group "state_change", which is the default. The
+	// group "condition_change" has the events with which the fleet starts and stops rejecting calls,
+	// with any policy.
 	Types []string
 	// AllTypes takes the place of Types.
 	AllTypes bool
@@ -213,11 +216,11 @@ func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
 			}
 		}
 		var fields struct {
-			Type, Reason  string
-			Name          name
-			Condition     Condition
-			PreviousState State `json:"previous_state"`
-			NewState      State `json:"new_state"`
+			Type, Subtype, Reason string
+			Name                  name
+			Condition             Condition
+			PreviousState         State `json:"previous_state"`
+			NewState              State `json:"new_state"`
 		}
 		if err := json.Unmarshal(data, &message); err != nil {
 			return broken(node, err)
@@ -234,7 +237,7 @@ func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
 		if fields.Type != "" && (!s.filtersItself || s.chooses(fields.Name)) {
 			s.deliver(Event{
 				fields.Type, fields.Name.Identifier, fields.Name.Scope, fields.PreviousState, fields.NewState,
-				fields.Reason, message.Cursor, message.Event, fields.Condition,
+				fields.Reason, message.Cursor, message.Event, fields.Condition, fields.Subtype,
 			})
 		}
 	}

@@ -88,7 +88,8 @@ func newView(message *circuitView, own *Policy, standalone bool, now instant) vi
 	return v
 }
 
-func (v *view) missing() bool { return v.admit == admitMissing }
+// missing also holds for a view that has only a heard mode.
+func (v *view) missing() bool { return v.generation == noGeneration }
 
 // ruleOf is the entry of classes that counts the failures of a class, or "" for the circuit's rule.
 func (v *view) ruleOf(class string) string {

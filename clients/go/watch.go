@@ -15,8 +15,22 @@ type watch struct {
 	*stream
 	first    *syncResponse
 	circuits int
-	// It ends the context that a replacement was opened with.
+	// It ends the context that it was opened with.
 	cancel context.CancelFunc
+}
+
+// connect opens a stream while there is none. It gives up when another node answers first.
+func (w *watcher) connect(ctx context.Context) (*watch, *ClusterError) {
+	at := w.nextNode(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	defer w.client.cancelAtMove(at, cancel)()
+	s, err := w.open(ctx, at)
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	s.cancel = cancel
+	return s, nil
 }
 
 // open uses no field that belongs to the watcher's goroutine.
@@ -33,6 +47,7 @@ func (w *watcher) open(ctx context.Context, at node) (s *watch, err *ClusterErro
 		return nil, err
 	}
 	if s.first, err = s.read(clock().add(timeout)); err == nil && !s.first.HasQuorum {
+		c.hearModes(s.first)
 		err = noQuorum(at)
 	}
 	if err != nil {

@@ -21,6 +21,7 @@ const (
 type watcher struct {
 	client *Client
 	added  signal
+	search *nodeSearch
 	// These belong to the watcher's goroutine.
 	route      route
 	spread     time.Duration
@@ -42,8 +43,9 @@ func (w *watcher) add(g *gate) bool {
 		return false
 	}
 	w.gates, w.size = append(w.gates, g), w.size+len(encode(g.name))
-	g.setOfflineAt(w.offlineAt)
+	g.update(func(instant) { g.offlineAt, g.search = w.offlineAt, w.search })
 	w.added.send()
+	w.search.wake.send()
 	return true
 }
 
@@ -60,6 +62,19 @@ func (w *watcher) connected() bool {
 	return w.offlineAt == never
 }
 
+func (w *watcher) untilOffline() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.offlineAt.since(clock())
+}
+
+// nextNode begins an attempt.
+func (w *watcher) nextNode(ctx context.Context) node {
+	at := w.route.node(ctx)
+	w.search.onAttempt(at)
+	return at
+}
+
 func (w *watcher) run(ctx context.Context) {
 	defer w.setOfflineAt(0)
 	// A stream that follow returns is followed also after the end of ctx, which closes it.
@@ -69,7 +84,7 @@ func (w *watcher) run(ctx context.Context) {
 			err = w.poll(ctx)
 		} else if next == nil {
 			w.notePause(clock())
-			next, err = w.open(ctx, w.route.node(ctx))
+			next, err = w.connect(ctx)
 		} else {
 			next, err = w.follow(ctx, next)
 		}
@@ -99,6 +114,7 @@ func (w *watcher) follow(ctx context.Context, s *watch) (*watch, *ClusterError) 
 			c.noteAttempt(ctx, s.node, now, err)
 			return nil, err
 		case !message.HasQuorum:
+			c.hearModes(message)
 			// The node does not send the views of this message again.
 			leaveAt = min(leaveAt, now.add(noQuorumLimit+c.crowdDelay()))
 			if replacing == nil || len(message.Views) > 0 || now >= leaveAt {
@@ -138,7 +154,12 @@ func (w *watcher) notePause(now instant) bool {
 // onCurrent follows the last of the views that a node sends at first.
 func (w *watcher) onCurrent(at node) {
 	c := w.client
-	c.streamNode.Store(&at)
+	w.search.onConnected()
+	if c.streamNode.Store(&at); !w.connected() {
+		c.noQuorumAt.Store(0)
+		c.moveTo(at)
+	}
+	w.route.move = c.move.Load()
 	w.setOfflineAt(never)
 	c.noteConnectivity(w, true)
 	if w.warned {
@@ -151,7 +172,10 @@ func (w *watcher) leave(ctx context.Context, err *ClusterError) {
 	c, now := w.client, clock()
 	if w.connected() {
 		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter + c.crowdDelay()))
+	} else if w.route.hasMoved() {
+		return // Another node has answered first.
 	}
+	w.search.wake.send()
 	if c.lastError.Store(err); !err.temporary() {
 		c.warn("the node refuses the client", "error", err)
 	}

@@ -47,6 +47,7 @@ type clientInfo struct {
 	Service  string `json:"service"`
 	Host     string `json:"host"`
 	Version  string `json:"version"`
+	PID      int    `json:"pid"`
 	Dropped  uint64 `json:"dropped_outcomes,omitempty"`
 }
 
@@ -104,6 +105,12 @@ type reportItem struct {
 	Consecutive  *summary       `json:"consecutive,omitempty"`
 	Load         *statedLoad    `json:"load,omitempty"`
 	Facts        []failureFacts `json:"facts,omitempty"`
+	Offline      *offlineAges   `json:"offline,omitempty"`
+}
+
+type offlineAges struct {
+	ProbeAgeMs   *int64 `json:"probe_age_ms,omitempty"`
+	FailureAgeMs *int64 `json:"failure_age_ms,omitempty"`
 }
 
 type failureFacts struct {

@@ -1,0 +1,54 @@
+package brama
+
+// A recovery is what a circuit has seen of its dependency while it was offline. The cluster can
+// count it as a probe. All methods of this file need the gate's lock.
+type recovery struct {
+	// When the last successful probe began, and when the last failure ended. 0: there was none.
+	probeAt, failureAt instant
+	// The generation of the view that has made its report due, or 0.
+	generation int64
+}
+
+func (r *recovery) isEmpty() bool { return r.probeAt == 0 && r.failureAt == 0 }
+
+// noteRecovery follows the end of a call, before the breaker learns of it.
+func (g *gate) noteRecovery(t *ticket, o *outcome) {
+	isProbe := o.kind == succeeded && !o.wasSlow && g.breaker.owns(t.grant) && !g.isOldProbe(t.grant)
+	if g.client.alone.Load() || !(isProbe || (o.kind == failed && !g.view.ignores(o.class))) {
+		return
+	}
+	now := clock()
+	isOffline := (now >= min(g.offlineAt, g.unansweredAt) || g.view.missing()) && !g.suspended && now >= g.view.modeUntil
+	if isProbe && isOffline {
+		g.recovery.probeAt = t.admittedAt
+	} else if !isProbe && (isOffline || !g.recovery.isEmpty()) {
+		g.recovery.failureAt = now
+	}
+}
+
+// reportRecovery follows each answer after which the cluster decides again.
+func (g *gate) reportRecovery() {
+	if v := &g.view; g.recovery.isEmpty() || v.modeUntil != 0 || (v.admit != admitNone && v.admit != admitAsk) {
+		g.recovery = recovery{}
+	} else if g.recovery.generation == 0 {
+		g.recovery.generation = v.generation
+		g.hurry(urgent)
+	}
+}
+
+// take returns the item if it is due, and does so once.
+func (r *recovery) take(circuit name, now instant) []takenItem {
+	if r.generation == 0 {
+		return nil
+	}
+	age := func(at instant) *int64 {
+		if at == 0 {
+			return nil
+		}
+		ms := now.since(at).Milliseconds()
+		return &ms
+	}
+	generation, ages := r.generation, offlineAges{age(r.probeAt), age(r.failureAt)}
+	*r = recovery{}
+	return []takenItem{{&reportItem{Name: circuit, Generation: &generation, Offline: &ages}, now}}
+}
