@@ -36,6 +36,11 @@ fn five_sick_clients_do_not_stop_the_long_calls_of_the_sixth() {
 }
 
 #[test]
+fn fan_outs_that_all_get_a_429_begin_no_limit_that_outlasts_the_fault() {
+    assert_holds(4_100_082, Property::Recovers);
+}
+
+#[test]
 fn a_fleet_does_not_stop_again_without_a_new_failure() {
     let case = Case::generate(3_500_522, &LIMITS, true);
     let timeline = Trial::of_brama(&case).to_string();

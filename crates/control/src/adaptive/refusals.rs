@@ -67,7 +67,8 @@ pub(super) fn begin(refusal: Refusal, streaks: &Streaks, fleet: &Fleet, judge: &
     let (free, last) = (calls.free_yield(), traffic.last(REPORT_TIME, PICKS, now));
     let is_blocked =
         refusal == Refusal::Throttled && calls.throttled > BLOCKED * (calls.ended() + calls.begun);
-    let is_measured = is_blocked || streak.is_measured();
+    // Without successes to keep, the check could never object.
+    let is_measured = is_blocked || (streak.is_measured() && calls.accepted() >= FEW);
     let lasts = match refusal {
         Refusal::Throttled => last.share(last.throttled) >= MANY_THROTTLED,
         Refusal::Failures => judge.table.stray_failures.lasting >= MANY_FAILURES && has_collapsed(fleet),
