@@ -127,6 +127,10 @@ pub(crate) struct Probes {
     /// Permits whose clients have stopped waiting for them. The oldest is first.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) returned: VecDeque<PermitId>,
+    /// An offline probe counts if it began at this time or later: the end of the open period, or of
+    /// a later failure. `None`: the state began below feature level 11.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub(crate) offline_from: Option<ClusterTime>,
 }
 
 /// A registered circuit.
@@ -147,7 +151,8 @@ pub(crate) struct Circuit {
     pub(crate) last_reason: Option<Arc<str>>,
     pub(crate) registered_at: ClusterTime,
     pub(crate) changed_at: ClusterTime,
-    /// The time of the last registration, report, configuration or manual command.
+    /// The time of the last registration, report, configuration or manual command. From feature
+    /// level 11 on, also of a request for a permit.
     pub(crate) active_at: ClusterTime,
     /// The revision of the circuit's last event.
     pub(crate) revision: u64,
@@ -384,6 +389,7 @@ impl Circuit {
             successes: 0,
             probes: Box::new(Probes {
                 end_at: half_open_end(rules.policy, rules.now),
+                offline_from: rules.level.counts_offline_probes().then_some(*expires_at),
                 ..Probes::default()
             }),
         };
@@ -402,6 +408,7 @@ impl Circuit {
         let ramp = (ramp_ms > 0).then(|| Ramp {
             ends_at: rules.now.plus_ms(ramp_ms),
             openings_before: openings,
+            has_timer: rules.level.records_all_conditions(),
         });
         if let Some(ramp) = ramp {
             self.rule_state.get_or_insert_default().ramp = Some(Box::new(ramp));

@@ -156,7 +156,11 @@ impl Command {
     pub fn needs(&self) -> FeatureLevel {
         let own = match self {
             Self::Bootstrap(first) => first.feature_level.max(first.needs()),
-            Self::Decide { .. } => FeatureLevel::NINTH,
+            Self::Decide { decisions, .. } => {
+                let levels = decisions.iter().map(|decision| decision.action.needs());
+                levels.fold(FeatureLevel::NINTH, FeatureLevel::max)
+            }
+            Self::Bulk(bulk) if bulk.selector.has_condition_or_idle_time() => FeatureLevel::ELEVENTH,
             Self::Configure(configure) if configure.manual_only => FeatureLevel::NINTH,
             Self::Bulk(bulk) if bulk.manual_only => FeatureLevel::NINTH,
             Self::SetLimits(_) | Self::Declare(_) | Self::Apply(_) => FeatureLevel::EIGHTH,
@@ -578,6 +582,11 @@ pub enum Due {
     },
     /// A bulk command has circuits left to examine. From [`FeatureLevel::FOURTH`] on.
     Bulk,
+    /// The ramp of a circuit has ended. From [`FeatureLevel::ELEVENTH`] on.
+    RampEnd {
+        /// The circuit.
+        circuit: CircuitId,
+    },
 }
 
 impl Due {
@@ -586,6 +595,7 @@ impl Due {
             Self::Openings => FeatureLevel::SECOND,
             Self::HalfOpen { .. } => FeatureLevel::THIRD,
             Self::ModeEnd { .. } | Self::Bulk => FeatureLevel::FOURTH,
+            Self::RampEnd { .. } => FeatureLevel::ELEVENTH,
             Self::Expiry { .. } | Self::Probe { .. } | Self::Sessions | Self::Cleanup => FeatureLevel::FIRST,
         }
     }

@@ -158,7 +158,7 @@ named_enum! {
         ConditionUpdated = "condition_updated",
         /// Most clients stay suspended: see [`EventDetails::incident`].
         SuspensionStarted = "suspension_started",
-        /// That incident has ended without a transition.
+        /// That incident has ended.
         SuspensionEnded = "suspension_ended",
     }
 }
@@ -305,15 +305,16 @@ impl Event {
     /// The condition of the circuit after an event with which its fleet starts or stops
     /// rejecting calls, or with which a mode begins or ends. `None`: it is another event.
     ///
-    /// Events do not follow the recent calls or a ramp, so the end is always
-    /// [`Condition::Healthy`]. The events between open and half-open have no condition.
+    /// No event follows the recent calls, so it is never [`Condition::Failing`]. Only
+    /// [`EventSubkind::ConditionUpdated`] follows a ramp. The events between open and half-open
+    /// have no condition.
     pub fn condition(&self) -> Option<Condition> {
         use EventSubkind::{ModeChanged, SheddingChanged, SheddingEnded, SheddingStarted};
         let details = self.details.as_deref();
         let is_closed = |state: Option<StateName>| state.is_none_or(|state| state == StateName::Closed);
         let has_incident = details.is_some_and(|details| details.incident.is_some());
         let is_change = match self.subkind {
-            Some(ModeChanged) => true,
+            Some(ModeChanged | EventSubkind::ConditionUpdated) => true,
             Some(SheddingStarted | SheddingChanged | SheddingEnded) => details?.shadow.is_none(),
             Some(_) => false,
             None => has_incident || is_closed(self.previous_state) != is_closed(self.new_state),

@@ -121,6 +121,11 @@ impl FeatureLevel {
     /// - With `adaptive`, wrong requests do not count for the built-in `max_attempts`. Such an
     ///   answer is a successful probe, and ends an outage.
     /// - A shedding has the rate of one client, and the controller's wait for the next limit.
+    /// - Unused circuits are removed whatever their last calls were, and sooner from a full table.
+    /// - A [successful offline probe](crate::report::OfflineCalls) counts.
+    /// - Each change of the replicated condition has an event, and a timer ends a ramp.
+    /// - A lasting suspension is an incident, and incidents have the effect of their limits.
+    /// - Bulk commands can select by condition and by idle time.
     pub const ELEVENTH: Self = Self(11);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::ELEVENTH;
@@ -244,6 +249,14 @@ features! {
     has_meanings: ELEVENTH,
     /// A shedding has the rate of one client, and the controller's wait for the next limit.
     has_shed_details: ELEVENTH,
+    /// Circuits with failures are removed too when nobody uses them.
+    removes_unused_circuits: ELEVENTH,
+    /// The successful probe of a client that was offline counts.
+    counts_offline_probes: ELEVENTH,
+    /// Each change of the replicated condition has an event.
+    records_all_conditions: ELEVENTH,
+    /// The controller begins the incidents of suspensions, and measures the effect of limits.
+    describes_incidents: ELEVENTH,
 }
 
 impl Default for FeatureLevel {

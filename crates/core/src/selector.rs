@@ -1,9 +1,10 @@
-//! Selects circuits by scope, identifier, metadata, state and mode.
+//! Selects circuits by scope, identifier, metadata, state, mode, condition and idle time.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::status::condition::Condition;
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitName, Name};
@@ -22,6 +23,13 @@ pub struct Selector {
     pub states: Vec<StateName>,
     /// The mode is one of these. Empty: any.
     pub modes: Vec<Mode>,
+    /// The [replicated](Condition::replicated) condition is one of these. Empty: any. Only for
+    /// lists and bulk commands, like `idle_ms`. Both need feature level 11.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub conditions: Vec<Condition>,
+    /// Nobody has used the circuit for at least this many milliseconds.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub idle_ms: u64,
 }
 
 /// A text in which `*` stands for any characters, also for none. `\*` stands for `*`, and `\\` for
@@ -140,6 +148,11 @@ impl fmt::Display for Pattern {
 }
 
 impl Selector {
+    /// Whether it has the fields that only lists and bulk commands accept.
+    pub fn has_condition_or_idle_time(&self) -> bool {
+        !self.conditions.is_empty() || self.idle_ms > 0
+    }
+
     /// Whether the conditions for scope and identifier are met.
     pub fn matches_name(&self, name: &CircuitName) -> bool {
         let scope = name.scope.as_deref().unwrap_or_default();

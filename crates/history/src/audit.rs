@@ -80,6 +80,8 @@ struct Kind {
     shedding: Option<()>,
     #[prost(bool, tag = "42")]
     audited: bool,
+    #[prost(enumeration = "v1::Condition", optional, tag = "43")]
+    condition: Option<i32>,
 }
 
 /// The field of a `brama.v1.Incident` that says whether it has ended.
@@ -90,6 +92,10 @@ struct IncidentEnd {
 }
 
 impl Kind {
+    fn is_about_calls(self) -> bool {
+        self.shedding.is_some() || self.incident.is_some() || self.condition.is_some()
+    }
+
     fn ends_incident(self) -> bool {
         self.incident.is_some_and(|incident| incident.ended_at.is_some())
     }
@@ -128,7 +134,7 @@ impl Source {
         match (kind.r#type(), kind.cause()) {
             (_, v1::Cause::Manual) | (v1::EventType::ModeChanged, _) => Self::Operator,
             (v1::EventType::Configured, _) if kind.by_registration => Self::Service,
-            (v1::EventType::Configured, _) if kind.shedding.is_none() => Self::Operator,
+            (v1::EventType::Configured, _) if !kind.is_about_calls() => Self::Operator,
             _ if kind.ends_incident() => Self::Recovery,
             _ => Self::Traffic,
         }

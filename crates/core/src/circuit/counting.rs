@@ -18,7 +18,7 @@ use crate::controller::observation::Observations;
 use crate::event::Cause;
 use crate::mutants::{self, Mutant};
 use crate::policy::Expiry;
-use crate::report::{Sample, Summary};
+use crate::report::{Outcome, Sample, Summary};
 use crate::types::time::ClusterTime;
 
 /// The effect of a report item on a circuit.
@@ -118,6 +118,9 @@ impl Circuit {
             .generation
             .is_some_and(|generation| generation != self.generation)
             && !mutants::active(Mutant::NoGenerationCheck);
+        if failures > 0 && !other_generation && rules.level.counts_offline_probes() {
+            self.discard_offline_probes_before(rules.now);
+        }
         let (mut next_pause, mut shedding) = (None, None);
         if let Some(more) = &more {
             self.remember(more, rules.now);
@@ -287,6 +290,29 @@ impl Circuit {
             rest = runs.fold(rest, |rest, run| rest.then(&run));
         }
         Some((transition, rest))
+    }
+
+    /// Follows a failure that has ended at this time.
+    pub(crate) fn discard_offline_probes_before(&mut self, failed_at: ClusterTime) {
+        if let State::HalfOpen { probes, .. } = &mut self.state {
+            probes.offline_from = Some(probes.offline_from.unwrap_or(self.changed_at).max(failed_at));
+        }
+    }
+
+    /// Counts the successful probe of a client that was offline, unless it began too early.
+    pub(crate) fn count_offline_probe(
+        &mut self,
+        began_at: ClusterTime,
+        rules: Rules<'_>,
+    ) -> Option<Transition> {
+        let State::HalfOpen { probes, .. } = &self.state else {
+            return None;
+        };
+        if began_at < probes.offline_from.unwrap_or(self.changed_at) {
+            return None;
+        }
+        let (closed, _) = self.count_probes(&Summary::of(Outcome::Success), None, rules, &None)?;
+        Some(closed)
     }
 
     /// Counts probes of unknown order: the successes before the first failure count first, then

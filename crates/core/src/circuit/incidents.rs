@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use super::Circuit;
-use crate::event::incident::{BEFORE_INCIDENT_MS, Incident, OngoingIncident, Trigger};
+use crate::event::incident::{BEFORE_INCIDENT_MS, Ending, Incident, LimitEffect, OngoingIncident, Trigger};
 use crate::event::{Cause, Event, EventSubkind};
+use crate::feature_level::FeatureLevel;
 use crate::status::state::StateName;
 use crate::types::ids::Name;
 use crate::types::time::ClusterTime;
@@ -17,6 +18,25 @@ impl Circuit {
     /// The incident that lasts, as it is stored.
     pub(crate) fn ongoing_incident(&self) -> Option<&Arc<OngoingIncident>> {
         self.controls.as_ref()?.incident.as_ref()
+    }
+
+    pub(crate) fn has_suspension_incident(&self) -> bool {
+        (self.ongoing_incident())
+            .is_some_and(|ongoing| matches!(ongoing.at_start.trigger, Trigger::Suspension(_)))
+    }
+
+    /// Sets [`Incident::limit_effect`], if an incident lasts.
+    pub(super) fn set_limit_effect(&mut self, effect: LimitEffect) {
+        self.change_controls(|controls| {
+            if let Some(ongoing) = &mut controls.incident {
+                Arc::make_mut(ongoing).at_start.limit_effect = Some(Box::new(effect));
+            }
+        });
+    }
+
+    /// See [`OngoingIncident::webhooks`].
+    pub(crate) fn incident_webhooks(&self) -> Vec<u64> {
+        (self.ongoing_incident()).map_or_else(Vec::new, |ongoing| ongoing.webhooks.clone())
     }
 
     /// Sets [`OngoingIncident::webhooks`].
@@ -72,7 +92,12 @@ impl Circuit {
     /// Returns the incident that begins or ends with the event of a transition, of shedding, or of
     /// the removal.
     /// `failures`: those of the report that caused the event, with the run that they continue.
-    pub(crate) fn follow_incident(&mut self, event: &Event, failures: u64) -> Option<Incident> {
+    pub(crate) fn follow_incident(
+        &mut self,
+        event: &Event,
+        failures: u64,
+        level: FeatureLevel,
+    ) -> Option<Incident> {
         let details = event.details.as_deref();
         let shadow = details.and_then(|details| details.shadow);
         let new_state = shadow.map_or(event.new_state, |shadow| Some(shadow.new_state));
@@ -82,13 +107,9 @@ impl Circuit {
             _ if new_state == Some(StateName::HalfOpen) => return None,
             _ => new_state == Some(StateName::Open),
         };
-        match (self.incident(), is_impaired) {
-            (Some(incident), false) => {
-                self.change_controls(|controls| controls.incident = None);
-                Some(Incident {
-                    ended_at: Some(event.time),
-                    ..incident
-                })
+        match (self.ongoing_incident(), is_impaired) {
+            (Some(_), false) if !self.has_suspension_incident() => {
+                self.end_incident(event.time, Ending::of(event, level))
             }
             (None, true) => {
                 let trigger = match (details.and_then(|details| details.rule.as_deref()), shedding) {
@@ -97,29 +118,47 @@ impl Circuit {
                     (None, None) if event.cause == Cause::Manual => Trigger::Manual,
                     (None, None) => Trigger::Unknown,
                 };
-                let incident = Incident {
-                    id: event.revision,
-                    started_at: event.time,
-                    ended_at: None,
-                    reason: event.reason.clone(),
-                    // A rate can count slow calls as failures.
-                    failures: failures.max(trigger.failures()).min(self.failed_calls()),
-                    rejected: 0,
-                    code: self
-                        .recent_code(event.time)
-                        .filter(|_| trigger != Trigger::Manual),
-                    trigger,
-                };
-                let ongoing = Arc::new(OngoingIncident {
-                    at_start: incident.clone(),
-                    failures_before: self.failed_calls(),
-                    rejected_before: self.totals.rejected,
-                    webhooks: Vec::new(),
-                });
-                self.change_controls(|controls| controls.incident = Some(ongoing));
-                Some(incident)
+                Some(self.begin_incident(event, trigger, failures))
             }
             _ => None,
         }
+    }
+
+    /// Begins an incident with this event. `failures`: see [`Circuit::follow_incident`].
+    pub(crate) fn begin_incident(&mut self, event: &Event, trigger: Trigger, failures: u64) -> Incident {
+        let incident = Incident {
+            id: event.revision,
+            started_at: event.time,
+            ended_at: None,
+            reason: event.reason.clone(),
+            // A rate can count slow calls as failures.
+            failures: failures.max(trigger.failures()).min(self.failed_calls()),
+            rejected: 0,
+            ended_as: None,
+            limit_effect: None,
+            code: self
+                .recent_code(event.time)
+                .filter(|_| trigger != Trigger::Manual),
+            trigger,
+        };
+        let ongoing = Arc::new(OngoingIncident {
+            at_start: incident.clone(),
+            failures_before: self.failed_calls(),
+            rejected_before: self.totals.rejected,
+            webhooks: Vec::new(),
+        });
+        self.change_controls(|controls| controls.incident = Some(ongoing));
+        incident
+    }
+
+    /// Ends the incident that lasts, and returns it.
+    pub(crate) fn end_incident(&mut self, at: ClusterTime, ended_as: Option<Ending>) -> Option<Incident> {
+        let incident = self.incident()?;
+        self.change_controls(|controls| controls.incident = None);
+        Some(Incident {
+            ended_at: Some(at),
+            ended_as,
+            ..incident
+        })
     }
 }

@@ -10,6 +10,7 @@ use crate::circuit::controls::Controls;
 use crate::limits::MAX_REPLACED_MODES;
 use crate::policy::OptionSet;
 use crate::selector::Selector;
+use crate::status::condition::{Condition, Signs};
 use crate::status::mode::{Mode, ModeSetting, ModeStatus, ReplacedMode, UnderlyingState};
 use crate::status::state::StateName;
 use crate::types::time::ClusterTime;
@@ -41,7 +42,37 @@ impl Circuit {
         self.mode().shown_state(self.state_name())
     }
 
-    /// Whether all conditions of a selector are met.
+    /// The condition that events follow.
+    pub(crate) fn replicated_condition(&self) -> Condition {
+        let signs = self.signs();
+        Condition::of(Signs {
+            is_limited: signs.is_limited || self.ramp_timer().is_some(),
+            ..signs
+        })
+    }
+
+    /// The condition without failures. Below feature level 11, a ramp ends without a change.
+    pub(crate) fn condition_at(&self, now: ClusterTime) -> Condition {
+        match self.replicated_condition() {
+            Condition::Healthy if self.has_ramp(now) => Condition::Limited,
+            condition => condition,
+        }
+    }
+
+    /// When a timer ends the ramp, also underneath a mode.
+    pub(crate) fn ramp_timer(&self) -> Option<ClusterTime> {
+        let ramp = self.rule_state.as_ref()?.ramp.as_ref()?;
+        ramp.has_timer.then_some(ramp.ends_at)
+    }
+
+    /// Whether a selector matches at `now`.
+    pub(crate) fn matches_at(&self, selector: &Selector, now: ClusterTime) -> bool {
+        self.matches(selector)
+            && (selector.conditions.is_empty() || selector.conditions.contains(&self.condition_at(now)))
+            && self.active_at.ms_until(now) >= selector.idle_ms
+    }
+
+    /// Whether a selector matches, apart from its `conditions` and its idle time.
     pub(crate) fn matches(&self, selector: &Selector) -> bool {
         selector.matches_name(&self.name)
             && selector.matches_metadata(&self.metadata)

@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::event::incident::{LimitEffect, SuspendedFleet};
 use crate::event::{DecidingRule, RuleKind};
+use crate::feature_level::FeatureLevel;
 use crate::policy::deployment::ReleaseChoice;
 use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding};
 use crate::types::ids::CircuitId;
@@ -91,6 +93,24 @@ pub enum Action {
     EndShedding,
     /// Lets the policy of the code follow the processes that run. It needs no controller.
     FollowRelease(ReleaseChoice),
+    /// Begins an incident because most clients stay suspended, unless the circuit has one.
+    BeginSuspensionIncident(SuspendedFleet),
+    /// Ends such an incident.
+    EndSuspensionIncident,
+    /// Stores in the incident what its limits have done so far.
+    Measure(LimitEffect),
+}
+
+impl Action {
+    /// The lowest feature level that has this action.
+    pub(crate) fn needs(&self) -> FeatureLevel {
+        match self {
+            Self::BeginSuspensionIncident(_) | Self::EndSuspensionIncident | Self::Measure(_) => {
+                FeatureLevel::ELEVENTH
+            }
+            _ => FeatureLevel::NINTH,
+        }
+    }
 }
 
 /// What an adaptive circuit admits.

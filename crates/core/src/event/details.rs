@@ -82,8 +82,9 @@ pub struct EventDetails {
     /// With `by_registration`: the event is in the audit, because a layer has changed.
     #[serde(with = "crate::feature_level::since_9")]
     pub audited: bool,
-    /// `SheddingStarted`, `SheddingChanged` and `ModeChanged` of a circuit with a shedding: its
-    /// condition afterwards. Read it with [`Event::condition`](super::Event::condition).
+    /// `SheddingStarted`, `SheddingChanged` and `ModeChanged` of a circuit with a shedding, and
+    /// `ConditionUpdated`: its condition afterwards. Read it with
+    /// [`Event::condition`](super::Event::condition).
     #[serde(with = "crate::feature_level::since_10")]
     pub condition: Option<Condition>,
 }

@@ -1,5 +1,6 @@
 //! Incidents: the time from the first opening of a circuit until it closes or is removed.
-//! The shedding of an adaptive circuit is an incident, too.
+//! The shedding of an adaptive circuit is an incident, too, and so is a lasting suspension of most
+//! clients.
 //!
 //! An incident follows the state that a circuit has by its policy, also underneath a mode.
 
@@ -7,9 +8,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::event::{DecidingRule, RuleKind};
+use crate::event::{Cause, DecidingRule, Event, RuleKind};
+use crate::feature_level::FeatureLevel;
 use crate::status::shedding::Shedding;
 use crate::types::ids::Name;
+use crate::types::named_enum::named_enum;
 use crate::types::time::ClusterTime;
 
 /// A failure this many milliseconds before an incident can still have caused it.
@@ -35,6 +38,60 @@ pub struct Incident {
     /// The known error code of the failure that began it.
     #[serde(with = "crate::feature_level::since_11")]
     pub code: Option<Name>,
+    /// Set if it has ended without a recovery.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub ended_as: Option<Ending>,
+    /// What the fleet got before and under its limits. `None`: none was measured.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub limit_effect: Option<Box<LimitEffect>>,
+}
+
+named_enum! {
+    /// How an incident has ended without a recovery.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum Ending {
+        /// The cluster has removed the idle circuit.
+        Unused = "unused",
+        /// An opening, a shedding or a mode has taken the place of a suspension.
+        Replaced = "replaced",
+    }
+}
+
+impl Ending {
+    /// How an incident ends with this event.
+    pub(crate) fn of(event: &Event, level: FeatureLevel) -> Option<Self> {
+        (event.cause == Cause::Cleanup && level.removes_unused_circuits()).then_some(Self::Unused)
+    }
+}
+
+/// What the limits of an incident have done for the fleet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitEffect {
+    /// The last seconds before the first limit. `None`: they were not measured.
+    pub before: Option<Goodput>,
+    /// The time under the limits.
+    pub under: Goodput,
+}
+
+/// The successful calls of a fleet, as its clients have reported them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Goodput {
+    /// Their number.
+    pub successes: u64,
+    /// The length of the measurement, in milliseconds.
+    pub measured_ms: u64,
+    /// Their mean time in microseconds. `None`: there was none, or the clients state no times.
+    pub latency_us: Option<u64>,
+}
+
+/// The clients of a circuit when a suspension became an incident.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuspendedFleet {
+    /// Those that had been suspended for a minute.
+    pub suspended: u32,
+    /// All that made calls.
+    pub calling: u32,
 }
 
 /// What began an incident.
@@ -49,16 +106,19 @@ pub enum Trigger {
     Unknown,
     /// The circuit has begun to shed calls like this.
     Shedding(Shedding),
+    /// Most clients stay suspended.
+    Suspension(SuspendedFleet),
 }
 
 impl Trigger {
-    /// The name of the rule, `manual`, `unknown` or `adaptive`.
+    /// The name of the rule, `manual`, `unknown`, `adaptive` or `suspension`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Rule(rule) => rule.kind.name(),
             Self::Manual => "manual",
             Self::Unknown => "unknown",
             Self::Shedding(_) => "adaptive",
+            Self::Suspension(_) => "suspension",
         }
     }
 
@@ -66,7 +126,7 @@ impl Trigger {
     pub fn rule(&self) -> Option<&DecidingRule> {
         match self {
             Self::Rule(rule) => Some(rule),
-            Self::Manual | Self::Unknown | Self::Shedding(_) => None,
+            Self::Manual | Self::Unknown | Self::Shedding(_) | Self::Suspension(_) => None,
         }
     }
 
@@ -85,7 +145,10 @@ impl Incident {
     /// See [`Event::cost_bytes`](crate::event::Event::cost_bytes).
     pub(crate) fn cost_bytes(&self) -> usize {
         let class = self.trigger.rule().and_then(|rule| rule.class.as_ref());
-        96 + class.map_or(0, |class| class.len()) + self.reason.as_ref().map_or(0, |reason| reason.len())
+        let effect = self.limit_effect.as_ref().map_or(0, |_| 64);
+        96 + effect
+            + class.map_or(0, |class| class.len())
+            + self.reason.as_ref().map_or(0, |reason| reason.len())
     }
 }
 

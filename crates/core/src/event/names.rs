@@ -11,7 +11,8 @@ const CONDITION_CHANGE: &str = "condition_change";
 pub enum EventSelector {
     /// The events with this name.
     Name(EventName),
-    /// `condition_change`: the events that have a [condition](Event::condition).
+    /// `condition_change`: the events that have a [condition](Event::condition), except for
+    /// `condition_updated`.
     ConditionChange,
 }
 
@@ -38,7 +39,9 @@ impl EventSelector {
     pub fn selects(self, event: &Event) -> bool {
         match self {
             Self::Name(name) => name.selects(event),
-            Self::ConditionChange => event.condition().is_some(),
+            Self::ConditionChange => {
+                event.subkind != Some(EventSubkind::ConditionUpdated) && event.condition().is_some()
+            }
         }
     }
 }

@@ -6,6 +6,7 @@
 //! `PIN=1 cargo test -p brama-core pinned` writes the files again. Review the diff.
 
 mod eighth;
+mod eleventh;
 mod layers;
 mod limits;
 mod ninth;
@@ -222,6 +223,14 @@ fn lines(level: FeatureLevel) -> String {
         ninth::machine(level).freeze().write_to(&mut snapshot).unwrap();
         add("snapshot", snapshot, &());
     }
+    if level >= FeatureLevel::ELEVENTH {
+        let bytes = encode_batch(level, &eleventh::batch());
+        assert_eq!(decode_batch(&bytes).unwrap(), eleventh::batch());
+        add("batch", bytes, &());
+        for incident in eleventh::incidents() {
+            add("incident", record(level, &incident), &incident);
+        }
+    }
     lines
 }
 
@@ -254,7 +263,7 @@ fn every_variant_is_pinned() {
     let layered = with_layers.apply(7, &layers);
     let of_layers = with_layers.events_after(0, usize::MAX).unwrap();
     let with_ninth = || with_limits().chain(ninth::batch(newest).commands);
-    check::<crate::controller::decision::Action>(ninth::batch(newest).commands);
+    check::<crate::controller::decision::Action>([ninth::batch(newest), eleventh::batch()]);
     check::<Command>(with_ninth().chain(layers.commands.clone()));
     check::<crate::policy::layers::Target>(&layers.commands);
     check::<crate::policy::entries::Action>(&layered);
@@ -262,7 +271,7 @@ fn every_variant_is_pinned() {
     check::<crate::webhook::Step>(with_seventh().chain(webhooks::commands(newest)));
     check::<crate::webhook::Format>(with_seventh().chain(webhooks::commands(newest)));
     check::<IfExists>(commands(newest));
-    check::<Due>(commands(newest));
+    check::<Due>([commands(newest), eleventh::batch().commands]);
     check::<Expiry>(commands(newest));
     check::<ExpiryStrategy>(commands(newest));
     check::<PolicyOption>(commands(newest));
@@ -718,6 +727,7 @@ fn selector() -> Selector {
         metadata: vec![("team".into(), "pay*".into()), ("tier".into(), "1".into())],
         states: vec![StateName::Closed, StateName::HalfOpen],
         modes: vec![Mode::Normal, Mode::ForcedClosed],
+        ..Selector::default()
     }
 }
 
@@ -1118,6 +1128,7 @@ fn circuits_3() -> Vec<Circuit> {
         ramp: Some(Box::new(Ramp {
             ends_at: TIME,
             openings_before: 3,
+            has_timer: false,
         })),
         ..RuleState::default()
     };
@@ -1181,6 +1192,7 @@ fn events(level: FeatureLevel) -> Vec<Event> {
         FeatureLevel::THIRD => &EventSubkind::ALL[..4],
         FeatureLevel::FOURTH => &EventSubkind::ALL[..11],
         _ if level < FeatureLevel::EIGHTH => &EventSubkind::ALL[..14],
+        _ if level < FeatureLevel::ELEVENTH => &EventSubkind::ALL[..18],
         _ => &EventSubkind::ALL,
     };
     let new = subkinds.iter().map(|subkind| Event {

@@ -170,7 +170,8 @@ impl Machine {
         if level <= self.state.feature_level {
             return;
         }
-        let begins_outages = level.has_outages() && !self.state.feature_level.has_outages();
+        let before = self.state.feature_level;
+        let begins = |feature: fn(FeatureLevel) -> bool| feature(level) && !feature(before);
         self.set_feature_level(level);
         let event = Event {
             kind: EventKind::Configured,
@@ -179,8 +180,14 @@ impl Machine {
             ..Event::default()
         };
         self.events().record(event, None);
-        if begins_outages {
+        if begins(FeatureLevel::has_outages) {
             self.begin_outages();
+        }
+        if begins(FeatureLevel::records_all_conditions) {
+            self.time_ramps();
+        }
+        if begins(FeatureLevel::removes_unused_circuits) {
+            self.state.sweeps.unused_from = self.state.time;
         }
     }
 

@@ -168,7 +168,7 @@ impl Machine {
                 continue;
             };
             work += bulk.selector.metadata.len() * circuit.metadata.bytes() / BYTES;
-            if !circuit.matches(&bulk.selector) {
+            if !circuit.matches_at(&bulk.selector, self.state.time) {
                 continue;
             }
             part.matched += 1;

@@ -55,8 +55,9 @@ impl Machine {
             details: event.details,
             ..circuit.event(event.kind, event.cause)
         };
-        self.events()
-            .record_change(event, &mut Arc::unwrap_or_clone(circuit), 0);
+        let mut events = self.events();
+        events.begin(&circuit);
+        events.record_change(event, &mut Arc::unwrap_or_clone(circuit), 0);
     }
 
     /// The details of an event that a request caused.
@@ -160,6 +161,11 @@ impl Machine {
         let id = self.require(name)?;
         let policy = self.policy_of(id)?;
         let now = self.state.time;
+        if self.state.feature_level.removes_unused_circuits() {
+            // `Machine::change` would make the controller examine all clients.
+            self.circuits.change(id, |circuit| circuit.active_at = now);
+            self.changed.push(id);
+        }
         let circuit = self.circuits.get(id);
         // With a mode, no call needs a permit.
         let circuit = circuit.filter(|circuit| circuit.mode() == Mode::Normal);

@@ -9,6 +9,7 @@ use crate::circuit::fleet::suspended::Suspended;
 use crate::circuit::rules::jitter::Draw;
 use crate::controller::decision::{Action, Decision, ProbeOrder, Shed, Waiting};
 use crate::controller::observation::Observations;
+use crate::event::incident::Incident;
 use crate::policy::EffectivePolicy;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, CircuitName};
@@ -43,6 +44,12 @@ pub struct ControlledCircuit<'a> {
     pub exempts_from_stops: bool,
     /// Whether `shed` keeps the wait of its decision.
     pub stores_waits: bool,
+    /// The incident that lasts, with the counts of its start.
+    pub incident: Option<&'a Incident>,
+    /// Whether the feature level has the actions for incidents.
+    pub describes_incidents: bool,
+    /// Whether clients obey a mode in place of the decisions.
+    pub has_mode: bool,
 }
 
 impl Machine {
@@ -83,6 +90,9 @@ impl Machine {
             shed: fleet.shed.as_deref().copied(),
             exempts_from_stops: self.state.feature_level.exempts_from_stops(),
             stores_waits: self.state.feature_level.has_shed_details(),
+            incident: circuit.ongoing_incident().map(|ongoing| &ongoing.at_start),
+            describes_incidents: self.state.feature_level.describes_incidents(),
+            has_mode: circuit.mode_setting().is_some(),
             suspended: &fleet.suspended,
             half_opens_at: circuit
                 .expires_at()
@@ -99,8 +109,13 @@ impl Machine {
         if circuit.is_none_or(|circuit| circuit.generation != decision.generation) {
             return;
         }
-        if let Action::FollowRelease(choice) = &decision.action {
-            return self.follow_release(decision.circuit, choice);
+        match &decision.action {
+            Action::FollowRelease(choice) => return self.follow_release(decision.circuit, choice),
+            Action::BeginSuspensionIncident(fleet) => {
+                return self.begin_suspension_incident(decision.circuit, *fleet);
+            }
+            Action::EndSuspensionIncident => return self.end_suspension_incident(decision.circuit),
+            _ => {}
         }
         self.change_by_rules(decision.circuit, |circuit, rules, events| {
             let mut found = None;

@@ -551,6 +551,7 @@ mod tests {
                 rule_state(circuit).ramp = Some(Box::new(Ramp {
                     ends_at: ClusterTime::ZERO,
                     openings_before: 8,
+                    has_timer: false,
                 }));
             },
             |circuit| circuit.set_policy_revision(8),

@@ -23,11 +23,15 @@ pub(super) struct EventRecorder<'a> {
     log: &'a mut EventLog,
     webhooks: &'a mut Webhooks,
     sessions: &'a SessionTable,
-    level: FeatureLevel,
+    pub(super) level: FeatureLevel,
     limits: Limits,
     time: ClusterTime,
     counters: &'a mut ApplyCounters,
     pub(super) digest: &'a mut Digest,
+    /// The condition that subscribers have for the circuit that changes.
+    pub(super) told: Condition,
+    /// The generation of that circuit before the change.
+    pub(super) generation: u64,
 }
 
 impl<'a> EventRecorder<'a> {
@@ -45,18 +49,25 @@ impl<'a> EventRecorder<'a> {
             level: state.feature_level,
             counters,
             digest,
+            told: Condition::Healthy,
+            generation: 0,
         }
     }
 
     /// Records a transition, the removal of a circuit, or a change of its mode: what incidents and
     /// webhooks follow. `failures`: see [`Circuit::follow_incident`].
-    pub(super) fn record_change(&mut self, mut event: Event, circuit: &mut Circuit, failures: u64) {
-        (event.revision, event.time) = (self.log.revision() + 1, self.time);
-        let ongoing = circuit.ongoing_incident();
-        let followers = ongoing.map_or_else(Vec::new, |ongoing| ongoing.webhooks.clone());
+    pub(super) fn record_change(&mut self, event: Event, circuit: &mut Circuit, failures: u64) {
+        if circuit.has_suspension_incident() {
+            self.end_suspension_before(&event, circuit);
+        }
+        // A removal stays the last event of its circuit, and a new circuit begins healthy.
+        if event.new_state.is_none() && circuit.ongoing_incident().is_none() && event.condition().is_none() {
+            self.finish(circuit, Condition::Healthy);
+        }
+        let (mut event, followers) = (self.next(event), circuit.incident_webhooks());
         if self.level.has_incidents()
             && event.subkind != Some(EventSubkind::ModeChanged)
-            && let Some(incident) = circuit.follow_incident(&event, failures)
+            && let Some(incident) = circuit.follow_incident(&event, failures, self.level)
         {
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
         }
@@ -67,8 +78,23 @@ impl<'a> EventRecorder<'a> {
         {
             event.details.get_or_insert_default().condition = Some(Condition::of(circuit.signs()));
         }
+        self.told = event.condition().unwrap_or(self.told);
+        self.publish(event, circuit, &followers);
+    }
+
+    /// Gives an event the revision and the time that it gets if it is recorded next.
+    pub(super) fn next(&self, event: Event) -> Event {
+        Event {
+            revision: self.log.revision() + 1,
+            time: self.time,
+            ..event
+        }
+    }
+
+    /// Records an event, and adds it to the webhooks. `followers`: see [`Webhooks::notify`].
+    pub(super) fn publish(&mut self, event: Event, circuit: &mut Circuit, followers: &[u64]) {
         self.follow_outages(circuit, &event);
-        self.webhooks.notify(&event, circuit, &followers, self.level);
+        self.webhooks.notify(&event, circuit, followers, self.level);
         self.record(event, Some(circuit));
     }
 

@@ -7,13 +7,12 @@
 //! that activity can be too old. For example, if the threshold is a day and every circuit was used
 //! in the last hour, no sweep is needed for 23 hours.
 
+use super::Machine;
 use super::report_events::record_decisions;
-use super::{Machine, PolicyResolver};
-use crate::circuit::{Circuit, State};
+use crate::circuit::State;
 use crate::command::Due;
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::limits::{MAX_FIRE, SESSION_IDLE_MS};
-use crate::status::mode::Mode;
+use crate::limits::SESSION_IDLE_MS;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, PermitId};
 use crate::types::time::ClusterTime;
@@ -57,18 +56,6 @@ impl Machine {
             .collect()
     }
 
-    fn cleanup_due(&self) -> Option<ClusterTime> {
-        if self.circuits.is_empty() {
-            return None;
-        }
-        let options = self.state.effective_global_options();
-        let sweeps = &self.state.sweeps;
-        let idle = sweeps
-            .oldest_circuit_activity
-            .plus_ms(options.inactive_threshold());
-        Some(idle.max(sweeps.circuits_at.plus_ms(options.cleanup_interval())))
-    }
-
     fn session_sweep_due(&self) -> Option<ClusterTime> {
         if self.state.sessions.is_empty() {
             return None;
@@ -93,6 +80,7 @@ impl Machine {
                 Due::HalfOpen { circuit, generation } => self.end_half_open(circuit, generation),
                 Due::ModeEnd { circuit } => self.end_mode(circuit),
                 Due::Bulk => self.continue_bulk(),
+                Due::RampEnd { circuit } => self.end_ramp(circuit),
             }
         }
     }
@@ -128,7 +116,7 @@ impl Machine {
     }
 
     /// Half-opens a circuit whose open period has ended.
-    fn half_open(&mut self, id: CircuitId) {
+    pub(super) fn half_open(&mut self, id: CircuitId) {
         // The cluster's policy may have changed without a step for this circuit so far.
         self.update_expiry(id);
         let deadline = self.transition(id, None, EventDetails::default(), |circuit, rules| {
@@ -211,52 +199,6 @@ impl Machine {
         }
         self.state.sweeps.sessions_at = now;
         self.state.sweeps.oldest_session_activity = oldest.unwrap_or(now);
-    }
-
-    /// Removes at most [`MAX_FIRE`] circuits. If more are idle, the next sweep is due at once.
-    fn remove_idle_circuits(&mut self) {
-        let now = self.state.time;
-        if self.cleanup_due().is_none_or(|due| due > now) {
-            return;
-        }
-        let options = self.state.effective_global_options();
-        let threshold = |circuit: &Circuit| {
-            let of_configured = circuit
-                .configured()
-                .map_or(0, |_| options.configured_inactive_threshold());
-            options.inactive_threshold().max(of_configured)
-        };
-        let resolver = self
-            .resolver
-            .get_or_insert_with(|| PolicyResolver::new(&self.state));
-        let policies = &mut self.policies;
-        let mut has_failures = |circuit: &Circuit| {
-            let resolved = resolver.resolve_circuit(circuit, policies);
-            circuit.has_failures(&resolved.policy, now)
-        };
-        let idle: Vec<CircuitId> = self
-            .circuits
-            .iter()
-            .filter(|(_, circuit)| circuit.active_at.plus_ms(threshold(circuit)) <= now)
-            .filter(|(_, circuit)| circuit.state == State::Closed && circuit.mode() == Mode::Normal)
-            .filter(|(_, circuit)| !(circuit.may_have_failures(now) && has_failures(circuit)))
-            .map(|(id, _)| id)
-            .take(MAX_FIRE + 1)
-            .collect();
-        let is_complete = idle.len() <= MAX_FIRE;
-        for id in idle.into_iter().take(MAX_FIRE) {
-            let event = Event {
-                kind: EventKind::ConnectionRemoved,
-                cause: Cause::Cleanup,
-                ..Event::default()
-            };
-            self.remove(id, event);
-        }
-        if is_complete {
-            let oldest = self.circuits.iter().map(|(_, circuit)| circuit.active_at).min();
-            self.state.sweeps.circuits_at = now;
-            self.state.sweeps.oldest_circuit_activity = oldest.unwrap_or(now);
-        }
     }
 }
 

@@ -47,6 +47,8 @@ impl Machine {
             metadata: Vec::new(),
             states: Vec::new(),
             modes: Vec::new(),
+            conditions: Vec::new(),
+            idle_ms: 0,
         };
         let start = after.map_or(Bound::Unbounded, |name| {
             Bound::Excluded(Target::Circuit(name.clone()))

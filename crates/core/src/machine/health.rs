@@ -6,7 +6,7 @@ use crate::event::incident::{BEFORE_INCIDENT_MS, Incident};
 use crate::event::{Event, EventSubkind};
 use crate::report::Totals;
 use crate::selector::Selector;
-use crate::status::condition::{Condition, Signs};
+use crate::status::condition::Condition;
 use crate::status::mode::Mode;
 use crate::status::shedding::{Rejection, RunningLimit, Shedding};
 use crate::status::state::StateName;
@@ -36,14 +36,12 @@ impl<'a> CircuitHealth<'a> {
     /// The circuit's condition at `now`. `calls_fail`: whether its recent calls fail or are slow,
     /// which only a node knows.
     pub fn condition(self, now: ClusterTime, calls_fail: bool) -> Condition {
-        let signs = self.0.signs();
         let fleet = self.0.fleet().filter(|fleet| fleet.suspended_count() > 0);
-        Condition::of(Signs {
-            is_limited: signs.is_limited || self.0.ramp_ends_at(now).is_some(),
-            is_failing: calls_fail
-                || fleet.is_some_and(|fleet| fleet.suspended().any(|(_, own)| own.lasts(now))),
-            ..signs
-        })
+        let has_suspended = || fleet.is_some_and(|fleet| fleet.suspended().any(|(_, own)| own.lasts(now)));
+        match self.0.condition_at(now) {
+            Condition::Healthy if calls_fail || has_suspended() => Condition::Failing,
+            condition => condition,
+        }
     }
 
     /// What a caller learns whose call its shedding rejects. `None`: that rejects no calls.
@@ -148,7 +146,12 @@ impl<'a> CircuitHealth<'a> {
         self.0.registered_at
     }
 
-    /// Whether all conditions of a selector are met.
+    /// Whether a selector matches at `now`.
+    pub fn matches_at(self, selector: &Selector, now: ClusterTime) -> bool {
+        self.0.matches_at(selector, now)
+    }
+
+    /// Whether a selector matches, apart from its `conditions` and its idle time.
     pub fn matches(self, selector: &Selector) -> bool {
         self.0.matches(selector)
     }

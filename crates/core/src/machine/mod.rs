@@ -26,6 +26,8 @@ pub mod apply_counters;
 mod bulk;
 mod circuit_view;
 mod circuits;
+mod cleanup;
+mod conditions;
 mod configure;
 mod decisions;
 mod deployments;
@@ -41,6 +43,7 @@ mod health;
 mod layers;
 mod limits;
 mod modes;
+mod offline_probes;
 mod policy_resolver;
 mod precheck;
 mod prefetch;
@@ -50,6 +53,7 @@ mod register;
 mod report;
 mod report_events;
 mod shared_reports;
+mod suspension_incidents;
 mod suspensions;
 mod unmatched;
 mod webhooks;
@@ -72,6 +76,7 @@ use crate::controller::observation::Observations;
 use crate::event::Event;
 use crate::feature_level::FeatureLevel;
 use crate::format::snapshot::Frozen;
+use crate::selector::Selector;
 use crate::tables::circuit_table::{CircuitTable, Circuits};
 use crate::tables::cluster_state::ClusterState;
 use crate::tables::policy_interner::PolicyInterner;
@@ -163,7 +168,9 @@ impl Machine {
         let now = self.state.time;
         let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
         let result = self.circuits.change(id, |circuit| {
+            events.begin(circuit);
             let result = change(circuit, &mut events);
+            events.finish(circuit, circuit.replicated_condition());
             self.observations.add(id, circuit, None, now);
             result
         })?;
@@ -234,6 +241,16 @@ impl Default for Machine {
 }
 
 impl Frozen {
+    /// This state for a query with this selector at `now`. An idle cluster writes no entry, so the
+    /// time of its state would make idle times too short.
+    #[must_use]
+    pub fn for_selector(mut self, selector: &Selector, now: ClusterTime) -> Self {
+        if selector.idle_ms > 0 {
+            self.state.time = self.state.time.max(now);
+        }
+        self
+    }
+
     /// A machine that only reads this state: it has no timers and applies no commands. O(1).
     pub fn reader(&self) -> Machine {
         Machine::read_only(self.clone())

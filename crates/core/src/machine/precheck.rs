@@ -7,6 +7,7 @@ use super::Machine;
 use crate::command::Command;
 use crate::command::reply::Refusal;
 use crate::types::idempotency_key;
+use crate::types::time::ClusterTime;
 use crate::validation::validate;
 
 impl Command {
@@ -27,6 +28,16 @@ impl Machine {
     /// A [`Refusal`] that applying the command would return too. Unless [`Command::check_values`]
     /// returns it, it depends on this state, and a newer state may accept the command.
     pub fn precheck(&self, command: &Command) -> Result<(), Refusal> {
+        self.precheck_at(command, self.state.time)
+    }
+
+    /// As [`Machine::precheck`], for a command that is applied at `now`. By then, a full table can
+    /// have an idle circuit to give up.
+    ///
+    /// # Errors
+    /// See [`Machine::precheck`].
+    pub fn precheck_at(&self, command: &Command, now: ClusterTime) -> Result<(), Refusal> {
+        let now = now.max(self.state.time);
         command.check_values()?;
         // The level of a new cluster is not known before its first command is proposed.
         if !matches!(command, Command::Bootstrap(_)) {
@@ -35,11 +46,11 @@ impl Machine {
         match command {
             Command::Register(register) if self.circuits.id(&register.name).is_none() => {
                 self.check_token_limit(&register.caller)?;
-                self.check_circuit_limit()
+                self.check_circuit_limit(now).map(drop)
             }
             Command::Declare(declare) if self.circuits.id(&declare.register.name).is_none() => {
                 self.check_token_limit(&declare.register.caller)?;
-                self.check_circuit_limit()
+                self.check_circuit_limit(now).map(drop)
             }
             Command::Report(batch) => match &batch.session {
                 Some(stamp) if stamp.sequence == 1 && !self.state.sessions.contains_key(&stamp.id) => {
@@ -48,16 +59,6 @@ impl Machine {
                 _ => Ok(()),
             },
             _ => Ok(()),
-        }
-    }
-
-    /// Checks whether another circuit can be registered.
-    pub(super) fn check_circuit_limit(&self) -> Result<(), Refusal> {
-        let limit = self.state.limits().max_circuits;
-        if self.circuits.len() as u64 >= limit {
-            Err(Refusal::TooManyCircuits { limit })
-        } else {
-            Ok(())
         }
     }
 

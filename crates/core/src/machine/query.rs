@@ -112,7 +112,9 @@ impl Machine {
             .filter(|(name, _)| name.identifier.starts_with(&query.identifier_prefix))
             .filter_map(|(_, id)| self.circuits.get(id))
             .filter(|circuit| query.states.is_empty() || query.states.contains(&circuit.shown_name()))
-            .filter(|circuit| circuit.matches(&query.selector) && is_wanted(CircuitHealth(circuit)))
+            .filter(|circuit| {
+                circuit.matches_at(&query.selector, self.state.time) && is_wanted(CircuitHealth(circuit))
+            })
             .take(query.limit)
             .map(|circuit| self.status_from(circuit))
             .collect()

@@ -37,9 +37,12 @@ impl Machine {
         declarer: Option<Declarer>,
     ) -> Result<CircuitId, Refusal> {
         self.check_token_limit(&register.caller)?;
-        self.check_circuit_limit()?;
+        let displaced = self.find_room()?;
         let profile = self.state.profiles.find(&register.name, &register.metadata);
         self.check_overrides(profile, &Policy::default(), &register.policy)?;
+        if let Some(id) = displaced {
+            self.remove_unused(id);
+        }
         let now = self.state.time;
         if self.circuits.is_empty() {
             self.state.sweeps.oldest_circuit_activity = now;

@@ -46,6 +46,13 @@ impl Machine {
         let mut replies = Vec::with_capacity(batch.items.len());
         let mut apply = |machine: &mut Self, items: &[ReportItem], likely_ids: &[Option<CircuitId>]| {
             for (i, item) in items.iter().enumerate() {
+                if let Some(calls) = item
+                    .details
+                    .as_ref()
+                    .and_then(|details| details.offline.as_deref())
+                {
+                    machine.count_offline_calls(item, *calls);
+                }
                 replies.push(machine.report_item(item, reporter, likely_ids.get(i).copied().flatten()));
             }
         };
@@ -144,6 +151,7 @@ impl Machine {
             let resolved = resolver.resolve(circuit.policy_source.as_ref());
             let rules = resolved.rules(level, now, Draw { random, circuit: id });
             let before = CircuitView::of(circuit);
+            events.begin(circuit);
             let extended = level
                 .has_fleet_rules()
                 .then(|| item.in_certain_run(before.failure_count));
@@ -151,7 +159,9 @@ impl Machine {
             let effect = circuit.report(item, reporter, rules, &mut self.observations);
             ignores_failures = effect.ignores_failures();
             let after = CircuitView::of(circuit);
-            let shares = can_share(item, &effect) && level.has_fleet_protocol();
+            let condition = circuit.replicated_condition();
+            let shares =
+                can_share(item, &effect) && level.has_fleet_protocol() && !events.is_untold(condition);
             if !shares
                 || !shared
                     .get_mut(&id)
@@ -166,6 +176,7 @@ impl Machine {
                     record_report(item, circuit, rules, [&before, &after], &effect, &mut events);
                 }
             }
+            events.finish(circuit, condition);
             events.digest.circuit(id, Some(circuit));
             ItemReply::Counted {
                 late: effect.late,

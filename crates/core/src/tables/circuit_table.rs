@@ -14,6 +14,7 @@ use crate::circuit::circuit_counts::CircuitCounts;
 use crate::event::Event;
 use crate::selector::{Pattern, Selector};
 use crate::tables::circuit_map::CircuitMap;
+use crate::tables::idle_index::IdleIndex;
 use crate::tables::name_index::{NameIndex, hash};
 use crate::tables::scope_counts::ScopeCounts;
 use crate::tables::timers::Timers;
@@ -135,6 +136,7 @@ pub(crate) struct CircuitTable {
     timers: Timers,
     /// Empty in a read-only table.
     scope_counts: ScopeCounts,
+    idle: Option<IdleIndex>,
 }
 
 impl Deref for CircuitTable {
@@ -156,6 +158,7 @@ impl CircuitTable {
             index: Some(NameIndex::new(&circuits.by_name)),
             timers,
             scope_counts: ScopeCounts::default(),
+            idle: None,
             circuits,
         }
     }
@@ -167,6 +170,7 @@ impl CircuitTable {
             index: None,
             timers: Timers::default(),
             scope_counts: ScopeCounts::default(),
+            idle: None,
         }
     }
 
@@ -176,6 +180,19 @@ impl CircuitTable {
 
     pub(crate) fn index(&self) -> Option<&NameIndex> {
         self.index.as_ref()
+    }
+
+    pub(crate) fn idle_index(&self) -> Option<&IdleIndex> {
+        self.idle.as_ref()
+    }
+
+    /// O(n log n).
+    pub(crate) fn build_idle_index(&mut self) {
+        self.idle = Some(IdleIndex::new(self.iter().map(|(id, circuit)| (id, &**circuit))));
+    }
+
+    pub(crate) fn drop_idle_index(&mut self) {
+        self.idle = None;
     }
 
     /// The id of a registered name.
@@ -218,6 +235,9 @@ impl CircuitTable {
             index.insert(&circuit.name, id);
         }
         self.timers.arm(id, &circuit);
+        if let Some(idle) = &mut self.idle {
+            idle.add(id, &circuit);
+        }
         self.scope_counts.change(&circuit.name, |count| *count += 1);
         self.circuits.insert(id, circuit);
         id
@@ -226,6 +246,9 @@ impl CircuitTable {
     pub(crate) fn remove(&mut self, id: CircuitId) -> Option<Arc<Circuit>> {
         let circuit = self.circuits.by_id.remove(&id)?;
         self.timers.disarm(id, &circuit);
+        if let Some(idle) = &mut self.idle {
+            idle.remove(id, &circuit);
+        }
         self.circuits.counts.remove(&circuit);
         self.scope_counts.change(&circuit.name, |count| *count -= 1);
         self.circuits.by_name.remove(&circuit.name);
@@ -239,7 +262,14 @@ impl CircuitTable {
     /// Changes a circuit. `None`: it does not exist.
     pub(crate) fn change<T>(&mut self, id: CircuitId, change: impl FnOnce(&mut Circuit) -> T) -> Option<T> {
         let circuit = self.circuits.by_id.get_mut(&id)?;
-        let result = change_circuit(id, circuit, &mut self.circuits.counts, &mut self.timers, change);
+        let result = change_circuit(
+            id,
+            circuit,
+            &mut self.circuits.counts,
+            &mut self.timers,
+            &mut self.idle,
+            change,
+        );
         Some(result)
     }
 
@@ -267,7 +297,14 @@ impl CircuitTable {
             }
         };
         let change = |circuit: &mut Circuit| change(id, circuit);
-        Some(change_circuit(id, circuit, counts, &mut self.timers, change))
+        Some(change_circuit(
+            id,
+            circuit,
+            counts,
+            &mut self.timers,
+            &mut self.idle,
+            change,
+        ))
     }
 
     /// Replaces the index by one in which the hash of each name leads to another circuit first.
@@ -281,19 +318,26 @@ impl CircuitTable {
     }
 }
 
-/// Changes a circuit, and updates the counts and timers.
+/// Changes a circuit, and updates what is derived from it.
 fn change_circuit<T>(
     id: CircuitId,
     circuit: &mut Arc<Circuit>,
     counts: &mut CircuitCounts,
     timers: &mut Timers,
+    idle: &mut Option<IdleIndex>,
     change: impl FnOnce(&mut Circuit) -> T,
 ) -> T {
     timers.disarm(id, circuit);
     counts.remove(circuit);
+    if let Some(idle) = idle {
+        idle.remove(id, circuit);
+    }
     let circuit = Arc::make_mut(circuit);
     let result = change(circuit);
     counts.add(circuit);
+    if let Some(idle) = idle {
+        idle.add(id, circuit);
+    }
     timers.arm(id, circuit);
     result
 }

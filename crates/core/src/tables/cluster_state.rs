@@ -64,6 +64,9 @@ pub(crate) struct Sweeps {
     /// still have the old expiry.
     #[serde(with = "crate::feature_level::since_2")]
     pub(crate) update_expiries_from: Option<CircuitId>,
+    /// The time of the upgrade to level 11. Circuits that lower levels keep are idle from then on.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub(crate) unused_from: ClusterTime,
 }
 
 impl ClusterState {

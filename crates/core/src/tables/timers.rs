@@ -26,6 +26,7 @@ enum Ending {
     HalfOpen,
     Permit(PermitId),
     Mode,
+    Ramp,
 }
 
 impl Timers {
@@ -60,6 +61,7 @@ impl Timers {
                     permit,
                 },
                 Ending::Mode => Due::ModeEnd { circuit },
+                Ending::Ramp => Due::RampEnd { circuit },
             },
         )
     }
@@ -72,6 +74,9 @@ fn each_deadline(id: CircuitId, circuit: &Circuit, mut f: impl FnMut(Deadline)) 
     }
     match &circuit.state {
         State::Closed => {
+            if let Some(at) = circuit.ramp_timer() {
+                f((at, id, Ending::Ramp, 0));
+            }
             if let Some(at) = circuit.rules_due_at() {
                 f((at, id, Ending::WaitForReporters, circuit.generation));
             }

@@ -8,6 +8,7 @@ use crate::limits::{
 };
 use crate::policy::GlobalOptions;
 use crate::selector::{Pattern, Selector};
+use crate::status::condition::Condition;
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::validation::check_reason;
@@ -92,7 +93,26 @@ impl Selector {
         if self.modes.len() > Mode::ALL.len() {
             return Err(Refusal::invalid("modes", "names a mode twice"));
         }
+        if self.conditions.len() > Condition::ALL.len() {
+            return Err(Refusal::invalid("conditions", "names a condition twice"));
+        }
+        if self.conditions.contains(&Condition::Failing) {
+            let problem = "cannot have failing, on which the nodes can differ: `brama list --condition failing` shows these circuits";
+            return Err(Refusal::invalid("conditions", problem));
+        }
         Ok(())
+    }
+
+    /// As [`Selector::validate`], for the selector of a subscription, a webhook or a profile.
+    ///
+    /// # Errors
+    /// Also if it selects by condition or by idle time.
+    pub fn validate_standing(&self) -> Result<(), Refusal> {
+        if self.has_condition_or_idle_time() {
+            let field = if self.idle_ms > 0 { "idle_ms" } else { "conditions" };
+            return Err(Refusal::invalid(field, "is only for lists and bulk commands"));
+        }
+        self.validate()
     }
 }
 

@@ -45,6 +45,7 @@ impl Command {
             _ if self.needs_to_clear() == needed => "clear".to_owned(),
             Self::Bootstrap(first) if first.global_defaults.needs() < needed => "first_token".to_owned(),
             Self::Configure(configure) if configure.manual_only => "manual_only".to_owned(),
+            Self::Bulk(bulk) if bulk.selector.has_condition_or_idle_time() => "selector".to_owned(),
             Self::Bulk(bulk) if bulk.manual_only => "configure.manual_only".to_owned(),
             Self::Configure(configure) if configure.release => "release".to_owned(),
             Self::Declare(_) => "deployment".to_owned(),

@@ -38,7 +38,9 @@ impl Profile {
         }
         for (i, binding) in self.bindings.iter().enumerate() {
             let path = format!("profile.bindings[{i}]");
-            binding.validate().map_err(|refusal| refusal.within(&path))?;
+            binding
+                .validate_standing()
+                .map_err(|refusal| refusal.within(&path))?;
             if !binding.states.is_empty() || !binding.modes.is_empty() {
                 let problem =
                     "has conditions for states or modes: the profile of a circuit does not depend on them";

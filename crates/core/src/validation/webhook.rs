@@ -49,7 +49,7 @@ impl Settings {
             return Err(Refusal::invalid("selector", problem));
         }
         self.selector
-            .validate()
+            .validate_standing()
             .map_err(|refusal| refusal.within("selector"))
     }
 

@@ -35,6 +35,7 @@ scripts! {
     a_closed_circuit_has_a_grace_period
     a_dead_dependency_gets_three_probes
     a_doubtful_probe_prolongs_no_outage
+    a_full_table_gives_up_idle_circuits
     a_mode_or_a_reset_ends_all_stops
     a_rate_holds_without_the_worst_clients
     acquire
@@ -54,6 +55,7 @@ scripts! {
     closed
     cluster_time
     compare_and_set
+    conditions
     configure
     configured_circuits_stay
     counts_rates_and_retry_after_open_for_all
@@ -81,6 +83,7 @@ scripts! {
     idempotency_keys
     inheritance
     last_calls
+    lasting_suspension
     late_reports
     layers
     level_7_has_no_rules_for_fleets
@@ -93,6 +96,7 @@ scripts! {
     modes
     names
     never_expires
+    offline_probes
     one_sick_client_stops_alone
     only_picked_calls_continue_a_run
     open
@@ -129,6 +133,7 @@ scripts! {
     the_time_to_retry_grows_with_the_excess
     token_limits
     unregister
+    unused_circuits
     upgrade_in_a_shedding
     upgrade_in_an_outage
     warnings

@@ -387,8 +387,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::ELEVENTH,
             12,
-            5_487_005_132_973_249_257,
-            2_720_953_272_186_141_908,
+            14_664_900_254_482_820_959,
+            6_166_338_757_514_803_779,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

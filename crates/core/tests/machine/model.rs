@@ -103,7 +103,9 @@ fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), Tes
 }
 
 /// Events of the cluster, and those that are counted by rule.
-const NOT_IN_MODEL: [&str; 9] = [
+const NOT_IN_MODEL: [&str; 11] = [
+    "suspension_started",
+    "suspension_ended",
     "entry_changed",
     "shedding_started",
     "shedding_changed",

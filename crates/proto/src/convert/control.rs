@@ -31,6 +31,8 @@ pub fn selector(message: v1::Selector) -> Result<Selector, Refusal> {
             .collect(),
         states: states(&message.states)?,
         modes: modes(&message.modes)?,
+        conditions: super::conditions(&message.conditions)?,
+        idle_ms: message.idle_ms,
     };
     selector.validate()?;
     Ok(selector)
@@ -164,7 +166,10 @@ impl From<&Selector> for v1::Selector {
             metadata,
             states: states.map(|state| v1::State::from(*state).into()).collect(),
             modes: modes.map(|mode| v1::Mode::from(*mode).into()).collect(),
-            ..Self::default()
+            conditions: (selector.conditions.iter())
+                .map(|condition| v1::Condition::from(*condition).into())
+                .collect(),
+            idle_ms: selector.idle_ms,
         }
     }
 }

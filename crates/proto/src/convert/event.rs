@@ -253,7 +253,8 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
 fn stored_condition(message: &v1::Event) -> Option<Condition> {
     let condition = super::condition_named(message.condition?)?;
     let has_shedding = matches!(condition, Condition::Down | Condition::Limited);
-    (has_shedding && message.new_state() == v1::State::Closed).then_some(condition)
+    let is_update = message.subtype.as_deref() == Some(EventSubkind::ConditionUpdated.name());
+    (is_update || (has_shedding && message.new_state() == v1::State::Closed)).then_some(condition)
 }
 
 fn deciding_rule(message: &v1::DecidingRule) -> Option<DecidingRule> {

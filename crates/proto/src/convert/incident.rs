@@ -1,7 +1,7 @@
 //! Converts incidents and shedding, and says why they began.
 
 use brama_core::Name;
-use brama_core::event::incident::{Incident, Trigger};
+use brama_core::event::incident::{Ending, Goodput, Incident, LimitEffect, SuspendedFleet, Trigger};
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 
@@ -11,6 +11,11 @@ use crate::v1;
 impl From<&Incident> for v1::Incident {
     fn from(incident: &Incident) -> Self {
         let rule = incident.trigger.rule();
+        let fleet = match incident.trigger {
+            Trigger::Suspension(fleet) => fleet,
+            _ => SuspendedFleet::default(),
+        };
+        let effect = incident.limit_effect.as_deref();
         Self {
             id: incident.id,
             started_at: Some(timestamp(incident.started_at)),
@@ -28,7 +33,31 @@ impl From<&Incident> for v1::Incident {
                 Trigger::Shedding(shedding) => Some(shedding.into()),
                 _ => None,
             },
-            ..Self::default()
+            ended_as: incident.ended_as.map(|ending| ending.name().to_owned()),
+            suspended_clients: fleet.suspended,
+            calling_clients: fleet.calling,
+            before_limit: effect.and_then(|effect| effect.before).map(Into::into),
+            under_limit: effect.map(|effect| effect.under.into()),
+        }
+    }
+}
+
+impl From<Goodput> for v1::Goodput {
+    fn from(goodput: Goodput) -> Self {
+        Self {
+            successes_per_second: 1000.0 * goodput.successes as f64 / goodput.measured_ms.max(1) as f64,
+            latency_ms: goodput.latency_us.map(|us| us as f64 / 1000.0),
+            measured_ms: goodput.measured_ms,
+        }
+    }
+}
+
+impl From<v1::Goodput> for Goodput {
+    fn from(message: v1::Goodput) -> Self {
+        Self {
+            successes: (message.successes_per_second * message.measured_ms as f64 / 1000.0).round() as u64,
+            latency_us: message.latency_ms.map(|ms| (1000.0 * ms).round() as u64),
+            measured_ms: message.measured_ms,
         }
     }
 }
@@ -93,6 +122,10 @@ pub fn share_text(share: f64) -> String {
 /// Reads an incident that a node sent. A rule that only a newer node knows is unknown.
 pub fn incident(message: &v1::Incident) -> Incident {
     let kind = RuleKind::ALL.into_iter().find(|kind| kind.name() == message.rule);
+    let suspension = Trigger::Suspension(SuspendedFleet {
+        suspended: message.suspended_clients,
+        calling: message.calling_clients,
+    });
     Incident {
         id: message.id,
         started_at: cluster_time(&message.started_at.unwrap_or_default()),
@@ -106,6 +139,7 @@ pub fn incident(message: &v1::Incident) -> Incident {
                 calls: message.window_calls,
             }),
             None if message.rule == Trigger::Manual.name() => Trigger::Manual,
+            None if message.rule == suspension.name() => suspension,
             None => {
                 (message.shedding.as_ref().and_then(shedding)).map_or(Trigger::Unknown, Trigger::Shedding)
             }
@@ -114,6 +148,13 @@ pub fn incident(message: &v1::Incident) -> Incident {
         failures: message.failures,
         rejected: message.rejected,
         code: message.code.as_deref().map(Name::new),
+        ended_as: (Ending::ALL.into_iter()).find(|ending| message.ended_as.as_deref() == Some(ending.name())),
+        limit_effect: message.under_limit.map(|under| {
+            Box::new(LimitEffect {
+                before: message.before_limit.map(Into::into),
+                under: under.into(),
+            })
+        }),
     }
 }
 
@@ -125,6 +166,12 @@ pub fn trigger_text(trigger: &Trigger) -> String {
         // The first share is a guess, and says little about the share that clients then admit.
         Trigger::Shedding(shedding) => {
             return format!("{}, {}", shedding.cause.name(), shedding.cause.reason());
+        }
+        Trigger::Suspension(fleet) => {
+            return format!(
+                "{} of {} clients suspended for a minute",
+                fleet.suspended, fleet.calling
+            );
         }
         _ => return "opened before the upgrade".to_owned(),
     };

@@ -1,8 +1,12 @@
 //! Selectors as people write them on the command line and in policy files: conditions for
 //! circuits, such as `scope=shop,name=pay*,metadata.team=pay`.
 
-use brama_core::selector::Pattern;
+use std::time::Duration;
 
+use brama_core::selector::Pattern;
+use brama_core::status::condition::Condition;
+
+use super::condition_named;
 use crate::v1;
 
 /// The selector without conditions. It must be typed: an empty text is an error.
@@ -74,6 +78,19 @@ fn add(selector: &mut v1::Selector, condition: &str) -> Result<(), String> {
             selector.modes.push(mode.into());
             Ok(())
         }
+        ("condition", _) => {
+            let expected = || in_condition("expected down, limited, forced or healthy".to_owned());
+            selector.push_conditions(Condition::named(value).ok_or_else(expected)?.into());
+            Ok(())
+        }
+        ("idle", _) if selector.idle_ms > 0 => Err("idle has two values".to_owned()),
+        ("idle", _) => {
+            let idle = humantime::parse_duration(value).ok();
+            let ms = idle.and_then(|idle| u64::try_from(idle.as_millis()).ok());
+            let expected = || in_condition("expected a time of at least 1ms, such as 12h or 7d".to_owned());
+            selector.idle_ms = ms.filter(|ms| *ms > 0).ok_or_else(expected)?;
+            Ok(())
+        }
         (_, Some(metadata)) if !metadata.is_empty() => {
             match selector.metadata.insert(metadata.to_owned(), value.to_owned()) {
                 None => Ok(()),
@@ -81,7 +98,7 @@ fn add(selector: &mut v1::Selector, condition: &str) -> Result<(), String> {
             }
         }
         _ => Err(format!(
-            "{key} is no condition; available: scope, name, state, mode and {METADATA}KEY"
+            "{key} is no condition; available: scope, name, state, mode, condition, idle and {METADATA}KEY"
         )),
     }
 }
@@ -102,6 +119,11 @@ pub fn selector_text(selector: &v1::Selector) -> String {
     });
     let name = selector.identifier.as_ref();
     let metadata = selector.metadata.iter();
+    let named = selector
+        .conditions
+        .iter()
+        .filter_map(|number| condition_named(*number));
+    let idle = humantime::format_duration(Duration::from_millis(selector.idle_ms));
     let conditions: Vec<_> = scope
         .into_iter()
         .chain(name.map(|name| format!("name={}", pattern(name))))
@@ -112,6 +134,8 @@ pub fn selector_text(selector: &v1::Selector) -> String {
                 .map(|state| format!("state={}", state_text(state))),
         )
         .chain(selector.modes().map(|mode| format!("mode={}", mode_text(mode))))
+        .chain(named.map(|condition| format!("condition={}", condition.name())))
+        .chain((selector.idle_ms > 0).then(|| format!("idle={idle}").replace(' ', "")))
         .collect();
     match conditions.is_empty() {
         true => ALL.to_owned(),
@@ -175,6 +199,7 @@ mod tests {
             r"name=a\*b\\*c",
             r#"name="quoted" 'name'"#,
             "metadata.team=",
+            "condition=down,condition=limited,idle=1h30m",
         ] {
             assert_eq!(selector_text(&parse_selector(same).unwrap()), same);
         }
@@ -206,6 +231,11 @@ mod tests {
             ("metadata.=1", "metadata. is no condition"),
             ("team=pay", "team is no condition"),
             ("state=opened", "state=opened: expected closed, open or half-open"),
+            ("condition=open", "condition=open: expected down"),
+            ("idle=", "idle=: expected a time"),
+            ("idle=7", "idle=7: expected a time"),
+            ("idle=0s", "idle=0s: expected a time"),
+            ("idle=1h,idle=2h", "idle has two values"),
             ("mode=open", "mode=open: expected normal"),
         ] {
             let found = parse_selector(text).unwrap_err();

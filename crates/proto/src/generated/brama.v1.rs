@@ -77,9 +77,9 @@ pub struct Selector {
     /// The mode is one of these. Empty: any. Ignored for events, which do not have the mode.
     #[prost(enumeration = "Mode", repeated, tag = "5")]
     pub modes: ::prost::alloc::vec::Vec<i32>,
-    /// The replicated condition is one of these, so `failing` is refused, and counts as `healthy`.
-    /// Empty: any. This field and the next one are only for lists and bulk commands, and need feature
-    /// level 11: older nodes ignore them.
+    /// The replicated condition is one of these, so healthy includes failing, which is refused.
+    /// Empty: any. This field and the next one are only for lists and bulk commands. Use them only from
+    /// feature level 11 on, because older nodes ignore them.
     #[prost(enumeration = "Condition", repeated, tag = "6")]
     pub conditions: ::prost::alloc::vec::Vec<i32>,
     /// Nobody has used the circuit for at least this many milliseconds. 0: any.
@@ -705,6 +705,7 @@ pub struct Incident {
     #[prost(string, optional, tag = "13")]
     pub code: ::core::option::Option<::prost::alloc::string::String>,
     /// Set if it has ended without a recovery. "unused": the cluster has removed the idle circuit.
+    /// "replaced": an opening, a shedding or a mode has taken the place of a suspension.
     /// From feature level 11 on, like the following fields.
     #[prost(string, optional, tag = "14")]
     pub ended_as: ::core::option::Option<::prost::alloc::string::String>,
@@ -3342,7 +3343,7 @@ pub struct Event {
     ///
     /// * condition_updated: the condition has changed, and no other event says so. See `condition`.
     /// * suspension_started: most clients stay suspended. See `incident`.
-    /// * suspension_ended: that incident ends without a transition.
+    /// * suspension_ended: that incident has ended.
     #[prost(string, optional, tag = "36")]
     pub subtype: ::core::option::Option<::prost::alloc::string::String>,
     /// The shedding after such an event.

@@ -18,6 +18,7 @@ use super::forward_counters::{COMMAND, ForwardCounters, READ_INDEX};
 use super::forwarder::{ForwardError, Forwarder};
 use super::leader::LeaderWatch;
 use super::read_index::{ReadIndex, ReadIndexQueue};
+use crate::cluster_clock::ClusterClock;
 use crate::context::NodeContext;
 use crate::errors::ProposeError;
 use crate::status::Applied;
@@ -27,6 +28,7 @@ use brama_core::access::TokenId;
 pub(crate) struct Proposer {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) state: SharedState,
+    pub(crate) clock: ClusterClock,
     pub(crate) leader: LeaderWatch,
     pub(crate) batcher: Batcher,
     pub(crate) read_index: ReadIndexQueue,
@@ -88,11 +90,12 @@ impl Proposer {
     async fn check(&self, commands: &[Command], deadline: Instant) -> Result<Vec<Proposal>, ProposeError> {
         let mut is_current = false;
         loop {
+            let now = self.clock.now();
             let (proposals, is_new): (Vec<_>, _) = self.state.read(|machine| {
                 let level = machine.feature_level();
                 let checked = commands
                     .iter()
-                    .map(|command| Proposal::new(level, command, machine.precheck(command).err()));
+                    .map(|command| Proposal::new(level, command, machine.precheck_at(command, now).err()));
                 (checked.collect(), machine.cluster_id().is_none())
             });
             let mut refused = proposals

@@ -143,6 +143,7 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
         quarantine,
     });
     let proposer = Proposer {
+        clock: clock.clone(),
         node: node.clone(),
         state: state.clone(),
         leader: leader.clone(),

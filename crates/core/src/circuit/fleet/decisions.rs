@@ -52,6 +52,7 @@ impl Circuit {
             (Action::OrderProbes(order), _) if takes_order => fleet.probe_order = Some(order.clone()),
             (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
             (Action::EndShedding, true) => self.end_shedding(rules, effect),
+            (Action::Measure(effect), _) => self.set_limit_effect(*effect),
             _ => {}
         }
         None

@@ -55,6 +55,9 @@ pub(crate) struct Ramp {
     pub(crate) ends_at: ClusterTime,
     /// The openings in a row before the circuit closed. An opening during the ramp continues them.
     pub(crate) openings_before: u32,
+    /// Whether a timer ends it. Until then, the replicated condition is `limited`.
+    #[serde(with = "crate::feature_level::since_11")]
+    pub(crate) has_timer: bool,
 }
 
 impl RuleState {
@@ -83,9 +86,9 @@ impl RuleState {
         self.end_class_runs();
     }
 
-    /// Forgets the ramp if its time is over.
+    /// Forgets a ramp without a timer if its time is over.
     pub(crate) fn end_ramp_at(&mut self, now: ClusterTime) {
-        self.ramp.take_if(|ramp| ramp.ends_at <= now);
+        self.ramp.take_if(|ramp| ramp.ends_at <= now && !ramp.has_timer);
     }
 
     /// Forgets who reported the calls in the window.

@@ -36,6 +36,7 @@ impl Change {
             reason: incident.reason.clone(),
             subject: Subject::Incident(Incident {
                 ended_at: None,
+                ended_as: None,
                 ..incident
             }),
             actor: None,
@@ -50,13 +51,19 @@ impl Outage {
         Change::start(circuit, circuit.counted(&self.first))
     }
 
-    /// The end of the outage, if the circuit has recovered with this event.
+    /// The end of the outage, if its last incident has ended with this event.
     fn end(&self, circuit: &Circuit, event: &Event) -> Change {
+        let last = event
+            .details
+            .as_ref()
+            .and_then(|details| details.incident.as_deref());
         Change {
             revision: event.revision,
             time: event.time,
             subject: Subject::Incident(Incident {
                 ended_at: Some(event.time),
+                ended_as: last.and_then(|last| last.ended_as),
+                limit_effect: last.and_then(|last| last.limit_effect.clone()),
                 ..circuit.counted(&self.first)
             }),
             reason: event.reason.clone(),

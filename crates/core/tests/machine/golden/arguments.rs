@@ -10,7 +10,7 @@ use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
 use brama_core::report::meaning::{Facts, Group};
-use brama_core::report::{ReportDetails, Sample};
+use brama_core::report::{OfflineCalls, ReportDetails, Sample};
 use brama_core::{FeatureLevel, Metadata, Name, Summary};
 use goldenscript::ArgumentConsumer;
 
@@ -115,6 +115,10 @@ impl<'a> Arguments<'a> {
                 shared: facts.judge(),
             })
             .collect();
+        let offline = OfflineCalls {
+            probe_age_ms: self.duration("probe_age")?,
+            failure_age_ms: self.duration("failure_age")?,
+        };
         let details = ReportDetails {
             classes,
             retry_after_ms: self.duration("retry_after")?,
@@ -126,7 +130,7 @@ impl<'a> Arguments<'a> {
             calls_per_pick: 0,
             load: None,
             facts: Vec::new(),
-            offline: None,
+            offline: (offline != OfflineCalls::default()).then(|| Box::new(offline)),
             findings,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))

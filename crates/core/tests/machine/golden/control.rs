@@ -8,6 +8,7 @@ use brama_core::limits::NewLimits;
 use brama_core::policy::Origin;
 use brama_core::policy::profile::Profile;
 use brama_core::selector::{Pattern, Selector};
+use brama_core::status::condition::Condition;
 use brama_core::status::mode::Mode;
 use brama_core::{Command, Name};
 
@@ -159,7 +160,8 @@ fn bulk(arguments: &mut Arguments<'_>) -> Result<Bulk> {
     })
 }
 
-/// `scope=shop name="pay-*" metadata="team:pay" state=open in_mode=forced_open`.
+/// `scope=shop name="pay-*" metadata="team:pay" state=open in_mode=forced_open condition=down
+/// idle=1h`.
 pub(crate) fn selector(arguments: &mut Arguments<'_>) -> Result<Selector> {
     let metadata = arguments.metadata()?;
     let condition = |(key, value): (&str, &str)| (Name::new(key), Pattern::new(value));
@@ -179,6 +181,13 @@ pub(crate) fn selector(arguments: &mut Arguments<'_>) -> Result<Selector> {
             .transpose()?
             .into_iter()
             .collect(),
+        conditions: (arguments
+            .text("condition")
+            .map(|name| Condition::named(name).ok_or("no condition")))
+        .transpose()?
+        .into_iter()
+        .collect(),
+        idle_ms: arguments.duration("idle")?.unwrap_or(0),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use brama_core::controller::decision::{Action, Decision, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
+use brama_core::event::incident::SuspendedFleet;
 use brama_core::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use brama_core::{ClusterTime, Command};
 
@@ -56,6 +57,11 @@ fn action(arguments: &mut Arguments<'_>) -> Result<Action> {
             lease_ms: arguments.duration("lease")?.unwrap_or(20_000),
         },
         "end_shedding" => Action::EndShedding,
+        "begin_incident" => Action::BeginSuspensionIncident(SuspendedFleet {
+            suspended: 2,
+            calling: 3,
+        }),
+        "end_incident" => Action::EndSuspensionIncident,
         other => return Err(format!("unknown action {other}").into()),
     })
 }

@@ -11,7 +11,7 @@ use brama_core::format::snapshot::Frozen;
 use brama_core::limits::MAX_FIRE;
 use brama_core::status::condition::Condition;
 use brama_core::status::mode::Mode;
-use brama_core::{Batch, ClusterTime, Command, Machine};
+use brama_core::{Batch, CircuitName, ClusterTime, Command, Machine};
 use goldenscript::{Context, Runner};
 
 use crate::golden::arguments::{Arguments, Result};
@@ -25,7 +25,8 @@ use crate::support::{START, TERM};
 /// - `apply` returns the same refusal as `precheck`,
 /// - a replica that is restored from a snapshot before each command has the same answers and
 ///   hashes,
-/// - the counts of circuits by state are correct.
+/// - the counts of circuits by state are correct,
+/// - the conditions before the command, with those of its events, give the conditions after it.
 pub(crate) struct Script {
     pub(crate) machine: Machine,
     replica: Machine,
@@ -77,7 +78,8 @@ impl Script {
     pub(crate) fn apply(&mut self, command: Command) -> Result<String> {
         let before = self.visible();
         let seen = self.machine.revision();
-        let early = self.machine.precheck(&command);
+        let conditions = self.conditions();
+        let early = self.machine.precheck_at(&command, self.now());
         let batch = Batch {
             time: self.now(),
             commands: vec![command],
@@ -96,6 +98,7 @@ impl Script {
         }
         self.replicate(&batch, &answer);
         self.check_counts();
+        self.check_conditions(conditions, seen);
         let mut lines = Vec::new();
         let reply = show::reply(&answer?);
         if !reply.is_empty() {
@@ -123,6 +126,29 @@ impl Script {
             self.replica.freeze().content_hash(),
             self.machine.freeze().content_hash()
         );
+    }
+
+    /// The replicated conditions, except for the healthy ones.
+    fn conditions(&self) -> BTreeMap<CircuitName, Condition> {
+        let now = self.machine.time();
+        (self.machine.health_of_all())
+            .map(|circuit| (circuit.name().clone(), circuit.condition(now, false).replicated()))
+            .filter(|(_, condition)| *condition != Condition::Healthy)
+            .collect()
+    }
+
+    fn check_conditions(&self, mut copy: BTreeMap<CircuitName, Condition>, revision: u64) {
+        if self.machine.feature_level().records_all_conditions()
+            && let Ok(events) = self.machine.events_after(revision, usize::MAX)
+        {
+            copy.extend(
+                events
+                    .iter()
+                    .filter_map(|event| event.name.clone().zip(event.condition())),
+            );
+            copy.retain(|_, condition| *condition != Condition::Healthy);
+            assert_eq!(copy, self.conditions());
+        }
     }
 
     /// Compares the counts with the list of circuits, also for the replica and for a reader.

@@ -460,6 +460,12 @@ fn shedding(shedding: &brama_core::status::shedding::Shedding) -> String {
 
 fn details(details: &EventDetails) -> Vec<String> {
     let mut shown: Vec<_> = details.shedding.as_deref().map(shedding).into_iter().collect();
+    if let Some(ending) = details.incident.as_ref().and_then(|incident| incident.ended_as) {
+        shown.push(format!("the incident ends as {}", ending.name()));
+    }
+    if let (Some(condition), None, None) = (details.condition, &details.shedding, details.mode) {
+        shown.push(format!("condition={}", condition.name()));
+    }
     if let Some(rule) = &details.rule {
         let class = rule
             .class

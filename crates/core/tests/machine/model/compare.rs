@@ -217,7 +217,7 @@ impl Pair {
     }
 
     fn check(&mut self, command: Command, expected: Answer) -> Result<(), TestCaseError> {
-        let early = self.machine.machine.precheck(&command);
+        let early = self.machine.machine.precheck_at(&command, self.machine.now());
         let mut answer = self.machine.apply(command);
         // The machine updates open circuits in steps, the model all at once.
         while self.machine.machine.due(self.machine.now(), 1) == [Due::Openings] {

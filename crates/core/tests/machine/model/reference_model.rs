@@ -1,6 +1,8 @@
 //! A reference model of the circuit breaker, written to be obviously correct: it counts one outcome
 //! after the other, stores everything in vectors, and searches all of it for each answer.
 
+mod cleanup;
+mod conditions;
 mod control;
 mod controlled;
 mod counting;
@@ -421,6 +423,7 @@ impl ReferenceModel {
     }
 
     pub(crate) fn remove(&mut self, at: usize, kind: EventKind, cause: Cause, reason: Option<Arc<str>>) {
+        self.tell_removal(at);
         self.record(at, kind, cause, |event| {
             event.new_state = None;
             event.reason = reason;
@@ -431,6 +434,9 @@ impl ReferenceModel {
 
     pub(crate) fn acquire(&mut self, at: usize, permit: PermitId, session: Option<u128>) -> Admission {
         let now = self.now;
+        if self.has_level_11 {
+            self.set_active(at);
+        }
         if let Some(mode) = &self.circuits[at].mode {
             return mode.admission(&self.circuits[at], now);
         }
@@ -517,6 +523,9 @@ impl ReferenceModel {
                 // After the permits.
                 all.push((until, id, Some(PermitId(u128::MAX)), Due::ModeEnd { circuit: id }));
             }
+            if let Some((until, _)) = circuit.ramp.filter(|_| self.has_level_11) {
+                all.push((until, id, Some(PermitId(u128::MAX)), Due::RampEnd { circuit: id }));
+            }
         }
         all.retain(|(until, ..)| *until <= self.now);
         all.sort_by_key(|(until, id, permit, _)| (*until, *id, *permit));
@@ -537,7 +546,8 @@ impl ReferenceModel {
                     let ended = self.end_lease(at);
                     self.end_wait(at);
                     self.record_end_of_shedding(at, ended);
-                    return self.record_pause(at, &None);
+                    self.record_pause(at, &None);
+                    return self.tell_conditions();
                 }
                 self.circuits[at].fleet.enter(StateName::HalfOpen);
                 let timeout = self.policy_at(at).half_open_timeout_ms;
@@ -576,30 +586,12 @@ impl ReferenceModel {
             }
             // Bulk commands for a few circuits have a single step.
             Due::Sessions | Due::Openings | Due::Bulk => {}
-            Due::Cleanup => {
-                let threshold = self
-                    .global_options
-                    .inactive_threshold_ms
-                    .unwrap_or(24 * 3_600_000);
-                let idle = |model: &Self| {
-                    (0..model.circuits.len()).position(|at| {
-                        let circuit = &model.circuits[at];
-                        let figures = circuit.shown_figures(&model.policy_at(at), now);
-                        let figures = figures.unwrap_or_default();
-                        circuit.mode.is_none()
-                            && circuit.active_at.plus_ms(threshold) <= now
-                            && (circuit.configured.is_none()
-                                || circuit.active_at.plus_ms(30 * 24 * 3_600_000) <= now)
-                            && circuit.status.state == StateName::Closed
-                            && circuit.longest_run() == 0
-                            && figures.failures + figures.slow + figures.reported_failures == 0
-                    })
-                };
-                while let Some(at) = idle(self) {
-                    self.remove(at, EventKind::ConnectionRemoved, Cause::Cleanup, None);
-                }
+            Due::Cleanup => self.clean_up(),
+            Due::RampEnd { circuit } => {
+                self.circuits.iter_mut().find(|c| c.id == circuit.0).unwrap().ramp = None;
             }
         }
+        self.tell_conditions();
     }
 
     /// The session, unless it has ended.

@@ -21,6 +21,8 @@ fn full_selector() -> v1::Selector {
         metadata: [("team".to_owned(), "pay*".to_owned())].into(),
         states: vec![v1::State::Open.into(), v1::State::HalfOpen.into()],
         modes: vec![v1::Mode::ForcedOpen.into()],
+        conditions: vec![v1::Condition::Forced.into()],
+        idle_ms: 7,
     }
 }
 
@@ -40,6 +42,8 @@ fn selectors_survive_a_round_trip() {
         metadata: vec![("team".into(), Pattern::new("pay*"))],
         states: vec![StateName::Open, StateName::HalfOpen],
         modes: vec![Mode::ForcedOpen],
+        conditions: vec![brama_core::status::condition::Condition::Forced],
+        idle_ms: 7,
     };
     assert_eq!(read, expected);
     assert_eq!(v1::Selector::from(&read), full_selector());
@@ -240,6 +244,8 @@ fn full_profile() -> v1::Profile {
         bindings: vec![v1::Selector {
             states: Vec::new(),
             modes: Vec::new(),
+            conditions: Vec::new(),
+            idle_ms: 0,
             ..full_selector()
         }],
         priority: 3,

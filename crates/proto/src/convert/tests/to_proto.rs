@@ -398,6 +398,8 @@ fn circuits_are_converted_with_all_fields() {
     };
     let expected = v1::Circuit {
         condition: v1::Condition::Forced.into(),
+        replicated_condition: v1::Condition::Forced.into(),
+        condition_incomplete: false,
         admitted_share: None,
         name: named(None, "i"),
         state: v1::State::Open.into(),

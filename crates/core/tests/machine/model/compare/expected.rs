@@ -117,6 +117,8 @@ impl Pair {
         let badly_set =
             matches!((policy.initial_expiry_ms, policy.max_expiry_ms), (Some(i), Some(m)) if i > m);
         let found = self.model.find(&name);
+        let is_full = self.model.circuits.len() as u64 >= MAX_CIRCUITS;
+        let displaced = self.model.longest_idle().filter(|_| is_full);
         let created = found.is_none();
         let expected = if badly_set {
             Err(beyond_max())
@@ -134,7 +136,7 @@ impl Pair {
             } else {
                 Err(beyond_max())
             }
-        } else if self.model.circuits.len() as u64 >= MAX_CIRCUITS {
+        } else if is_full && displaced.is_none() {
             Err(Refusal::TooManyCircuits { limit: MAX_CIRCUITS })
         } else if !self.model.fits(
             &self.model.profiles_for(&name, &metadata),
@@ -143,6 +145,10 @@ impl Pair {
         ) {
             Err(beyond_max())
         } else {
+            if let Some(at) = displaced {
+                self.model
+                    .remove(at, EventKind::ConnectionRemoved, Cause::Cleanup, None);
+            }
             self.model.add(name.clone(), policy.clone(), metadata);
             Ok(())
         };
@@ -332,6 +338,7 @@ impl Pair {
                     },
                 ),
             });
+            self.model.tell_conditions();
         }
         let reply = (self.model.events.len() as u64, replies);
         if let Some(SessionStamp { id, sequence }) = stamp {

@@ -25,6 +25,7 @@ impl Pair {
         });
         if this_term && this_generation {
             self.model.decide(at, action);
+            self.model.tell_conditions();
         }
     }
 

@@ -232,6 +232,7 @@ impl ReferenceModel {
             ..Event::default()
         });
         self.circuits[at].status.revision = revision;
+        self.tell_conditions();
     }
 
     /// The profile of a circuit with this name and metadata, and its bases.

@@ -154,7 +154,10 @@ impl ReferenceModel {
         let (is_closed, fleet) = (circuit.status.state == StateName::Closed, &mut circuit.fleet);
         match action.clone() {
             _ if !fleet.is_followed => {}
-            Action::FollowRelease(_) => {}
+            Action::FollowRelease(_)
+            | Action::BeginSuspensionIncident(_)
+            | Action::EndSuspensionIncident
+            | Action::Measure(_) => {}
             Action::Resume { client } => drop(fleet.stops.remove(&client)),
             Action::OrderProbes(order) => fleet.order = Some(order).filter(|_| !is_closed),
             _ if !is_closed => {}

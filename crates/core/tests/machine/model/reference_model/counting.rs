@@ -37,6 +37,7 @@ impl ReferenceModel {
             event.previous_state = Some(previous);
             event.reason = reason;
         });
+        self.tell_conditions();
     }
 
     pub(crate) fn reset(&mut self, at: usize, reason: Option<Arc<str>>) {
@@ -54,6 +55,7 @@ impl ReferenceModel {
             event.previous_state = Some(previous);
             event.reason = reason;
         });
+        self.tell_conditions();
     }
 
     /// Whether a reset changes nothing.

@@ -95,6 +95,25 @@ pub(super) fn incident_json(incident: &Incident) -> Value {
     if let Some(code) = message.code {
         json["code"] = code.into();
     }
+    if let Some(ending) = message.ended_as {
+        json["ended_as"] = ending.into();
+    }
+    if message.calling_clients > 0 {
+        json["suspended_clients"] = message.suspended_clients.into();
+        json["calling_clients"] = message.calling_clients.into();
+    }
+    for (field, goodput) in [
+        ("before_limit", message.before_limit),
+        ("under_limit", message.under_limit),
+    ] {
+        if let Some(goodput) = goodput {
+            json[field] = json!({
+                "successes_per_second": goodput.successes_per_second,
+                "latency_ms": goodput.latency_ms,
+                "measured_ms": goodput.measured_ms,
+            });
+        }
+    }
     if let Some(shedding) = message.shedding {
         json["shedding"] =
             json!({"share": shedding.share, "cause": shedding.cause, "capacity": shedding.capacity});

@@ -8,7 +8,7 @@ mod slack;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brama_core::event::incident::Trigger;
+use brama_core::event::incident::{Ending, Trigger};
 use brama_core::status::mode::Mode;
 use brama_core::types::text::cut;
 use brama_core::webhook::{Change, Format, Gap, Notice, Settings, Subject};
@@ -117,13 +117,19 @@ fn summary(change: &Change) -> String {
                 "Incident: {name} {} at {}: {}",
                 match incident.trigger {
                     Trigger::Shedding(_) => "began to shed calls",
+                    Trigger::Suspension(_) => "rejects the calls of most clients",
                     _ => "opened",
                 },
                 second(change.time),
                 convert::trigger_text(&incident.trigger)
             ),
             Some(end) => format!(
-                "Resolved: {name} after {}, with {} failed and {} rejected calls",
+                "{}: {name} after {}, with {} failed and {} rejected calls",
+                match incident.ended_as {
+                    None => "Resolved",
+                    Some(Ending::Unused) => "Removed as unused",
+                    Some(_) => "Suspension replaced by another incident or a mode",
+                },
                 humantime::format_duration(Duration::from_secs(end.since(incident.started_at).as_secs())),
                 incident.failures,
                 incident.rejected

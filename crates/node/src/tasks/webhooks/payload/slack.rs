@@ -39,8 +39,13 @@ pub(super) fn message(source: &Source, content: &Content<'_>) -> String {
                 .count()
         };
         let [started, ended, modes] = ["incident_started", "incident_ended", "mode_changed"].map(count);
+        let incidents = content.counted.iter().filter_map(|item| item.change.incident());
+        let ended = match incidents.filter(|incident| incident.ended_as.is_some()).count() {
+            0 => format!("{ended} resolved"),
+            other => format!("{} resolved, {other} ended without a recovery", ended - other),
+        };
         lines.push(format!(
-            "And {} more: {started} opened, {ended} resolved, {modes} changed their mode.",
+            "And {} more: {started} opened, {ended}, {modes} changed their mode.",
             content.counted.len()
         ));
     }

@@ -1,0 +1,165 @@
+//! Removes the circuits that nobody uses.
+//!
+//! | circuit | is removed when it was idle for | from level |
+//! | --- | --- | --- |
+//! | closed, without failures | its own threshold | 1 |
+//! | closed, without an incident | its own threshold, if a new one needs its place | 11 |
+//! | any other | the longer threshold, counted at most from the upgrade | 11 |
+//! | with a mode, a manual opening, or an opening without an end | never | |
+//!
+//! The own threshold is the longer one if an operator has configured the circuit, and otherwise
+//! `inactive_threshold`.
+
+use super::{Machine, PolicyResolver};
+use crate::circuit::{Circuit, OpenedBy, State};
+use crate::command::reply::Refusal;
+use crate::event::{Cause, Event, EventKind};
+use crate::limits::MAX_FIRE;
+use crate::policy::GlobalOptions;
+use crate::status::mode::Mode;
+use crate::types::ids::{CircuitId, CircuitName};
+use crate::types::time::ClusterTime;
+
+/// How often in the longer threshold a rejected request for a permit is written to the log.
+const USES_PER_THRESHOLD: u64 = 1000;
+
+impl Machine {
+    pub(super) fn cleanup_due(&self) -> Option<ClusterTime> {
+        if self.circuits.is_empty() {
+            return None;
+        }
+        let interval_ms = self.state.effective_global_options().cleanup_interval();
+        Some(
+            self.first_idle_at()
+                .max(self.state.sweeps.circuits_at.plus_ms(interval_ms)),
+        )
+    }
+
+    /// No circuit is idle beyond its threshold before this time.
+    fn first_idle_at(&self) -> ClusterTime {
+        let threshold_ms = self.state.effective_global_options().inactive_threshold();
+        self.state.sweeps.oldest_circuit_activity.plus_ms(threshold_ms)
+    }
+
+    /// Removes at most [`MAX_FIRE`] circuits. If more are idle, the next sweep is due at once.
+    pub(super) fn remove_idle_circuits(&mut self) {
+        let now = self.state.time;
+        if self.cleanup_due().is_none_or(|due| due > now) {
+            return;
+        }
+        let options = self.state.effective_global_options();
+        let is_unused = |circuit: &Circuit| {
+            let since = circuit.active_at.max(self.state.sweeps.unused_from);
+            self.state.feature_level.removes_unused_circuits()
+                && since.plus_ms(threshold_ms(options, true)) <= now
+        };
+        let resolver = self
+            .resolver
+            .get_or_insert_with(|| PolicyResolver::new(&self.state));
+        let policies = &mut self.policies;
+        let mut is_healthy = |circuit: &Circuit| {
+            let mut has_failures =
+                || circuit.has_failures(&resolver.resolve_circuit(circuit, policies).policy, now);
+            circuit.state == State::Closed && !(circuit.may_have_failures(now) && has_failures())
+        };
+        let is_idle = |circuit: &Circuit| {
+            circuit
+                .active_at
+                .plus_ms(threshold_ms(options, circuit.configured().is_some()))
+                <= now
+        };
+        let idle: Vec<CircuitId> = (self.circuits.iter())
+            .filter(|(_, circuit)| is_idle(circuit) && !always_stays(circuit))
+            .filter(|(_, circuit)| is_unused(circuit) || is_healthy(circuit))
+            .map(|(id, _)| id)
+            .take(MAX_FIRE + 1)
+            .collect();
+        let is_complete = idle.len() <= MAX_FIRE;
+        for id in idle.into_iter().take(MAX_FIRE) {
+            self.remove_unused(id);
+        }
+        if is_complete {
+            let oldest = self.circuits.iter().map(|(_, circuit)| circuit.active_at).min();
+            self.state.sweeps.circuits_at = now;
+            self.state.sweeps.oldest_circuit_activity = oldest.unwrap_or(now);
+            if !self.is_full() {
+                self.circuits.drop_idle_index();
+            }
+        }
+    }
+
+    pub(super) fn remove_unused(&mut self, id: CircuitId) {
+        let event = Event {
+            kind: EventKind::ConnectionRemoved,
+            cause: Cause::Cleanup,
+            ..Event::default()
+        };
+        self.remove(id, event);
+    }
+
+    fn is_full(&self) -> bool {
+        self.circuits.len() as u64 >= self.state.limits().max_circuits
+    }
+
+    /// Checks whether another circuit can be registered at `now`, and returns the one that must
+    /// give its place for that. A full table that has not built its index refuses only if it is
+    /// certain, and names no circuit.
+    pub(super) fn check_circuit_limit(&self, now: ClusterTime) -> Result<Option<CircuitId>, Refusal> {
+        if !self.is_full() {
+            return Ok(None);
+        }
+        let full = Refusal::TooManyCircuits {
+            limit: self.state.limits().max_circuits,
+        };
+        if !self.state.feature_level.removes_unused_circuits() || now < self.first_idle_at() {
+            return Err(full);
+        }
+        let options = self.state.effective_global_options();
+        let own_threshold_ms = |is_configured| threshold_ms(options, is_configured);
+        (self.circuits.idle_index())
+            .map(|index| index.longest_idle(own_threshold_ms, now).ok_or(full))
+            .transpose()
+    }
+
+    /// As [`Machine::check_circuit_limit`], with the same result on all nodes.
+    pub(super) fn find_room(&mut self) -> Result<Option<CircuitId>, Refusal> {
+        if self.check_circuit_limit(self.state.time)?.is_none() && self.is_full() {
+            self.circuits.build_idle_index();
+        }
+        self.check_circuit_limit(self.state.time)
+    }
+
+    /// Whether a request for a permit must go through the log even if it will be rejected. It then
+    /// counts as a use, without which the cleanup would remove the circuit.
+    pub fn needs_use(&self, name: &CircuitName, now: ClusterTime) -> bool {
+        let is_outdated = |circuit: &Circuit| {
+            let longer_ms = threshold_ms(self.state.effective_global_options(), true);
+            !always_stays(circuit) && circuit.active_at.plus_ms(longer_ms / USES_PER_THRESHOLD) <= now
+        };
+        self.state.feature_level.removes_unused_circuits()
+            && self.circuit(name).is_some_and(|circuit| is_outdated(circuit))
+    }
+}
+
+/// The longer of the two thresholds, or else `inactive_threshold`.
+fn threshold_ms(options: GlobalOptions, is_longer: bool) -> u64 {
+    let of_configured = if is_longer {
+        options.configured_inactive_threshold()
+    } else {
+        0
+    };
+    options.inactive_threshold().max(of_configured)
+}
+
+/// Whether the removal of a circuit would undo what an operator has decided.
+fn always_stays(circuit: &Circuit) -> bool {
+    let stays_open = match circuit.state {
+        State::Open {
+            expires_at,
+            opened_by,
+            ..
+        } => expires_at.is_none() || !matches!(opened_by, OpenedBy::Policy | OpenedBy::RetryAfter),
+        State::Closed | State::HalfOpen { .. } => false,
+    };
+    stays_open || circuit.mode() != Mode::Normal
+}

@@ -1,0 +1,40 @@
+//! How the reference model removes idle circuits.
+
+use brama_core::circuit::StateName;
+use brama_core::event::{Cause, EventKind};
+
+use super::{Circuit, ReferenceModel};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+impl ReferenceModel {
+    fn is_idle(&self, circuit: &Circuit) -> bool {
+        let idle_ms = circuit.active_at.ms_until(self.now);
+        circuit.mode.is_none()
+            && idle_ms >= self.global_options.inactive_threshold_ms.unwrap_or(DAY_MS)
+            && (circuit.configured.is_none() || idle_ms >= 30 * DAY_MS)
+    }
+
+    /// No case lasts for 30 days, so only the golden scripts remove a circuit with failures.
+    pub(super) fn clean_up(&mut self) {
+        let is_removed = |model: &Self, at: usize| {
+            let circuit = &model.circuits[at];
+            let figures = (circuit.shown_figures(&model.policy_at(at), model.now)).unwrap_or_default();
+            model.is_idle(circuit)
+                && circuit.status.state == StateName::Closed
+                && circuit.longest_run() == 0
+                && figures.failures + figures.slow + figures.reported_failures == 0
+        };
+        while let Some(at) = (0..self.circuits.len()).find(|at| is_removed(self, *at)) {
+            self.remove(at, EventKind::ConnectionRemoved, Cause::Cleanup, None);
+        }
+    }
+
+    /// The circuit that gives its place in a full table.
+    pub(crate) fn longest_idle(&self) -> Option<usize> {
+        (self.circuits.iter().enumerate())
+            .filter(|(_, circuit)| self.has_level_11 && self.is_idle(circuit) && !circuit.has_incident())
+            .min_by_key(|(_, circuit)| circuit.active_at)
+            .map(|(at, _)| at)
+    }
+}
