@@ -7,6 +7,7 @@ use brama_core::controller::observation::Observation;
 use brama_core::machine::ControlledCircuit;
 
 use crate::adaptive::{Adaptive, Reporter};
+use crate::goodput::Meter;
 use crate::judge::Judge;
 use crate::table::Table;
 use crate::{Reason, Rule, Tuning};
@@ -16,6 +17,8 @@ pub(crate) struct Circuit {
     pub(crate) table: Table,
     /// `None`: the circuit is not adaptive, or has had no report.
     pub(crate) adaptive: Option<Box<Adaptive>>,
+    /// Only with `adaptive`.
+    meter: Option<Box<Meter>>,
 }
 
 impl Circuit {
@@ -33,6 +36,8 @@ impl Circuit {
         else {
             return is_due;
         };
+        let meter = self.meter.get_or_insert_with(|| Box::new(Meter::new(seen.at)));
+        meter.count(calls, seen.at);
         let has_run = calls.summary.trailing_failures > 0 && table.run.length() >= tuning.witnesses as u64;
         let clients = table.clients.len();
         // The rows of jobs and of sick clients confirm no time. Only a success needs this count.
@@ -59,12 +64,27 @@ impl Circuit {
         now: ClusterTime,
     ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
         self.adaptive.take_if(|_| !replicated.policy.adaptive);
-        Judge::new(&self.table, replicated, tuning, now).run(self.adaptive.as_deref_mut())
+        self.meter.take_if(|_| !replicated.policy.adaptive);
+        let (mut actions, wake_at) =
+            Judge::new(&self.table, replicated, tuning, now).run(self.adaptive.as_deref_mut());
+        let effect = self
+            .meter
+            .as_mut()
+            .and_then(|meter| meter.follow(replicated, now));
+        if let Some(effect) = effect.filter(|_| !actions.is_empty()) {
+            // It comes first, because another action can end the incident or the generation.
+            actions.insert(0, (Action::Measure(effect), Rule::Measure.with([])));
+        }
+        (actions, wake_at)
     }
 
     /// An estimate of its memory. O(1).
     pub(crate) fn bytes(&self) -> usize {
-        self.table.bytes() + size_of_val(&self.adaptive) + self.adaptive.as_deref().map_or(0, Adaptive::bytes)
+        self.table.bytes()
+            + size_of_val(&self.adaptive)
+            + self.adaptive.as_deref().map_or(0, Adaptive::bytes)
+            + size_of_val(&self.meter)
+            + self.meter.as_deref().map_or(0, Meter::bytes)
     }
 
     /// Whether [`Circuit::trim`] may free anything.
@@ -116,6 +136,7 @@ impl Judge<'_> {
                 self.failures_of_load = adaptive.map_or(0.0, |adaptive| adaptive.failures_of_load(self.now));
                 self.suspend_sick_clients(has_grace);
             }
+            self.judge_lasting_suspension();
         }
         let wake_at = if self.actions.is_empty() {
             self.wake_at

@@ -1,5 +1,6 @@
 //! One judgement of one circuit, and the questions that its rules share.
 
+mod lasting;
 mod opening;
 mod probes;
 mod rates;

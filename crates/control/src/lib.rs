@@ -38,6 +38,8 @@
 //!    and the failed probe of a sick client keeps no healthier one waiting (`judge/probes.rs`).
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
 //!
+//! If most clients stay suspended for a minute, that is an incident (`judge/lasting.rs`).
+//!
 //! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
 
 // The modules, from the lowest layer to the highest. Each imports only those before it.
@@ -52,6 +54,9 @@ mod judge;
 
 // The laws of the option `adaptive`, and the check above them.
 mod adaptive;
+
+// What a limit has done, for its incident.
+mod goodput;
 
 // One circuit, and all of them.
 mod circuit;

@@ -73,6 +73,12 @@ rules! {
     IncidentOver = "incident_over",
     /// The policy is no longer adaptive: the shedding ends.
     NotAdaptive = "not_adaptive",
+    /// Most clients have been suspended for a minute: an incident begins.
+    MostSuspended = "most_suspended",
+    /// Few clients are still suspended: that incident ends.
+    FewSuspended = "few_suspended",
+    /// The incident gets the successes before and under its limit.
+    Measure = "measure",
 }
 
 /// A rule, and the figures by which it has decided.
@@ -98,7 +104,7 @@ impl Rule {
     pub fn is_adjustment(self) -> bool {
         matches!(
             self,
-            Self::Adjust | Self::Renew | Self::ProbeOrder | Self::NextPause
+            Self::Adjust | Self::Renew | Self::ProbeOrder | Self::NextPause | Self::Measure
         )
     }
 

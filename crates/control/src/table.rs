@@ -37,6 +37,8 @@ pub(crate) struct Table {
     missed_share: Option<f64>,
     /// When the circuit is judged next. Only a new table has no such time.
     pub(crate) due_at: Option<ClusterTime>,
+    /// The time of the first observation.
+    pub(crate) began_at: Option<ClusterTime>,
     sweep_at: ClusterTime,
     generation: u64,
     /// When the circuit left the closed state.
@@ -86,6 +88,7 @@ impl Table {
     /// Returns whether the circuit must be judged. `is_stopped`: whether it is adaptive, and admits
     /// only a trickle.
     pub(crate) fn observe(&mut self, seen: &Observation, is_stopped: bool, tuning: &Tuning) -> bool {
+        self.began_at.get_or_insert(seen.at);
         let has_changed = std::mem::replace(&mut self.generation, seen.generation) != seen.generation;
         if seen.state != StateName::Closed {
             self.outage_since.get_or_insert(seen.at);

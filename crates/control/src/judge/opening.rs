@@ -95,6 +95,10 @@ impl Judge<'_> {
             tuning.max_silence_ms
         };
         let gone_at = gone_at.map_or(began_at, |at| at.max(began_at.plus_ms(silence_ms)));
+        // A table that is newer than a suspension can lack the clients that work.
+        let is_restarted = |at: &_| self.circuit.suspended.values().any(|own| own.since < *at);
+        let restarted_at = self.table.began_at.filter(is_restarted);
+        let gone_at = restarted_at.map_or(gone_at, |at| gone_at.max(at.plus_ms(tuning.max_silence_ms)));
         let latest = run.met_at.map_or(gone_at, |at| at.plus_ms(tuning.max_silence_ms));
         self.has_come(gone_at.min(latest)).then(|| rule.clone())
     }

@@ -5,6 +5,7 @@
 mod adaptive;
 mod closed;
 mod fleet;
+mod incidents;
 mod memory;
 mod outage;
 mod search;
