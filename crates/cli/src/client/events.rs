@@ -17,7 +17,7 @@ use tonic::{Request, Streaming};
 use super::connection::{Connection, MAX_MESSAGE_BYTES};
 use super::errors;
 use super::json::print_json;
-use super::selector::{no_match, parse_selector, selects_circuit, selects_event};
+use super::selector::{no_match, parse_standing_selector, selects_circuit, selects_event};
 use super::{event_line, fleet, format, names};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
@@ -94,7 +94,7 @@ pub(crate) struct Watch {
 
 /// Parses a selector for events, which do not have the mode of their circuit.
 fn parse_event_selector(text: &str) -> Result<v1::Selector, String> {
-    let selector = parse_selector(text)?;
+    let selector = parse_standing_selector(text)?;
     if selector.modes.is_empty() {
         return Ok(selector);
     }

@@ -21,6 +21,11 @@ pub(super) struct Feature {
 /// The request works without it, as it does in a cluster below its level.
 const FOLLOW_DEPLOYMENT: Feature = eighth("--follow-deployment");
 
+const SELECT_UNUSED: Feature = Feature {
+    name: "a selector with condition or idle",
+    level: FeatureLevel::ELEVENTH,
+};
+
 const fn eighth(name: &'static str) -> Feature {
     Feature {
         name,
@@ -47,7 +52,7 @@ impl Feature {
 pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
     let mut features = Vec::new();
     let mut add = |is_used: bool, feature| features.extend(is_used.then_some(feature));
-    let mut policy = None;
+    let (mut policy, mut selector) = (None, None);
     let previewed = request.downcast_ref::<v1::PreviewBulkRequest>();
     let previewed = previewed.and_then(|preview| preview.command.as_ref());
     if let Some(register) = request.downcast_ref::<v1::RegisterRequest>() {
@@ -63,6 +68,9 @@ pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
             add(configure.manual_only, ninth("--clear-manual"));
         }
         add(bulk.unregister.is_some(), eighth("unregister --select"));
+        selector = bulk.selector.as_ref();
+    } else if let Some(list) = request.downcast_ref::<v1::ListRequest>() {
+        selector = list.selector.as_ref();
     } else if let Some(put) = request.downcast_ref::<v1::PutProfileRequest>() {
         policy = put.profile.as_ref().and_then(|profile| profile.policy.as_ref());
     } else if let Some(trial) = request.downcast_ref::<v1::TryPolicyRequest>() {
@@ -80,6 +88,10 @@ pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
         add(request.is::<v1::DiffPoliciesRequest>(), eighth("diff"));
         add(request.is::<v1::ApplyPoliciesRequest>(), eighth("apply"));
     }
+    add(
+        selector.is_some_and(|selector| !selector.conditions.is_empty() || selector.idle_ms > 0),
+        SELECT_UNUSED,
+    );
     // The node explains an invalid policy.
     let policy = convert::policy(policy.cloned()).unwrap_or_default();
     let option = convert::newest_option(&policy).filter(|option| option.level > FeatureLevel::FIRST);
@@ -133,6 +145,20 @@ mod tests {
         ($name:ident { $($field:ident: $value:expr),* }) => {
             v1::$name { $($field: $value,)* ..Default::default() }
         };
+    }
+
+    #[test]
+    fn no_selector_goes_to_a_node_that_would_select_too_much() {
+        for (text, is_known) in [
+            ("idle=1h", false),
+            ("condition=down", false),
+            ("state=open", true),
+        ] {
+            let bulk = message!(BulkRequest {
+                selector: convert::parse_selector(text).ok()
+            });
+            assert_eq!((passes(&bulk, 10), passes(&bulk, 11)), (is_known, true), "{text}");
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::connection::Connection;
 use super::json::{print_json, print_json_lines};
 use super::output::print_field;
 use super::policy_flags::PolicyArgs;
-use super::selector::{self, parse_selector};
+use super::selector::{self, parse_standing_selector};
 use super::{format, policy_notes};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::unicode;
@@ -46,7 +46,7 @@ pub(crate) struct SetProfile {
     name: String,
     /// The circuits that have the profile, e.g. scope=shop,name=pay*,metadata.team=pay, or all. May
     /// be repeated, and replaces all earlier ones
-    #[arg(long, value_name = "CONDITIONS", value_parser = parse_selector)]
+    #[arg(long, value_name = "CONDITIONS", value_parser = parse_standing_selector)]
     bind: Vec<v1::Selector>,
     /// If several profiles match a circuit, it has the one with the highest priority
     #[arg(long, value_name = "N")]

@@ -10,6 +10,18 @@ use brama_proto::v1;
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 
+/// Parses the selector of a subscription, a webhook or a profile.
+pub(crate) fn parse_standing_selector(text: &str) -> Result<v1::Selector, String> {
+    let selector = parse_selector(text)?;
+    if selector.conditions.is_empty() && selector.idle_ms == 0 {
+        return Ok(selector);
+    }
+    Err(
+        "condition and idle are only for `brama list` and for commands that change several circuits"
+            .to_owned(),
+    )
+}
+
 /// Whether the circuit matches. Nodes already select, but those of older versions ignore selectors.
 pub(crate) fn selects_circuit(selector: &v1::Selector, circuit: &v1::Circuit) -> bool {
     let mode = circuit

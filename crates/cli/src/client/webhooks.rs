@@ -13,7 +13,7 @@ use super::connection::Connection;
 use super::format;
 use super::json::{Named, print_json};
 use super::output::print_table;
-use super::selector::{parse_selector, visible};
+use super::selector::{parse_standing_selector, visible};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 const ROUTING_KEY_CHARACTERS: usize = 32;
@@ -22,7 +22,7 @@ const ROUTING_KEY_CHARACTERS: usize = 32;
 #[derive(Subcommand, Debug)]
 pub(crate) enum Webhook {
     /// Add a webhook, and print the secret that verifies its messages
-    Add(Add),
+    Add(Box<Add>),
     /// List all webhooks with the state of their deliveries, without URLs and secrets
     List(Connection),
     /// Send a test message (exit code 1: the receiver has not accepted it)
@@ -47,7 +47,7 @@ pub(crate) struct Add {
     #[arg(long, value_name = "FORMAT", default_value = "json")]
     format: Format,
     /// Only circuits that match, e.g. scope=shop,name=pay* or metadata.team=pay
-    #[arg(long, value_name = "CONDITIONS", value_parser = parse_selector, default_value = "all")]
+    #[arg(long, value_name = "CONDITIONS", value_parser = parse_standing_selector, default_value = "all")]
     select: v1::Selector,
     /// Report an incident when it has lasted this long, and nothing of shorter ones, e.g. 30s
     #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
@@ -106,7 +106,7 @@ enum Format {
 
 pub(crate) async fn run(command: Webhook) -> CommandResult {
     match command {
-        Webhook::Add(args) => add(args).await,
+        Webhook::Add(args) => add(*args).await,
         Webhook::List(connection) => list(&connection).await,
         Webhook::Test(args) => test(args).await,
         Webhook::Pause(Change {

@@ -167,6 +167,7 @@ impl Client {
             consistency: list.consistency.to_proto(),
             selector: Some(selection::to_proto(&selector)?),
         };
+        self.check_selector(&selector).await?;
         let response = self.call(request).await?;
         let mut circuits = from_proto::circuits(response.circuits)?;
         // A node of an older version does not know selectors.
@@ -175,6 +176,26 @@ impl Client {
             circuits,
             next: Some(response.next_page_token).filter(|token| !token.is_empty()),
         })
+    }
+
+    /// Refuses a selector that an older node would ignore in part. It would select too much.
+    pub(crate) async fn check_selector(
+        &self,
+        selector: &brama_core::selector::Selector,
+    ) -> Result<(), Error> {
+        if !selector.has_condition_or_idle_time() {
+            return Ok(());
+        }
+        let level = self
+            .call(v1::ClusterStatusRequest::default())
+            .await?
+            .feature_level;
+        if level >= brama_core::FeatureLevel::ELEVENTH.number() {
+            return Ok(());
+        }
+        let problem =
+            format!("needs feature level 11, and the cluster has {level}: run `brama cluster upgrade`");
+        Err(brama_core::Refusal::invalid("selector", problem).into())
     }
 
     /// The cluster's default policy and global options.

@@ -244,7 +244,7 @@ impl Events {
         subscription: Subscription,
     ) -> Result<Self, Error> {
         if let Some(selector) = &subscription.selector {
-            selection::to_proto(selector)?;
+            selection::standing(selector)?;
         }
         let node = pool.preferred();
         let from = subscription.from.clone();

@@ -150,7 +150,7 @@ impl WatchReader {
             snapshot_only: true,
             changes_only: false,
             vocabulary: VOCABULARY,
-            selector: selector.map(selection::to_proto).transpose()?,
+            selector: selector.map(selection::standing).transpose()?,
         };
         let deadline = Instant::now() + self.timeout;
         let (circuits, synced, cursor) = retry::call(

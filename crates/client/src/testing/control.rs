@@ -46,9 +46,7 @@ impl Control for Services {
         let command = request.into_inner().command.unwrap_or_default();
         let bulk = convert::bulk(command, 0).map_err(refusal)?;
         // All circuits are on one page, so there are no page tokens.
-        let preview = self
-            .state
-            .read(|machine| machine.preview(&bulk, None, usize::MAX));
+        let preview = self.reader_for(&bulk.selector).preview(&bulk, None, usize::MAX);
         Ok(v1::PreviewBulkResponse {
             header: None,
             circuits: preview.circuits.iter().map(Into::into).collect(),

@@ -56,6 +56,7 @@
 mod cluster_state;
 mod control;
 mod fleet;
+mod members;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -72,6 +73,7 @@ use brama_core::policy::Expiry;
 use brama_core::report::{Outcome, Summary};
 use brama_core::{CircuitName, Metadata};
 use brama_proto::v1::circuits_server::CircuitsServer;
+use brama_proto::v1::cluster_server::ClusterServer;
 use brama_proto::v1::control_server::ControlServer;
 use brama_proto::v1::events_server::EventsServer;
 use brama_proto::v1::fleet_server::FleetServer;
@@ -136,6 +138,7 @@ impl FakeCluster {
         let server = || {
             Server::builder()
                 .add_service(CircuitsServer::new(services.clone()))
+                .add_service(ClusterServer::new(services.clone()))
                 .add_service(ControlServer::new(services.clone()))
                 .add_optional_service(serves_views.then(|| FleetServer::new(services.clone())))
                 .add_service(EventsServer::new(services.clone()))

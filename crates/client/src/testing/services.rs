@@ -37,6 +37,12 @@ pub(super) type RpcResult<T> = Result<Response<T>, Status>;
 pub(super) type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Services {
+    /// The current state, for a query with this selector.
+    pub(super) fn reader_for(&self, selector: &Selector) -> brama_core::Machine {
+        let frozen = self.state.read(|machine| machine.freeze());
+        frozen.for_selector(selector, self.state.now()).reader()
+    }
+
     pub(super) fn apply(&self, command: Result<Command, Refusal>) -> Result<(Reply, u64), Status> {
         self.check_reachable()?;
         let applied = command.and_then(|command| self.state.apply(command));
@@ -278,7 +284,7 @@ impl Circuits for Services {
             // All circuits are on one page, so there are no page tokens.
             limit: usize::MAX,
         };
-        let circuits = self.state.read(|machine| machine.list(&query));
+        let circuits = self.reader_for(&query.selector).list(&query);
         Ok(Response::new(v1::ListResponse {
             circuits: circuits.iter().map(Into::into).collect(),
             ..Default::default()

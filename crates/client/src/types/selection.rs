@@ -31,3 +31,9 @@ pub(crate) fn matches(selector: &Selector, circuit: &CircuitStatus) -> bool {
         && selector.matches_metadata(&circuit.metadata)
         && selector.matches_state(circuit.state, circuit.mode())
 }
+
+/// As [`to_proto`], for a subscription or a profile.
+pub(crate) fn standing(selector: &Selector) -> Result<v1::Selector, Error> {
+    (selector.validate_standing()).map_err(|refusal| refusal.within("selector"))?;
+    to_proto(selector)
+}

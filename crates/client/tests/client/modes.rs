@@ -264,6 +264,15 @@ async fn a_preview_shows_what_a_bulk_command_changes() {
         ..Default::default()
     };
     assert_eq!(client.list(list).await.unwrap().circuits.len(), 30);
+    let forced = |idle_ms| Selector {
+        conditions: vec![brama_client::Condition::Forced],
+        idle_ms,
+        ..Selector::default()
+    };
+    for (idle_ms, matched) in [(0, 30), (3_600_000, 0)] {
+        let reset = Bulk::new(forced(idle_ms), BulkAction::Reset);
+        assert_eq!(client.bulk(&reset).await.unwrap().matched, matched);
+    }
     let nothing = client
         .bulk(&Bulk::new(of_scope("blog"), FORCE_OPEN))
         .await

@@ -23,6 +23,9 @@ use crate::api::warnings::session_id;
 use crate::api::{Api, trickle, unexpected};
 use crate::{access, errors};
 
+/// The longest time for which a rejection waits to be recorded as a use of its circuit.
+const MAX_USE_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
+
 #[tonic::async_trait]
 impl Circuits for Api {
     async fn register(
@@ -187,6 +190,10 @@ impl Circuits for Api {
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
+        let frozen = self
+            .replica
+            .read(Machine::freeze)
+            .for_selector(&query.selector, now);
         let list = move |machine: &Machine| {
             let found = machine.list_where(&query, |circuit| {
                 wanted.is_empty() || wanted.contains(&conditions.of(circuit, now))
@@ -195,7 +202,7 @@ impl Circuits for Api {
             let page = pagination::fill(page.map(|status| conditions.describe(status, machine, now)));
             (page, found.len(), machine.revision())
         };
-        let (circuits, found, revision) = read_frozen(self.replica.read(Machine::freeze), list).await?;
+        let (circuits, found, revision) = read_frozen(frozen, list).await?;
         let next_page_token = match circuits.last().and_then(|last| last.name.as_ref()) {
             Some(last) if circuits.len() < found => pagination::encode_token(last),
             _ => String::new(),
@@ -329,28 +336,34 @@ impl Api {
         self.ensure_consistency(None, Level::Linearizable(true), deadline)
             .await?;
         let (availability, revision) = self.availability(&name)?;
-        if availability.state != StateName::HalfOpen {
-            // Only half-open circuits give out permits. In other states the decision needs no log
-            // entry.
-            let mut admission = Admission::from(availability);
-            self.apply_share(&name, &mut admission);
-            return Ok(self.acquire_response(admission, revision));
+        let needs_permit = availability.state == StateName::HalfOpen;
+        let now = self.replica.now();
+        let is_use = availability.state == StateName::Open
+            && self.replica.read(|machine| machine.needs_use(&name, now));
+        if needs_permit || is_use {
+            let command = Command::Acquire {
+                name: name.clone(),
+                permit: permit.unwrap_or_else(|| PermitId(rand::random())),
+                session,
+            };
+            let deadline = if needs_permit {
+                deadline
+            } else {
+                deadline.min(Instant::now() + MAX_USE_DELAY)
+            };
+            match self.apply(Ok(command), deadline).await {
+                Ok((Reply::Admission(admission), revision)) => {
+                    return Ok(self.acquire_response(admission, revision));
+                }
+                Ok((reply, _)) => return Err(unexpected(&reply)),
+                Err(status) if needs_permit => return Err(status),
+                Err(_) => {}
+            }
         }
-        let permit = permit.unwrap_or_else(|| PermitId(rand::random()));
-        match self
-            .apply(
-                Ok(Command::Acquire {
-                    name,
-                    permit,
-                    session,
-                }),
-                deadline,
-            )
-            .await?
-        {
-            (Reply::Admission(admission), revision) => Ok(self.acquire_response(admission, revision)),
-            (reply, _) => Err(unexpected(&reply)),
-        }
+        // Only half-open circuits give out permits. Other decisions need no log entry.
+        let mut admission = Admission::from(availability);
+        self.apply_share(&name, &mut admission);
+        Ok(self.acquire_response(admission, revision))
     }
 
     /// Whether a call is allowed now, by the local state and this node's clock.

@@ -73,6 +73,10 @@ impl Control for Api {
             .read(|machine| machine.precheck(&command))
             .map_err(refused)?;
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
+        let frozen = self
+            .replica
+            .read(Machine::freeze)
+            .for_selector(&bulk.selector, now);
         let preview = move |machine: &Machine| {
             let mut preview = machine.preview(&bulk, after.as_ref(), limit);
             let circuits = pagination::fill(
@@ -87,7 +91,7 @@ impl Control for Api {
             }
             (circuits, preview, machine.revision())
         };
-        let (circuits, preview, revision) = read_frozen(self.replica.read(Machine::freeze), preview).await?;
+        let (circuits, preview, revision) = read_frozen(frozen, preview).await?;
         let next = preview.next.as_ref().map(Into::into);
         Ok(Response::new(v1::PreviewBulkResponse {
             header: self.header(revision),

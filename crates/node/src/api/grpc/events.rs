@@ -25,7 +25,7 @@ use brama_proto::{convert, v1};
 use brama_raft::Replica;
 
 use super::event_message_cache::{self, EventMessageCache};
-use super::{open, read_frozen, selector};
+use super::{open, read_frozen, standing_selector};
 use crate::api::Api;
 use crate::events::changes_filter::ChangesFilter;
 use crate::events::subscriber_limit::{SharedPosition, SubscriberSlot};
@@ -89,7 +89,7 @@ impl Events for Api {
         let (message, deadline) = open(request)?;
         let names = circuit_names(&message.names)?;
         names.iter().try_for_each(access::check_circuit)?;
-        let selector = selector(message.selector)?;
+        let selector = standing_selector(message.selector)?;
         let slot = self.subscriber_slot()?;
         self.check_joined()?;
         self.replica.recovered(deadline).await.map_err(errors::read)?;
@@ -117,7 +117,8 @@ impl Events for Api {
             changes_only: changes.clone(),
             policy_changes: message.vocabulary >= POLICY_CHANGES,
         };
-        let (end, api) = (self.end_streams.clone(), self.clone());
+        let (end, machine) = (self.end_streams.clone(), frozen.reader());
+        let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let mut circuits = 0;
         let pages = snapshot(frozen, names, selector, access::limited_rights()).map(|page| page.map(Some));
         let snapshot = pages.chain(futures::stream::iter([Ok(None)])).map(move |page| {
@@ -130,7 +131,10 @@ impl Events for Api {
                     if let Some(changes) = &changes {
                         page.iter().for_each(|circuit| changes.add_snapshot(circuit));
                     }
-                    let circuits = page.iter().map(|status| api.described(status)).collect();
+                    let circuits = page
+                        .iter()
+                        .map(|status| conditions.describe(status, &machine, now))
+                        .collect();
                     (String::new(), Message::Snapshot(v1::WatchSnapshot { circuits }))
                 }
                 None => (
@@ -357,7 +361,10 @@ fn selection(message: &v1::SubscribeRequest) -> Result<Selection, Status> {
     } else {
         Some(Filter::compile(&message.filter).map_err(|problem| errors::invalid("filter", &problem))?)
     };
-    let selector = message.selector.clone().map(|selected| selector(Some(selected)));
+    let selector = message
+        .selector
+        .clone()
+        .map(|selected| standing_selector(Some(selected)));
     let filters = EventFilters {
         scopes,
         events,

@@ -136,6 +136,13 @@ fn selector(message: Option<v1::Selector>) -> Result<Selector, Status> {
     selector.map_err(within("selector")).map_err(errors::refusal)
 }
 
+/// Converts the selector of a stream of events.
+fn standing_selector(message: Option<v1::Selector>) -> Result<Selector, Status> {
+    let selector = selector(message)?;
+    (selector.validate_standing().map_err(within("selector"))).map_err(errors::refusal)?;
+    Ok(selector)
+}
+
 /// Reads many circuits, or all of them. `read` runs on a thread for blocking work. The state is
 /// frozen, so new log entries are not delayed.
 async fn read_frozen<T: Send + 'static>(

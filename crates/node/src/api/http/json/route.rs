@@ -18,6 +18,8 @@ use brama_proto::json::{HTTP_RULES, MessageType, POOL};
 pub(super) const VOCABULARY: &str = "vocabulary";
 /// The field that makes a report exactly-once.
 pub(super) const SESSION: &str = "session";
+/// The fields of a selector that streams refuse.
+const ONLY_FOR_LISTS: [&str; 2] = ["selector.conditions", "selector.idle_ms"];
 
 /// A method of HTTP and a path that call a method.
 #[derive(Debug)]
@@ -207,6 +209,9 @@ impl Route {
             query.extend(choices.map(|choice| Parameter::choice(choice.name(), &choice, &[], None)));
             let alone = rest.iter().filter(|field| choice_of(field).is_none());
             query.extend(alone.flat_map(Parameter::of_field));
+            query.retain(|parameter| {
+                !(method.is_server_streaming() && ONLY_FOR_LISTS.contains(&&*parameter.name))
+            });
         }
         let body = body.map(|name| match input.get_field_by_name(name) {
             Some(field) => RequestBody::of_field(&field, &path_parameters),

@@ -199,7 +199,10 @@ fn limits() -> BTreeMap<String, Value> {
     let events: Vec<_> = EventSelector::names().collect();
     let at_least_one = json!({ "minimum": 1 });
     let pattern = json!({ "maxLength": MAX_PATTERN_BYTES });
-    let binding = json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } });
+    let none = json!({ "maxItems": 0 });
+    let binding = json!({
+        "properties": { "states": none, "modes": none, "conditions": none, "idle_ms": { "maximum": 0 } },
+    });
     let mode_ms = json!({ "minimum": 1, "maximum": MAX_MODE_MS });
     let normal_with_end =
         json!({ "required": ["duration_ms"], "properties": { "mode": { "const": "normal" } } });
@@ -264,6 +267,10 @@ fn limits() -> BTreeMap<String, Value> {
         ("Selector.states", json!({ "maxItems": StateName::ALL.len() })),
         ("Selector.states[]", specified.clone()),
         ("Selector.modes", json!({ "maxItems": Mode::ALL.len() })),
+        (
+            "Selector.conditions[]",
+            json!({ "not": { "enum": ["unspecified", "failing"] } }),
+        ),
         ("Selector.modes[]", specified.clone()),
         (
             "SetModeRequest",
@@ -313,7 +320,7 @@ fn limits() -> BTreeMap<String, Value> {
         ("ProfileEntry.owner", name.clone()),
         ("ProfileEntry.base", name.clone()),
         ("ProfileEntry.bindings", json!({ "maxItems": MAX_BINDINGS })),
-        ("ProfileEntry.bindings[]", binding),
+        ("ProfileEntry.bindings[]", binding.clone()),
         ("RemoveProfileRequest.name", name.clone()),
         ("SetLimitsRequest.max_circuits", at_least_one.clone()),
         ("SetLimitsRequest.max_sessions", at_least_one.clone()),
@@ -352,10 +359,7 @@ fn limits() -> BTreeMap<String, Value> {
             "AddWebhookRequest.url",
             json!({ "maxLength": MAX_URL_BYTES, "pattern": "^https?://" }),
         ),
-        (
-            "AddWebhookRequest.selector",
-            json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } }),
-        ),
+        ("AddWebhookRequest.selector", binding),
         (
             "AddWebhookRequest.routing_key",
             json!({ "maxLength": MAX_ROUTING_KEY_BYTES, "pattern": "^[!-~]+$" }),
