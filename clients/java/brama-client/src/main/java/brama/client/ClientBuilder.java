@@ -86,7 +86,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
     return this;
   }
 
-  /** Sets the PEM files of a client certificate and of its key in PKCS #8. */
+  /** Sets the PEM files of a client certificate and of its key in PKCS #8, PKCS #1 or SEC 1. */
   public ClientBuilder certificate(Path cert, Path key) {
     this.cert = cert;
     this.key = key;

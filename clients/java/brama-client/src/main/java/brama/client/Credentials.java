@@ -11,20 +11,15 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
-import java.security.KeyFactory;
 import java.security.KeyStore;
 import java.security.PrivateKey;
 import java.security.cert.Certificate;
 import java.security.cert.CertificateFactory;
-import java.security.spec.InvalidKeySpecException;
-import java.security.spec.PKCS8EncodedKeySpec;
-import java.util.Base64;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import javax.net.ssl.KeyManager;
 import javax.net.ssl.KeyManagerFactory;
@@ -35,9 +30,6 @@ import org.jspecify.annotations.Nullable;
 
 /** Reads the token and the PEM files. All failures are an {@link IllegalArgumentException}. */
 final class Credentials {
-  private static final Pattern KEY =
-      Pattern.compile("-----BEGIN PRIVATE KEY-----([^-]+)-----END PRIVATE KEY-----");
-
   private final @Nullable Path ca;
   private final @Nullable Path cert;
   private final @Nullable Path key;
@@ -116,15 +108,9 @@ final class Credentials {
   }
 
   private KeyManager[] identity(Path file) throws GeneralSecurityException, IOException {
-    Matcher pem = KEY.matcher(read(requireNonNullElse(key, file)));
-    if (!pem.find()) {
-      throw new InvalidKeySpecException(
-          "the key must begin with BEGIN PRIVATE KEY; `openssl pkcs8 -topk8 -nocrypt` converts it");
-    }
+    Matcher pem = PrivateKeys.find(read(requireNonNullElse(key, file)));
     Certificate[] chain = certificates(file);
-    PrivateKey secret =
-        KeyFactory.getInstance(chain[0].getPublicKey().getAlgorithm())
-            .generatePrivate(new PKCS8EncodedKeySpec(Base64.getMimeDecoder().decode(pem.group(1))));
+    PrivateKey secret = PrivateKeys.read(pem, chain[0].getPublicKey());
     // The store is only in memory, and PKCS12 would derive a key for each connection.
     KeyStore store = emptyStore("JKS");
     store.setKeyEntry("client", secret, new char[0], chain);
@@ -140,8 +126,7 @@ final class Credentials {
   }
 
   private static Certificate[] certificates(Path file) throws GeneralSecurityException {
-    var pem =
-        new ByteArrayInputStream(KEY.matcher(read(file)).replaceAll("").strip().getBytes(UTF_8));
+    var pem = new ByteArrayInputStream(PrivateKeys.removeFrom(read(file)).strip().getBytes(UTF_8));
     var found = CertificateFactory.getInstance("X.509").generateCertificates(pem);
     Checks.require(!found.isEmpty(), file + " has no certificate");
     return found.toArray(new Certificate[0]);
