@@ -21,6 +21,7 @@ final class Cluster {
   /** From this {@code spread_ms} on, "Fleets of thousands" in protocol.md applies. */
   private static final long CROWDED = 100 * MILLI;
 
+  private static final String SYNC = "/v1/client/sync";
   private static final String OLD_NODE =
       ", because the node is older than Brama 0.8.0. Upgrade the cluster to feature level 8";
 
@@ -37,7 +38,10 @@ final class Cluster {
     String id = instance.updateAndGet(known -> known.isEmpty() ? ThisProcess.randomId() : known);
     Json client =
         Json.of("instance", id, "service", context.settings.service, "host", ThisProcess.HOST);
-    client.put("version", "java/" + VERSION).put("dropped_outcomes", context.dropped.get());
+    client
+        .put("pid", ThisProcess.PID)
+        .put("version", "java/" + VERSION)
+        .put("dropped_outcomes", context.dropped.get());
     return Json.of("client", client, "cluster_id", context.clusterId)
         .put("timeout_ms", Math.max(timeout / MILLI * 19 / 20, 1));
   }
@@ -55,9 +59,6 @@ final class Cluster {
       Consumer<Json> fields,
       long limit) {
     long timeout = Math.min(limit, context.attemptTimeout());
-    if (connection.failures == 0) {
-      connection.use(context.nodes.preferred);
-    }
     Json request = envelope(timeout);
     var registered = new HashMap<Gate, Json>();
     Supplier<@Nullable Json> body =
@@ -75,7 +76,7 @@ final class Cluster {
           fields.accept(request.put("circuits", circuits));
           return request;
         };
-    Json response = connection.request("/v1/client/sync", body, timeout);
+    Json response = connection.requestAnywhere(SYNC, body, timeout);
     if (response.has("warning")) {
       context.log.warn("the cluster warns", response.text("warning", ""));
     }
@@ -87,11 +88,48 @@ final class Cluster {
     } else if (response.is("has_quorum")) {
       apply(response, false);
       onNotes(response, registered);
-    } else if (results + permits == 0) {
-      throw connection.noQuorum();
+    } else {
+      hearModes(response);
+      if (results + permits == 0) {
+        throw connection.noQuorum();
+      }
     }
     connection.failures = 0;
     return response;
+  }
+
+  /** Reads all views of a feed from one node, and returns whether that has a quorum. */
+  boolean inquire(Connection connection, Feed feed) {
+    Json response = connection.request(SYNC, () -> feed.request(false), context.attemptTimeout());
+    if (response.is("has_quorum")) {
+      apply(response, false);
+    } else {
+      hearModes(response);
+    }
+    return response.is("has_quorum");
+  }
+
+  /** Takes the modes of a message without a quorum. */
+  void hearModes(Json response) {
+    long now = context.clock.now();
+    String id = response.object("header").text("cluster_id", "");
+    context.warmUp.onAnswer(response);
+    lock.lock();
+    try {
+      if (!context.clusterId.isEmpty() && !context.clusterId.equals(id)) {
+        return;
+      }
+      context.noQuorumAt = now;
+      for (Json view : response.objects("views")) {
+        Gate gate = context.gates.get(view.name());
+        if (gate != null && !view.has("error")) {
+          gate.change(() -> gate.heard.hear(view, id, now));
+        }
+      }
+    } finally {
+      lock.unlock();
+    }
+    context.feeds.forEach(feed -> feed.search.wake());
   }
 
   /** Takes the views of a message with a quorum. */
@@ -99,6 +137,7 @@ final class Cluster {
     long now = context.clock.now();
     String id = response.object("header").text("cluster_id", "");
     Json pace = response.object("pace");
+    context.warmUp.onAnswer(response);
     lock.lock();
     try {
       boolean replaced = !context.clusterId.isEmpty() && !context.clusterId.equals(id);

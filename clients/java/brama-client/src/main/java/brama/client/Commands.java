@@ -83,7 +83,7 @@ final class Commands {
         sum.successes,
         sum.failures,
         sum.rejected,
-        Map.of("condition", fails ? "failing" : condition));
+        Map.of("condition", fails ? "failing" : condition, "replicated_condition", condition));
   }
 
   /** Returns the condition of a standalone circuit, without regard to its recent failures. */

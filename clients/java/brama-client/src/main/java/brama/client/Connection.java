@@ -9,7 +9,6 @@ import brama.client.Nodes.Node;
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.InetAddress;
-import java.net.Proxy;
 import java.net.Socket;
 import java.net.SocketTimeoutException;
 import java.net.UnknownHostException;
@@ -29,7 +28,7 @@ final class Connection {
   /** A cold JVM with little processor time needs seconds for its own part of a handshake. */
   private static final long MAX_HANDSHAKE = 30 * SECOND;
 
-  Node node;
+  volatile Node node;
 
   /** Attempts that have failed in a row. The owner resets it. */
   volatile int failures;
@@ -40,7 +39,14 @@ final class Connection {
   private final Context context;
   private final Signal closing = new Signal();
   private volatile boolean closed;
-  private volatile @Nullable Socket socket;
+  private volatile @Nullable TimedSocket socket;
+
+  /** The running request can be repeated on another node. */
+  private volatile boolean movable;
+
+  /** The client itself has ended the last request, for a node that answers. */
+  private volatile boolean moved;
+
   private @Nullable Http http;
   private Runnable stopWatchdog = () -> {};
   private long expiresAt = NEVER;
@@ -63,6 +69,11 @@ final class Connection {
   /** Chooses the next node, and pauses after each round, but not beyond {@code deadline}. */
   void failOver(ClusterException error, long deadline) {
     Nodes nodes = context.nodes;
+    if (moved) {
+      moved = false;
+      failures = 0;
+      return;
+    }
     context.explain(error);
     // If all clients of a crowded node left it during an election, they would overload the next.
     boolean stays =
@@ -99,6 +110,37 @@ final class Connection {
     } finally {
       stopWatchdog.run();
     }
+  }
+
+  /** Is {@link #request} for one that can be repeated. It begins at the preferred node. */
+  Json requestAnywhere(String path, Supplier<@Nullable Json> body, long timeout) {
+    moved = false;
+    movable = true;
+    try {
+      if (failures == 0) {
+        use(context.nodes.preferred);
+      }
+      return request(path, body, timeout);
+    } finally {
+      movable = false;
+    }
+  }
+
+  /** Sends the next attempt to the preferred node, and ends one that waits for another node. */
+  void onMove() {
+    if (!node.equals(context.nodes.preferred)) {
+      failures = 0;
+      if (movable) {
+        moved = true;
+        shut(socket);
+      }
+    }
+  }
+
+  /** Returns for how long the running request has waited for its node. */
+  long silentFor(long now) {
+    TimedSocket raw = socket;
+    return raw == null ? 0 : raw.silentFor(now);
   }
 
   /** Gives the ids and data of server-sent events to {@code reader}. Returns why they ended. */
@@ -160,13 +202,14 @@ final class Connection {
       status = link.send(path, token, body.get());
     } catch (IOException | IllegalArgumentException error) {
       // A node can close an idle connection at any time, which says nothing against it.
-      if (used == null && !isClosed()) {
+      if (used == null && !isClosed() && !moved) {
         context.nodes.note(node, !isSilence(error));
       }
       throw broken(error, link == null ? ClusterException.NOT_CONNECTED : ClusterException.UNKNOWN);
     }
     context.nodes.note(node, false);
     if (status != 200) {
+      context.warmUp.end();
       usedAt = Clock.read();
       throw problem(requireNonNull(link.readUntil(-1)), status);
     }
@@ -189,12 +232,13 @@ final class Connection {
 
   private Http connect(long timeout) throws IOException {
     reloadToken();
-    // Proxies that the JVM has for the program's requests do not apply.
-    var raw = new Socket(Proxy.NO_PROXY);
+    var raw = new TimedSocket(context);
     socket = raw;
     limit(MAX_HANDSHAKE);
     if (isClosed()) {
       throw new IOException("the client is closed");
+    } else if (movable && moved) {
+      throw new IOException("another node has answered");
     }
     InetAddress address = context.nodes.resolve(node);
     http = new Http(raw, node.endpoint(), address, context.settings.credentials, timeout);

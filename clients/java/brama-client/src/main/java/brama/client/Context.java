@@ -16,6 +16,9 @@ import org.jspecify.annotations.Nullable;
 final class Context {
   private static final long ATTEMPT_TIMEOUT = 2 * SECOND;
 
+  /** An answer without a quorum describes the cluster for this long. */
+  private static final long NO_QUORUM_MEMORY = 5 * SECOND;
+
   final Settings settings;
   final boolean standalone;
   final Threads threads = new Threads();
@@ -27,6 +30,7 @@ final class Context {
   final Set<EventStream> subscriptions = ConcurrentHashMap.newKeySet();
   final Set<Connection> connections = ConcurrentHashMap.newKeySet();
   final AtomicLong dropped = new AtomicLong();
+  final WarmUp warmUp = new WarmUp();
   final UnseenWork unseen;
   final Nodes nodes;
   final Cluster cluster;
@@ -51,6 +55,9 @@ final class Context {
   /** After the loss of a crowded node, reports that can wait do so until this time. */
   volatile long reconnectAt;
 
+  /** The last answer without a quorum since a feed has become current. */
+  volatile long noQuorumAt = -Clock.NEVER;
+
   Context(Settings settings) {
     this.settings = settings;
     standalone = settings.endpoints.isEmpty();
@@ -64,6 +71,10 @@ final class Context {
 
   boolean isAlone() {
     return standalone || closed;
+  }
+
+  boolean lacksQuorum(long now) {
+    return now < noQuorumAt + NO_QUORUM_MEMORY + patience;
   }
 
   long attemptTimeout() {

@@ -86,7 +86,6 @@ final class Decider {
 
   /** Returns null if the caller waits. */
   @Nullable Admission decide(Ask ask, long now) {
-    View view = gate.view;
     if (gate.probes.includeCaller(now)) {
       return start(ask, Origin.TOTALS, now);
     } else if (ask.waitsForProbe) {
@@ -95,13 +94,11 @@ final class Decider {
     }
     long waitUntil = endOfWait(ask, ask.deadline / 10);
     Feed feed = gate.feed;
-    long freshAt = feed == null ? 0 : feed.need(now);
-    if (!gate.isOffline(now)) {
-      long until = Math.min(waitUntil, view.isMissing() ? gate.registration.request(now) : freshAt);
-      if (now < until) {
-        return await(ask, until);
-      }
+    long viewUntil = feed == null ? 0 : awaitView(feed, ask, now);
+    if (now < viewUntil) {
+      return await(ask, viewUntil);
     }
+    View view = gate.view;
     if (gate.breaker != null) {
       return decideLocally(ask, gate.breaker, now);
     } else if (gate.hold != null) {
@@ -130,6 +127,7 @@ final class Decider {
     returnOldPermit(NEVER);
     askAt = nextAskAt;
     gate.unansweredAt = NEVER;
+    gate.recovery.onOnline();
     permit = origin == null ? null : new Permit(origin, id, now + KEEP_PERMIT);
     returnOldPermit(now);
   }
@@ -151,6 +149,29 @@ final class Decider {
       gate.recorder.returnPermit(permit.origin, permit.id);
       permit = null;
     }
+  }
+
+  /** Returns until when the call waits for a view. After that, a heard mode applies. */
+  private long awaitView(Feed feed, Ask ask, long now) {
+    long freshAt = feed.need(now);
+    boolean missing = gate.view.isMissing();
+    if ((gate.isOffline(now) && !gate.heard.isAwaited(now))
+        || gate.heard.endsWaits(now)
+        || (!missing && freshAt == 0)) {
+      return 0;
+    }
+    long wait = ask.deadline / 10;
+    long warmUp = Math.min(gate.context.warmUp.since(ask.askedAt, now), ask.deadline / 2 - wait);
+    long until =
+        Math.min(endOfWait(ask, wait + warmUp), missing ? gate.registration.await(now) : freshAt);
+    if (feed.offlineAt != NEVER && until >= ask.askedAt) {
+      feed.search.need(Math.min(until - ask.askedAt, wait));
+    }
+    if (now >= until) {
+      gate.heard.onWaitInVain();
+      gate.chooseBreaker(now);
+    }
+    return until;
   }
 
   private long endOfWait(Ask ask, long limit) {

@@ -14,10 +14,18 @@ import org.jspecify.annotations.Nullable;
 public record Event(
     String type, @Nullable CircuitName circuit, String cursor, Map<String, Object> data) {
   /**
-   * Returns the condition after an event that {@code condition_change} selects: {@code healthy},
-   * {@code limited}, {@code down} or {@code forced}. Null for other events.
+   * Returns the condition after an event that {@code condition_change} or {@code condition_updated}
+   * selects: {@code healthy}, {@code limited}, {@code down} or {@code forced}. Null for most other
+   * events.
    */
   public @Nullable String condition() {
     return data.get("condition") instanceof String condition ? condition : null;
+  }
+
+  /**
+   * Returns what tells newer events of one type apart, such as {@code suspension_started}, or null.
+   */
+  public @Nullable String subtype() {
+    return data.get("subtype") instanceof String subtype ? subtype : null;
   }
 }

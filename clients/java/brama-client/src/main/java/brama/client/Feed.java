@@ -8,6 +8,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
+import org.jspecify.annotations.Nullable;
 
 /** Keeps the views of up to {@link #MAX_CIRCUITS} circuits current, and knows when it does not. */
 abstract class Feed {
@@ -20,6 +21,7 @@ abstract class Feed {
   final AtomicLong changes = new AtomicLong();
 
   final Signal work = new Signal();
+  final Search search;
 
   /** When the circuits begin to decide offline. Never while a node answers. */
   volatile long offlineAt;
@@ -31,6 +33,7 @@ abstract class Feed {
 
   Feed(Context context) {
     this.context = context;
+    search = new Search(context, this);
     offlineAt = Clock.read() + context.settings.unreachableAfter;
   }
 
@@ -46,9 +49,34 @@ abstract class Feed {
   /** The process has stood still. The gates are refreshed afterwards. */
   abstract void resume();
 
+  /** Returns the connection of the latest attempt to get views. */
+  abstract @Nullable Connection attempt();
+
+  /** This node has answered with a quorum, so attempts that wait for another one come here. */
+  void moveTo(Nodes.Node node) {
+    context.nodes.preferred = node;
+    context.connections.forEach(Connection::onMove);
+  }
+
+  /** Returns whether a call would wait for a view. */
+  final boolean lacksViews(long now) {
+    return now < awaitUntil || gates.stream().anyMatch(gate -> gate.view.isMissing());
+  }
+
+  /** Returns a request for all views, which registers nothing. */
+  final Json request(boolean withTags) {
+    var wanted =
+        gates.stream()
+            .limit(MAX_CIRCUITS)
+            .map(
+                gate -> gate.get(() -> gate.registration.wanted(withTags && gate.streamed, false)));
+    return context.cluster.envelope(context.attemptTimeout()).put("circuits", wanted.toList());
+  }
+
   final void add(Gate gate) {
     gates.add(gate);
     changes.incrementAndGet();
+    search.wake();
     work.raise();
   }
 
@@ -82,8 +110,12 @@ abstract class Feed {
     context.nodes.preferred = node;
     awaitUntil = 0;
     if (offlineAt != NEVER) {
+      search.end();
       offlineAt = NEVER;
-      gates.forEach(Gate::refresh);
+      context.noQuorumAt = -NEVER;
+      context.connections.forEach(Connection::onMove);
+      // A view whose tag is unchanged does not come again.
+      gates.forEach(gate -> gate.change(gate.recovery::onOnline));
     }
   }
 
@@ -92,6 +124,7 @@ abstract class Feed {
     if (offlineAt == NEVER) {
       offlineAt = since + context.settings.unreachableAfter + context.patience;
       forgetStream();
+      search.wake();
     }
   }
 

@@ -46,6 +46,8 @@ final class Gate {
   final Decider decider = new Decider(this);
   final Probes probes = new Probes(this);
   final Recorder recorder = new Recorder(this);
+  final HeardMode heard = new HeardMode(this);
+  final Recovery recovery = new Recovery(this);
   final OwnBreaker own = new OwnBreaker();
   final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
@@ -69,6 +71,9 @@ final class Gate {
 
   String tag = "";
 
+  /** That of the last view with a quorum. */
+  long revision;
+
   /** Set while it decides. */
   @Nullable OfflineBreaker breaker;
 
@@ -86,7 +91,6 @@ final class Gate {
   /** When time alone changes something. */
   private volatile long dueAt = NEVER;
 
-  private long revision;
   private long lastSuspension;
   private Snapshot announced = new Snapshot(State.CLOSED, Mode.NORMAL, 0, null, null, 0, 1, false);
   private @Nullable CompletableFuture<Boolean> nextChange;
@@ -171,6 +175,11 @@ final class Gate {
     return source == null || now >= source.offlineAt;
   }
 
+  /** Returns whether neither the cluster nor a mode decides about this circuit. */
+  boolean lacksCluster(long now) {
+    return (isOffline(now) || now >= unansweredAt || view.isMissing()) && now >= view.modeUntil;
+  }
+
   Snapshot snapshot(long now) {
     OfflineBreaker local = breaker;
     State state = local == null ? view.state : local.state;
@@ -197,6 +206,11 @@ final class Gate {
       revision = message.integer("revision", 0);
       tag = message.text("tag", "");
       setView(message, now);
+      heard.onView();
+      // A view does not show that permits get answers again.
+      if (now < unansweredAt) {
+        recovery.onOnline();
+      }
       registration.onView(revision, message.is("unregistered"));
       Json suspension = message.object("suspension");
       if (suspension.integer("revision", 0) != lastSuspension
@@ -277,13 +291,15 @@ final class Gate {
     revision = 0;
     lastSuspension = 0;
     recorder.outcomes.expire(NEVER);
+    heard.forget();
+    recovery.forget();
     registration.onNewCluster();
   }
 
-  private void chooseBreaker(long now) {
+  void chooseBreaker(long now) {
+    heard.obey(now);
     boolean local =
-        ((isOffline(now) || now >= unansweredAt) && now >= view.modeUntil)
-            || view.isMissing()
+        lacksCluster(now)
             || suspended
             || (hold != null && (now >= hold.until || context.nodes.unreachable));
     if (!local) {
@@ -311,6 +327,7 @@ final class Gate {
             ? context.standalone && local.state == State.CLOSED
             : source != null
                 && hold == null
+                && !view.isMissing()
                 && view.admit == Admit.ALL
                 && !view.limited
                 && view.admittedShare(now) >= 1;

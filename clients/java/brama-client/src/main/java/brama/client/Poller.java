@@ -35,6 +35,11 @@ final class Poller extends Feed {
   }
 
   @Override
+  Connection attempt() {
+    return connection;
+  }
+
+  @Override
   long freshUntil() {
     return askedAt + REFRESH_AGE;
   }

@@ -130,6 +130,9 @@ final class Recorder {
     }
     if (failure != null) {
       ticket.onFailed(now);
+      gate.recovery.onFailure(now);
+    } else if (!wasSlow) {
+      gate.recovery.onSuccess(ticket, now);
     }
     if (!wasSlow || ticket.permit.isEmpty()) {
       countResult(call, failure, draw, now);
@@ -167,6 +170,7 @@ final class Recorder {
     double share = Math.max(Math.min(gate.report.share(), gate.context.maxShare), 0);
     Json load = gate.report.load() ? gate.load.state(share, now) : null;
     items.forEach(taken -> taken.item().put("load", load));
+    gate.recovery.addTo(items);
     return items;
   }
 
@@ -287,7 +291,7 @@ final class Recorder {
     }
     if (breaker != null && breaker.state == State.CLOSED) {
       breaker.open(failure.reason(), now + view.offline.open());
-    } else if (breaker == null && gate.hold == null) {
+    } else if (breaker == null && gate.hold == null && view.modeUntil == 0) {
       item.picked.add(
           Kind.FAILURES, (now - run.began) / limit <= gate.report.burst() ? run.unpicked : 0, "");
       hurry(false, false);

@@ -1,5 +1,6 @@
 package brama.client;
 
+import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 import static java.util.Objects.requireNonNullElse;
 
@@ -34,7 +35,9 @@ final class Registration {
   /** The revision of the last view in which the circuit existed. */
   private long seen;
 
-  /** Until this time, calls wait for the answer. 0 without a request. */
+  /**
+   * Until this time, calls wait for the answer. 0 without a request, and never until a call waits.
+   */
   private long awaitUntil;
 
   private long retryAt;
@@ -70,7 +73,7 @@ final class Registration {
       hasFollowed = false;
       retryAt = 0;
       if (gate.view.isMissing()) {
-        gate.setView(gate.view.json, now);
+        gate.setView(gate.view.json, gate.view.receivedAt);
       }
       if (context.standalone) {
         warnOfIgnoredOptions();
@@ -84,12 +87,17 @@ final class Registration {
   }
 
   /** Asks for the registration of a missing circuit. Returns until when calls wait for it. */
-  long request(long now) {
+  long await(long now) {
+    request(now);
+    awaitUntil = Math.min(awaitUntil, now + gate.context.settings.acquireTimeout);
+    return awaitUntil;
+  }
+
+  private void request(long now) {
     if (!unregistered && awaitUntil == 0 && now >= retryAt) {
-      awaitUntil = now + gate.context.settings.acquireTimeout;
+      awaitUntil = NEVER;
       gate.context.requester.register(gate);
     }
-    return awaitUntil;
   }
 
   /** Returns the entry of {@code circuits}. */

@@ -27,4 +27,12 @@ public record Status(
   public @Nullable String condition() {
     return data.get("condition") instanceof String condition ? condition : null;
   }
+
+  /**
+   * Returns the condition that events tell, which is never {@code failing}. Null with nodes before
+   * 0.11.0.
+   */
+  public @Nullable String replicatedCondition() {
+    return data.get("replicated_condition") instanceof String condition ? condition : null;
+  }
 }

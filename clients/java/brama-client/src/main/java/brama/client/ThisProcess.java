@@ -13,6 +13,7 @@ import java.util.HexFormat;
 /** What the nodes learn about this process. Only background threads load it, since it can block. */
 final class ThisProcess {
   static final String HOST = host();
+  static final long PID = ProcessHandle.current().pid();
 
   private static final SecureRandom RANDOM = new SecureRandom();
 

@@ -87,6 +87,10 @@ final class Ticket implements Call {
     }
   }
 
+  boolean hasStatedDuration() {
+    return stated >= 0;
+  }
+
   long duration(long now) {
     return stated >= 0 ? stated : Math.max(now - began, 0);
   }

@@ -79,6 +79,7 @@ final class View {
   final Map<String, ClassRule> classes = new HashMap<>();
   final Rules offline;
   final Json json;
+  final long receivedAt;
   final boolean limited;
 
   /** The fleet is stopped. */
@@ -91,10 +92,11 @@ final class View {
   /** For a missing circuit, {@code policy} goes over the defaults in {@code json}. */
   View(Json json, Json policy, boolean standalone, long now) {
     this.json = json;
+    receivedAt = now;
     admit = json.choice("admit", Admit.MISSING);
-    state = isMissing() ? State.CLOSED : json.choice("state", State.CLOSED);
+    state = admit == Admit.MISSING ? State.CLOSED : json.choice("state", State.CLOSED);
     mode = json.object("mode").choice("mode", Mode.NORMAL);
-    generation = isMissing() ? -1 : json.integer("generation", 0);
+    generation = admit == Admit.MISSING ? -1 : json.integer("generation", 0);
     reason = json.text("reason");
     retryAt = now + Clock.millis(json, "retry_after_ms", NEVER);
     modeUntil =
@@ -119,8 +121,9 @@ final class View {
     }
   }
 
+  /** Also holds for a view that has only a {@link HeardMode}. */
   boolean isMissing() {
-    return admit == Admit.MISSING;
+    return generation < 0;
   }
 
   /** Returns the entry of {@link #classes} that applies: the exact name, its range, or "". */

@@ -6,6 +6,7 @@ import static brama.client.Clock.SECOND;
 
 import brama.client.Nodes.Node;
 import java.util.Objects;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -21,6 +22,10 @@ final class Watcher extends Feed {
 
   private volatile @Nullable Watch current;
   private volatile @Nullable Watch opening;
+
+  /** The node that the search has found for the next stream. */
+  private final AtomicReference<@Nullable Node> found = new AtomicReference<>();
+
   private volatile long spread;
   private volatile long keep;
 
@@ -46,6 +51,19 @@ final class Watcher extends Feed {
   }
 
   @Override
+  @Nullable Connection attempt() {
+    Watch watch = opening;
+    return watch == null ? null : watch.connection;
+  }
+
+  @Override
+  void moveTo(Node node) {
+    super.moveTo(node);
+    found.set(node);
+    work.raise();
+  }
+
+  @Override
   void resume() {
     if (context.clock.tickedAt < offlineAt) {
       awaitViews(Clock.read());
@@ -61,6 +79,10 @@ final class Watcher extends Feed {
     long now = context.clock.now();
     Watch watch = current;
     Node home = context.nodes.home;
+    Node answering = found.getAndSet(null);
+    if (watch == null && answering != null) {
+      route.use(answering);
+    }
     ClusterException error = watch == null ? open(route.node) : watch.error;
     if (watch != null && watch.isOld()) {
       current = null;
@@ -99,14 +121,18 @@ final class Watcher extends Feed {
     var watch = new Watch(node);
     opening = watch;
     context.threads.start("stream", watch::run);
-    while (!watch.complete && watch.error == null && !context.closed) {
+    while (!watch.complete
+        && watch.error == null
+        && !context.closed
+        && node.equals(Objects.requireNonNullElse(found.get(), node))) {
       work.await(NEVER);
     }
     long now = context.clock.now();
     if (watch.isOld() || !watch.complete) {
+      // Neither a standstill nor a faster node says anything against this one.
+      ClusterException error = watch.isOld() ? null : watch.error;
       watch.connection.close();
-      // A standstill says nothing against the node.
-      return watch.isOld() ? null : watch.error;
+      return error;
     }
     Watch previous = current;
     current = watch;
@@ -143,7 +169,9 @@ final class Watcher extends Feed {
       ClusterException end =
           new ClusterException("the stream has failed", ClusterException.UNKNOWN);
       try {
-        end = connection.stream("/v1/client/watch", this::request, (id, message) -> read(message));
+        end =
+            connection.stream(
+                "/v1/client/watch", () -> request(true), (id, message) -> read(message));
       } finally {
         connection.close();
         error = end;
@@ -151,19 +179,12 @@ final class Watcher extends Feed {
       }
     }
 
-    private Json request() {
-      var wanted =
-          gates.stream()
-              .limit(MAX_CIRCUITS)
-              .map(gate -> gate.get(() -> gate.registration.wanted(gate.streamed, false)));
-      return context.cluster.envelope(context.attemptTimeout()).put("circuits", wanted.toList());
-    }
-
     private void read(Json message) {
       long now = context.clock.now();
       if (isOld()) {
         throw new ClusterException("the stream is old", ClusterException.UNKNOWN);
       } else if (!message.is("has_quorum")) {
+        context.cluster.hearModes(message);
         leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.patience);
         // Only a new stream would send these views again.
         if (now >= leaveAt || !complete || !message.list("views").isEmpty()) {

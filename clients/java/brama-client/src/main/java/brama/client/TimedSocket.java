@@ -1,0 +1,65 @@
+package brama.client;
+
+import static brama.client.Clock.NEVER;
+
+import java.io.FilterInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.Proxy;
+import java.net.Socket;
+import java.net.SocketAddress;
+
+/**
+ * A socket that knows since when it waits for its node. A cold JVM needs far longer for its own
+ * part of a request or a handshake, which must not count as the node's silence.
+ */
+final class TimedSocket extends Socket {
+  private final Context context;
+  private volatile long waitsSince = NEVER;
+
+  TimedSocket(Context context) {
+    super(Proxy.NO_PROXY); // Proxies that the JVM has for the program's requests do not apply.
+    this.context = context;
+  }
+
+  long silentFor(long now) {
+    long since = waitsSince;
+    return Math.max(now - since - context.clock.stalledSince(since), 0);
+  }
+
+  @Override
+  public void connect(SocketAddress address, int timeout) throws IOException {
+    beginWait();
+    try {
+      super.connect(address, timeout);
+    } finally {
+      endWait();
+    }
+  }
+
+  @Override
+  public InputStream getInputStream() throws IOException {
+    // Buffers and TLS read only with this method.
+    return new FilterInputStream(super.getInputStream()) {
+      @Override
+      public int read(byte[] buffer, int offset, int length) throws IOException {
+        beginWait();
+        try {
+          return super.read(buffer, offset, length);
+        } finally {
+          endWait();
+        }
+      }
+    };
+  }
+
+  private void beginWait() {
+    waitsSince = Clock.read();
+    context.warmUp.onStep();
+  }
+
+  private void endWait() {
+    waitsSince = NEVER;
+    context.warmUp.onStep();
+  }
+}
