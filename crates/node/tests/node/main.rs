@@ -26,6 +26,7 @@ mod reports;
 mod rules;
 mod security;
 mod sick_clients;
+mod slow_links;
 mod states;
 mod subscriptions;
 mod sync_warnings;

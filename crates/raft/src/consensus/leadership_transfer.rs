@@ -22,8 +22,10 @@ use crate::storage::state_store::{RaftHandle, SharedState};
 
 /// How long a target has to take over, before the leader tries another one.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout of the requests for the disk rank of other voters.
-const DISK_RANK_TIMEOUT: Duration = Duration::from_millis(300);
+/// A voter has a third of the election timeout to state its disk rank, which is more than the
+/// slowest round trip that keeps a lease. These are the bounds: a node that stops has little time.
+const MIN_RANK_TIMEOUT: Duration = Duration::from_millis(300);
+const MAX_RANK_TIMEOUT: Duration = Duration::from_millis(600);
 /// The rank of a full disk: see `FitnessResponse`.
 const FULL_DISK: u32 = 3;
 
@@ -91,13 +93,11 @@ impl LeadershipTransfer {
         let others = membership.membership().nodes().filter(|(id, _)| {
             **id != self.node.id() && voters.contains(*id) && only.is_none_or(|only| only == **id)
         });
+        let timeout = (self.node.options.timing.election_max / 3).clamp(MIN_RANK_TIMEOUT, MAX_RANK_TIMEOUT);
         let requests = others.map(|(id, member)| async move {
             let mut client = self.peers.client(*id, member, ChannelKind::Heartbeat).ok()?;
             let response = client.fitness(pb::FitnessRequest {});
-            let response = tokio::time::timeout(DISK_RANK_TIMEOUT, response)
-                .await
-                .ok()?
-                .ok()?;
+            let response = tokio::time::timeout(timeout, response).await.ok()?.ok()?;
             Some((*id, response.into_inner().disk))
         });
         let responses = futures::future::join_all(requests).await;
