@@ -164,3 +164,43 @@ tests:
             exp_annotations: &security { summary: "A token expires soon, or security has another warning: `brama cluster status` names it" }
           - exp_labels: { severity: warning, cluster: both }
             exp_annotations: *security
+  # A certificate for an hour warns in its last quarter, and hides no other warning before.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_certificate_expiry_time_seconds{instance="1"}', values: "3600x60" }
+      - { series: 'brama_certificate_warning_time_seconds{instance="1"}', values: "2700x60" }
+      - { series: 'brama_security_warnings{instance="1"}', values: "1x60" }
+    alert_rule_test:
+      - { alertname: BramaCertificateExpires, eval_time: 44m }
+      - alertname: BramaSecurityWarning
+        eval_time: 44m
+        exp_alerts: [{ exp_labels: { severity: warning }, exp_annotations: *security }]
+      - alertname: BramaCertificateExpires
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "1" }
+            exp_annotations: { summary: "The certificate of 1 expires in 10m 0s" }
+      - { alertname: BramaSecurityWarning, eval_time: 50m }
+  # Most clients of `a"b` are suspended, which is no opening. `dead` fails, and then opens.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_circuit_incident_start_timestamp_seconds{circuit="a\"b"}', values: "0x3 stale" }
+      - { series: 'brama_circuit_condition{circuit="a\"b", condition="failing"}', values: "1x3 stale" }
+      - { series: 'brama_circuit_incident_start_timestamp_seconds{circuit="dead"}', values: "_ 60x2 stale" }
+      - { series: 'brama_circuit_condition{circuit="dead", condition="failing"}', values: "1 stale" }
+      - { series: 'brama_circuit_condition{circuit="dead", condition="down"}', values: "_ 1x2 stale" }
+    alert_rule_test:
+      - alertname: BramaCircuitOpen
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, circuit: 'a"b' }
+            exp_annotations: { summary: 'Circuit a"b has been rejecting a part of its calls for 3m 0s' }
+          - exp_labels: { severity: critical, circuit: dead }
+            exp_annotations: { summary: "Circuit dead has been open for 2m 0s" }
+      - alertname: BramaCircuitOpen
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, circuit: 'a"b' }
+            exp_annotations: { summary: 'Circuit a"b rejected a part of its calls within the last 5 minutes' }
+          - exp_labels: { severity: critical, circuit: dead }
+            exp_annotations: { summary: "Circuit dead was open within the last 5 minutes" }

@@ -71,7 +71,7 @@ pub(crate) fn run(args: &DevArgs) -> CommandResult {
             )
         })?;
     let ports = choose_ports(args)?;
-    let configs = (1..=NODES)
+    let mut configs = (1..=NODES)
         .map(|id| node_config(id, &ports, data.path(), args))
         .collect::<Result<Vec<_>, _>>()?;
     let log = configs
@@ -82,6 +82,10 @@ pub(crate) fn run(args: &DevArgs) -> CommandResult {
             level: "warn".to_owned(),
         });
     let _log = logging::init(&log).map_err(|error| general_error(&error))?;
+    let share = crate::process::raise_descriptors().map(|all| all / configs.len() as u64);
+    for config in &mut configs {
+        config.limits.descriptors = share;
+    }
     let runtime = tokio::runtime::Runtime::new().map_err(|error| general_error(&error))?;
     let result = runtime.block_on(run_cluster(configs, args, &ports));
     // All nodes end and their data is deleted, so they need not hand over leadership or flush.

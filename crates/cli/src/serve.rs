@@ -19,14 +19,14 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(args: ConfigArgs) -> CommandResult {
     let loaded = args.load()?;
-    let config = loaded.config;
+    let mut config = loaded.config;
     let _log = logging::init(&config.log)
         .map_err(|error| CommandError::new(ExitCode::General, error.to_string()))?;
     for doubt in loaded.doubts {
         tracing::warn!("{doubt}");
     }
     fault_build::prepare().map_err(CommandError::usage)?;
-    process::prepare(config.limits.max_connections);
+    process::prepare(&mut config);
     let no_threads = |error| CommandError::new(ExitCode::General, format!("cannot start threads: {error}"));
     let (runtime, consensus) = (
         runtime().map_err(no_threads)?,

@@ -242,7 +242,7 @@ impl Node {
             stopping: node.stop_monitors.clone(),
         });
         let subscribers = SubscriberLimit::new(config.limits.max_subscribers);
-        let connections = Arc::new(ConnectionLimit::new(config.limits.max_connections));
+        let connections = Arc::new(ConnectionLimit::new(&config));
         let access = match access_control(&config, &replica, &stats).await {
             Ok(access) => access,
             Err(error) => {
@@ -326,6 +326,7 @@ impl Node {
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         node.spawn_monitor("monitor", sample);
         node.spawn_monitor("rollouts", rollouts.follow());
+        node.spawn_monitor("changed CA", security.clone().follow_changed_ca(replica.clone()));
         node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
         node.spawn_monitor("history repair", history.run(node.stop_monitors.clone()));
         node.spawn_monitor("backups", backups);

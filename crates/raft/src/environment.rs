@@ -4,6 +4,7 @@
 //! threads, network and clocks are simulated, so that a seed determines every run.
 
 mod dns_cache;
+mod peer_port;
 mod secure;
 
 use std::future::Future;
@@ -15,15 +16,16 @@ use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
+use futures::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::transport::server::{Connected, TcpIncoming};
+use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 
 use brama_tls::Identity;
 
+pub use self::peer_port::MAX_PORT_DESCRIPTORS;
 pub use self::secure::SecureSystem;
 pub use crate::storage::log_store::{LogWriter, WriteGroup};
 use crate::storage::threads::{SystemThreads, Threads};
@@ -33,10 +35,6 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// A connection that has not sent them by then is closed.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 const PREFACE_POLL: Duration = Duration::from_millis(10);
-/// Connections that may be waiting for these bytes. Others wait in the kernel.
-const MAX_PENDING: usize = 256;
-/// Nodes need only a few connections to each other. Further ones are closed.
-const MAX_CONNECTIONS: usize = 512;
 
 /// A boxed future.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -101,21 +99,35 @@ impl Environment for System {
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
-        Box::pin(async move {
-            let listener = TcpListener::bind(address).await?;
-            // tonic's own setting does not apply to these connections.
-            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-            let incoming = incoming
-                .map(move |stream| accept_http2(stream, permits.clone()))
-                .buffer_unordered(MAX_PENDING)
-                .filter_map(std::future::ready);
-            Ok(Box::pin(incoming) as Incoming)
-        })
+        LimitedSystem(MAX_PORT_DESCRIPTORS).listen(address)
     }
 
     fn connect(&self, endpoint: Endpoint) -> Channel {
         endpoint.connect_with_connector_lazy(dns_cache::connector(&endpoint))
+    }
+}
+
+/// As [`System`], with this number of file descriptors for the port for nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct LimitedSystem(pub usize);
+
+impl Environment for LimitedSystem {
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        System.spawn_blocking(work);
+    }
+
+    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
+        System.spawn_log_writer(writer)
+    }
+
+    fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
+        Box::pin(peer_port::listen(address, self.0, |stream, permits| {
+            Box::pin(accept_http2(stream, permits))
+        }))
+    }
+
+    fn connect(&self, endpoint: Endpoint) -> Channel {
+        System.connect(endpoint)
     }
 }
 
@@ -156,7 +168,7 @@ async fn accept_http2(
 pub struct PeerStream {
     stream: Box<dyn Duplex>,
     certificate: PeerCertificate,
-    /// Counts towards [`MAX_CONNECTIONS`]. `None` in the simulation.
+    /// Counts towards the limit of the port. `None` in the simulation.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -231,6 +243,7 @@ impl AsyncWrite for PeerStream {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use futures::StreamExt as _;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;

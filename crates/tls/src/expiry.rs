@@ -15,6 +15,9 @@ pub struct Expiry {
     pub path: PathBuf,
     /// The first moment at which it is not valid.
     pub at: SystemTime,
+    /// The whole time for which it is valid. For a CA, at least that of the node's certificate,
+    /// which it should outlast.
+    pub life: Duration,
 }
 
 impl Expiry {
@@ -28,6 +31,10 @@ impl fmt::Display for Expiry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (what, path) = (self.what, self.path.display());
         match self.left() {
+            Some(left) if left.as_secs() < 2 * 3600 => write!(f, "{what} expires within 2 hours ({path})"),
+            Some(left) if left.as_secs() < 86_400 => {
+                write!(f, "{what} expires in {} hours ({path})", left.as_secs() / 3600)
+            }
             Some(left) => write!(f, "{what} expires in {} days ({path})", left.as_secs() / 86_400),
             None => write!(
                 f,

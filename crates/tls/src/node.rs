@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::SystemTime;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::{ClientConfig, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
@@ -35,6 +35,8 @@ struct Shared {
     allows_plain: bool,
     /// All of it is replaced together, so that no connection uses a new certificate with old CAs.
     current: ArcSwap<NodeCertificates>,
+    /// Earlier files whose certificate the current CAs refuse.
+    previous: ArcSwapOption<NodeCertificates>,
     refusals: RefusalLog,
     plain_connections: AtomicU64,
 }
@@ -69,6 +71,7 @@ impl NodeTls {
                 identity,
                 allows_plain,
                 current: ArcSwap::from_pointee(current),
+                previous: ArcSwapOption::empty(),
                 refusals: RefusalLog::default(),
                 plain_connections: AtomicU64::new(0),
             }),
@@ -88,8 +91,23 @@ impl NodeTls {
         }
         let new = NodeCertificates::new(contents, &shared.identity)?;
         new.check(Some(&old.contents))?;
+        let mut earlier = [old].into_iter().chain(shared.previous.load_full());
+        shared
+            .previous
+            .store(earlier.find(|each| each.accept(each) && !new.accept(each)));
         shared.current.store(new.into());
         Ok(true)
+    }
+
+    /// Whether the CAs in use refuse a certificate that this node had before a reload, and that has
+    /// not expired. Other nodes may still have such certificates.
+    pub fn refuses_previous(&self) -> bool {
+        (self.shared.previous.load_full()).is_some_and(|previous| previous.accept(&previous))
+    }
+
+    /// Ends [`NodeTls::refuses_previous`], because no node has such a certificate any more.
+    pub fn forget_previous(&self) {
+        self.shared.previous.store(None);
     }
 
     /// Checks that others accept the certificates in use. [`NodeTls::load`] does not ask for that:

@@ -1,7 +1,7 @@
 //! Checks the files of a node as other nodes would, and makes the configurations of TLS from them.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -12,6 +12,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
 use x509_cert::ext::pkix::ExtendedKeyUsage;
+use x509_cert::time::Validity;
 
 use crate::choice::Choice;
 use crate::client::client_config;
@@ -80,21 +81,40 @@ impl NodeCertificates {
             let ca = ca.path.display();
             certificate.unusable(format!("the CAs in {ca} do not accept it: {}", explain(&error)))
         })?;
-        let expiry = |what, file: &PemFile, at| Expiry {
+        let expiry = |what, file: &PemFile, at, life| Expiry {
             what,
             path: file.path.clone(),
             at,
+            life,
         };
-        let mut expiries = vec![expiry("the certificate of this node", certificate, valid_until)];
-        let end = end_of_ca(ca.certificates()?, &chain);
-        expiries.extend(end.map(|at| expiry("the certificate of the CA", ca, at)));
+        let life = life_of_chain(&chain, valid_until);
+        let mut expiries = vec![expiry(
+            "the certificate of this node",
+            certificate,
+            valid_until,
+            life,
+        )];
+        let of_ca = validity_of_ca(ca.certificates()?, &chain);
+        expiries.extend(of_ca.map(|own| {
+            expiry(
+                "the certificate of the CA",
+                ca,
+                end_of(own),
+                life_of(own).max(life),
+            )
+        }));
 
         let (mut public_key, mut refused_by_clients) = (None, None);
         if let Some((file, key)) = public {
             let certified = file.with_key(key)?;
             let parsed = Certificate::from_der(&certified.cert[0]).map_err(|error| file.unusable(error))?;
-            let end = parsed.tbs_certificate.validity.not_after.to_system_time();
-            expiries.push(expiry("the public certificate", file, end));
+            let validity = parsed.tbs_certificate.validity;
+            expiries.push(expiry(
+                "the public certificate",
+                file,
+                end_of(validity),
+                life_of(validity),
+            ));
             refused_by_clients = flaw_of_public(&certified.cert[0], &parsed);
             public_key = Some(certified);
         }
@@ -123,6 +143,17 @@ impl NodeCertificates {
         })
     }
 
+    /// Whether these CAs accept the certificate of `other` now.
+    pub(crate) fn accept(&self, other: &Self) -> bool {
+        match (
+            self.contents.ca.roots(),
+            other.contents.certificate.certificates(),
+        ) {
+            (Ok(roots), Ok(chain)) => ChainVerifier::new(roots).valid_until(&chain).is_ok(),
+            _ => false,
+        }
+    }
+
     /// Checks that others accept the certificates. A public one that is `in_use` already passes, so
     /// that it does not hold up the renewal of the node's own.
     pub(crate) fn check(&self, in_use: Option<&Contents>) -> Result<(), TlsError> {
@@ -141,16 +172,37 @@ impl NodeCertificates {
     }
 }
 
-/// When the last of the CAs that accept this chain expires. A renewed CA can be there twice.
-fn end_of_ca(cas: Vec<CertificateDer<'_>>, chain: &[CertificateDer<'_>]) -> Option<SystemTime> {
-    let end = |ca: CertificateDer<'_>| {
+fn end_of(validity: Validity) -> SystemTime {
+    validity.not_after.to_system_time()
+}
+
+fn life_of(validity: Validity) -> Duration {
+    (validity.not_after.to_unix_duration()).saturating_sub(validity.not_before.to_unix_duration())
+}
+
+/// The life of the certificate with which a chain expires.
+fn life_of_chain(chain: &[CertificateDer<'_>], valid_until: SystemTime) -> Duration {
+    let parsed = chain.iter().filter_map(|der| Certificate::from_der(der).ok());
+    let ended = parsed
+        .map(|each| each.tbs_certificate.validity)
+        .filter(|each| end_of(*each) < valid_until);
+    ended
+        .max_by_key(|each| end_of(*each))
+        .map_or(Duration::MAX, life_of)
+}
+
+/// Of the last to expire of the CAs that accept this chain. A renewed CA can be there twice.
+fn validity_of_ca(cas: Vec<CertificateDer<'_>>, chain: &[CertificateDer<'_>]) -> Option<Validity> {
+    let accepting = |ca: CertificateDer<'_>| {
         let validity = Certificate::from_der(&ca).ok()?.tbs_certificate.validity;
         let mut alone = RootCertStore::empty();
         alone.add(ca).ok()?;
         ChainVerifier::new(alone.into()).valid_until(chain).ok()?;
-        Some(validity.not_after.to_system_time())
+        Some(validity)
     };
-    cas.into_iter().filter_map(end).max()
+    cas.into_iter()
+        .filter_map(accepting)
+        .max_by_key(|each| end_of(*each))
 }
 
 fn issuers(chain: &[CertificateDer<'_>]) -> Vec<DistinguishedName> {

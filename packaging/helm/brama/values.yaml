@@ -58,7 +58,8 @@ tls:
   # A Secret with ca.crt, and with nodeID.crt and nodeID.key for each node. Empty: NAME-tls.
   secretName: ""
   # Each pod has a Secret of its own, POD-tls, with tls.crt, tls.key and ca.crt, as cert-manager
-  # writes it. If secretName is set too, that Secret has the ca.crt of all pods.
+  # writes it. If secretName is set too, that Secret has the ca.crt of all pods. Set it before
+  # the CA gets a new key, because each pod otherwise trusts only the CA of its own certificate.
   secretPerPod: false
 
 # Settings of all nodes, by section and key of docs/reference/configuration.md. A change restarts

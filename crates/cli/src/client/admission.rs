@@ -7,7 +7,7 @@ use brama_core::status::condition::Condition;
 use brama_proto::{convert, v1};
 use clap::Args;
 
-use super::args::{ConsistencyArg, NameArg, parse_consistency, shell_args};
+use super::args::{ConsistencyArg, NameArg, parse_consistency, shell_args_with};
 use super::connection::Connection;
 use super::json::print_json;
 use super::{format, names};
@@ -110,12 +110,8 @@ pub(crate) async fn acquire(args: Acquire) -> CommandResult {
             });
             let validity = validity.map_or_else(String::new, |time| format!(" within {time}"));
             writeln!(out, "admitted as a probe; report the result{validity}:")?;
-            writeln!(
-                out,
-                "  brama success {name} --generation {generation} --permit {permit}",
-                name = shell_args(&name),
-                generation = response.generation
-            )?;
+            let options = format!(" --generation {} --permit {permit}", response.generation);
+            writeln!(out, "  brama success {}", shell_args_with(&name, &options))?;
         }
     }
     if response.admitted {

@@ -41,10 +41,23 @@ impl NameArg {
 
 /// The arguments that name a circuit in a shell.
 pub(crate) fn shell_args(name: &v1::CircuitName) -> String {
+    shell_args_with(name, "")
+}
+
+/// As [`shell_args`], with further options, each after a space. A name that looks like an option
+/// comes last, after `--`.
+pub(crate) fn shell_args_with(name: &v1::CircuitName, options: &str) -> String {
     let identifier = shell_quote(&name.identifier);
-    match &name.scope {
-        Some(scope) => format!("{identifier} --scope {}", shell_quote(scope)),
-        None => identifier,
+    let scope = match &name.scope {
+        Some(scope) if scope.starts_with('-') => format!(" --scope={}", shell_quote(scope)),
+        Some(scope) => format!(" --scope {}", shell_quote(scope)),
+        None => String::new(),
+    };
+    match name.identifier.starts_with('-') {
+        true => format!("{scope}{options} -- {identifier}")
+            .trim_start()
+            .to_owned(),
+        false => format!("{identifier}{scope}{options}"),
     }
 }
 

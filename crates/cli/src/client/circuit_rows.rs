@@ -73,7 +73,10 @@ impl<'a> Row<'a> {
     fn details(&self, now: SystemTime) -> String {
         let circuit = self.circuit;
         if self.condition() == Condition::Healthy {
-            return String::new();
+            let note = circuit
+                .condition_incomplete
+                .then_some("its calls are not followed");
+            return note.unwrap_or_default().to_owned();
         }
         let of_incident = circuit
             .incident
@@ -203,7 +206,7 @@ pub(super) fn piped_lines(rows: &[Cells]) -> (Option<String>, Vec<CircuitLine>) 
     (columns.map(|columns| pad(&columns, width) + "STATE"), lines)
 }
 
-fn rate(per_second: f64) -> String {
+pub(super) fn rate(per_second: f64) -> String {
     let digits = match per_second {
         0.0 | 10.0.. => 0,
         1.0.. => 1,

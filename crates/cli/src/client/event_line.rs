@@ -11,7 +11,7 @@ use super::format::{
     caller, circuit_name, classes, count, duration, event_time, mode, pad, percent, shedding, state,
     system_time,
 };
-use super::{fleet, policy_notes};
+use super::{fleet, incidents, policy_notes};
 use crate::unicode;
 
 /// An event as one line: time, circuit, type, details, and the condition if that changes.
@@ -115,6 +115,14 @@ fn details(event: &v1::Event, hosts: &[String]) -> Vec<String> {
             shedding(own, None, condition(event) == Some(Condition::Down))
         ),
     }));
+    details.extend(of_subtype(event));
+    if let Some(incident) = event
+        .incident
+        .as_ref()
+        .filter(|incident| incident.ended_at.is_some())
+    {
+        details.extend(incidents::notes(incident));
+    }
     details.extend(policy_notes::changes(event));
     details.extend(event.by_registration.then(|| "registered again".to_owned()));
     details.extend(caller(event.actor.as_deref(), event.origin.as_deref()));
@@ -123,6 +131,21 @@ fn details(event: &v1::Event, hosts: &[String]) -> Vec<String> {
         details.push(format!("{reason:?}"));
     }
     details
+}
+
+/// The text of an event that has neither a type of its own nor a shedding.
+fn of_subtype(event: &v1::Event) -> Option<String> {
+    match event.subtype() {
+        "suspension_started" => event.incident.as_ref().map(|incident| {
+            format!(
+                "{} of {} clients stay suspended",
+                incident.suspended_clients, incident.calling_clients
+            )
+        }),
+        "suspension_ended" => Some("the suspension of most clients is over".to_owned()),
+        "condition_updated" => Some("the condition has changed".to_owned()),
+        _ => None,
+    }
 }
 
 /// "token deploy: operate for shop-*".

@@ -60,7 +60,8 @@ pub(crate) async fn clients(args: Clients) -> CommandResult {
     if connection.json {
         return print_json_lines(&response.clients);
     }
-    if response.clients.is_empty() {
+    // A service of short jobs has dependencies, also while none of them runs.
+    if response.clients.is_empty() && (args.service.is_none() || response.services.is_empty()) {
         return Ok(writeln!(std::io::stdout(), "no clients")?);
     }
     let now = format::cluster_time(response.header.as_ref());
@@ -73,6 +74,7 @@ pub(crate) async fn clients(args: Clients) -> CommandResult {
         "LAST CONTACT",
         "FAILED CALLS",
         "DROPPED",
+        "PID",
     ];
     let row = |client: &v1::Client| {
         [
@@ -87,6 +89,7 @@ pub(crate) async fn clients(args: Clients) -> CommandResult {
                 rejected => format!("{}, {rejected} rejected", failed_calls(client.recent)),
             },
             client.dropped_outcomes.to_string(),
+            pid(client),
         ]
     };
     print_table(header, response.clients.iter().map(row))?;
@@ -175,11 +178,15 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
     let now = format::cluster_time(response.header.as_ref());
     let row = |client: &v1::Client| {
         [
-            text(&client.host) + if client.suspect { " (suspended)" } else { "" },
+            text(&client.host)
+                + &standing(client)
+                    .map(|note| format!(" ({note})"))
+                    .unwrap_or_default(),
             text(&client.service),
             failed_calls(client.recent),
             format::ago(client.last_failure_at.as_ref(), now),
             text(client.last_reason.as_deref().unwrap_or_default()),
+            pid(client),
         ]
     };
     writeln!(std::io::stdout())?;
@@ -190,6 +197,7 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
             "FAILED CALLS",
             "LAST FAILURE",
             "REASON",
+            "PID",
         ],
         response.failing.iter().map(row),
     )?;
@@ -210,6 +218,7 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
                 .as_ref()
                 .map_or_else(String::new, super::event_line::rule),
             next_probe,
+            pid(client),
         ]
     };
     let rows: Vec<_> = suspended.map(row).collect();
@@ -217,7 +226,10 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
         return Ok(());
     }
     writeln!(std::io::stdout())?;
-    print_table(["SUSPENDED HOST", "SINCE", "WHY", "NEXT PROBE"], rows.into_iter())
+    print_table(
+        ["SUSPENDED HOST", "SINCE", "WHY", "NEXT PROBE", "PID"],
+        rows.into_iter(),
+    )
 }
 
 /// "web-3 (checkout, suspended), web-1 (checkout); 30 replicas call it". `None`: no replica that
@@ -256,10 +268,14 @@ pub(super) async fn suspended_hosts(connection: &Connection, name: v1::CircuitNa
         .into_iter()
         .flatten()
         .flat_map(|response| response.failing);
-    failing
-        .filter(|client| client.suspect)
-        .map(|client| text(&client.host))
-        .collect()
+    let suspended: Vec<_> = failing.filter(|client| client.suspect).collect();
+    // A row has little room, so only replicas of the same host get their process ids.
+    let name = |client: &v1::Client| match suspended.iter().filter(|other| other.host == client.host).count()
+    {
+        1 => text(&client.host),
+        _ => text(&client.host) + &pid_suffix(client),
+    };
+    suspended.iter().map(name).collect()
 }
 
 /// The replicas with the sessions that an event suspends, as far as the nodes still know them.
@@ -301,16 +317,29 @@ pub(super) fn suspended(client: &v1::SuspectClient) -> String {
     })
 }
 
+fn standing(client: &v1::Client) -> Option<&'static str> {
+    (client.suspect.then_some("suspended")).or(client.gone.then_some("gone"))
+}
+
+fn pid_suffix(client: &v1::Client) -> String {
+    client.pid.map_or_else(String::new, |pid| format!(" pid {pid}"))
+}
+
+fn pid(client: &v1::Client) -> String {
+    client.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string())
+}
+
 fn replica(client: &v1::Client) -> String {
     let service = (!client.service.is_empty()).then(|| text(&client.service));
     let notes: Vec<_> = service
         .into_iter()
-        .chain(client.suspect.then(|| "suspended".to_owned()))
+        .chain(standing(client).map(str::to_owned))
         .collect();
-    match notes.is_empty() {
+    let name = match notes.is_empty() {
         true => text(&client.host),
         false => format!("{} ({})", text(&client.host), notes.join(", ")),
-    }
+    };
+    name + &pid_suffix(client)
 }
 
 fn warn_of_missing(coverage: Option<&v1::Coverage>, shown: usize, total: u64) {

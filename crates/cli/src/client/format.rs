@@ -136,6 +136,12 @@ pub(crate) fn is_stopped(circuit: &v1::Circuit) -> bool {
     circuit.state() == v1::State::Closed && convert::condition_of(circuit) == Condition::Down
 }
 
+/// Whether most clients of a closed circuit reject their calls. Its state alone would hide that.
+pub(crate) fn is_suspended(circuit: &v1::Circuit) -> bool {
+    convert::condition_of(circuit) == Condition::Failing
+        && (circuit.incident.as_ref()).is_some_and(|incident| incident.rule == "suspension")
+}
+
 /// The closed state, and how close the circuit is to opening.
 fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: SystemTime) -> String {
     let mut text = if is_stopped(circuit) {
@@ -146,6 +152,9 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
     .to_owned();
     if let Some(admitted) = admitted(circuit) {
         return format!("{text}, {admitted}");
+    }
+    if is_suspended(circuit) {
+        return text + ", most clients are suspended";
     }
     match (circuit.failure_count, policy.max_attempts) {
         (0, _) => {}

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use brama_proto::{convert, v1};
 use clap::Args;
 
+use super::circuit_rows::rate;
 use super::connection::Connection;
 use super::json::print_json_lines;
 use super::output::print_table;
@@ -84,7 +85,29 @@ pub(crate) async fn incidents(args: Incidents) -> CommandResult {
     }
     let now = format::cluster_time(all.header.as_ref());
     let header = ["STARTED (UTC)", "CIRCUIT", "LASTED", "FAILED", "REJECTED", "WHY"];
-    print_table(header, all.incidents.iter().map(|entry| row(entry, now)))
+    let rows = all.incidents.iter().map(|entry| {
+        (
+            row(entry, now),
+            entry
+                .incident
+                .iter()
+                .flat_map(notes)
+                .collect::<Vec<_>>()
+                .join("; "),
+        )
+    });
+    let rows: Vec<_> = rows.collect();
+    if rows.iter().all(|(_, notes)| notes.is_empty()) {
+        return print_table(header, rows.into_iter().map(|(row, _)| row));
+    }
+    print_table(
+        with_last(header, "NOTES"),
+        rows.into_iter().map(|(row, notes)| with_last(row, notes)),
+    )
+}
+
+fn with_last<T>([a, b, c, d, e, f]: [T; 6], last: T) -> [T; 7] {
+    [a, b, c, d, e, f, last]
 }
 
 async fn read_pages(
@@ -151,6 +174,31 @@ fn why(incident: &v1::Incident) -> String {
         .as_ref()
         .map(|code| format!(" ({})", unicode::escape_text(code)));
     unicode::escape_text(&trigger).into_owned() + &reason.unwrap_or_default() + &code.unwrap_or_default()
+}
+
+/// "58 successes/s, latency 120ms".
+pub(super) fn goodput(measured: &v1::Goodput) -> String {
+    let latency = measured
+        .latency_ms
+        .and_then(|ms| Duration::try_from_secs_f64(ms / 1000.0).ok());
+    let latency = latency.map(|time| format!(", latency {}", format::duration(time)));
+    format!(
+        "{} successes/s{}",
+        rate(measured.successes_per_second),
+        latency.unwrap_or_default()
+    )
+}
+
+/// An end without a recovery, and what was measured around a limit.
+pub(super) fn notes(incident: &v1::Incident) -> impl Iterator<Item = String> {
+    let end = (incident.ended_as.as_deref())
+        .map(|how| format!("ended as {}, no recovery was seen", unicode::escape_text(how)));
+    let measured = [
+        ("before", &incident.before_limit),
+        ("under", &incident.under_limit),
+    ]
+    .map(|(when, measured)| Some(format!("{when} the limit {}", goodput(measured.as_ref()?))));
+    end.into_iter().chain(measured.into_iter().flatten())
 }
 
 /// An incident that lasts, for `status`.

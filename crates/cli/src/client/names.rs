@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use brama_core::limits::MAX_NAME_BYTES;
 use brama_proto::v1;
 use tokio::time::timeout;
 
@@ -15,6 +16,8 @@ use crate::exit::{CommandError, ExitCode, eprint_line};
 use crate::unicode::unescape;
 
 const SEPARATOR: &str = " / ";
+/// The longest printed name, in which each byte is an escape.
+const MAX_PRINTED_BYTES: usize = 2 * MAX_NAME_BYTES * r"\u{7f}".len() + SEPARATOR.len();
 /// The other scopes that a hint names.
 const MAX_SCOPES: usize = 10;
 /// How long a hint may take.
@@ -123,7 +126,7 @@ async fn find<T>(
                 let hint = format!("write {}, or {}", shell_args(other), shell_args(&name));
                 return Err(CommandError::usage(problem).with_hint(hint));
             }
-            // A reading can be too long for a name, or outside the scopes of the token.
+            // A reading can be no valid name, or outside the scopes of the token.
             (Err(error), _)
                 if matches!(
                     error.code,
@@ -142,7 +145,7 @@ async fn find<T>(
 fn readings(typed: &v1::CircuitName) -> Vec<v1::CircuitName> {
     let text = typed.identifier.as_str();
     let mut parts = vec![(typed.scope.as_deref(), text)];
-    if typed.scope.is_none() {
+    if typed.scope.is_none() && text.len() <= MAX_PRINTED_BYTES {
         let splits = text.match_indices(SEPARATOR);
         parts.extend(splits.map(|(at, _)| (Some(&text[..at]), &text[at + SEPARATOR.len()..])));
     }
@@ -153,7 +156,9 @@ fn readings(typed: &v1::CircuitName) -> Vec<v1::CircuitName> {
                 scope: scope.map(read),
                 identifier: read(identifier),
             };
-            if !names.contains(&name) {
+            let fits = name.scope().len().max(name.identifier.len()) <= MAX_NAME_BYTES;
+            // For the typed name, the node says what is wrong.
+            if names.is_empty() || (fits && !names.contains(&name)) {
                 names.push(name);
             }
         }

@@ -88,14 +88,17 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     };
     let policy = circuit.policy.clone().unwrap_or_default();
     let origins = own_origins(&args.connection, name, &policy).await;
+    let state = match format::is_suspended(circuit) {
+        true => "most clients are suspended, and reject their calls".to_owned(),
+        false => format::circuit_state(circuit, now),
+    };
     let mut out = std::io::stdout().lock();
-    writeln!(
-        out,
-        "{}: {}",
-        format::circuit_name(circuit.name.as_ref()),
-        format::circuit_state(circuit, now)
-    )?;
+    writeln!(out, "{}: {}", format::circuit_name(circuit.name.as_ref()), state)?;
     print_field(&mut out, "condition", convert::condition_of(circuit).name())?;
+    if circuit.condition_incomplete {
+        let text = "the node follows too many other circuits to count these calls";
+        print_field(&mut out, "condition_incomplete", text)?;
+    }
     if let Some(mode) = &circuit.mode {
         let mode = format!(
             "{}, {}",
@@ -106,6 +109,19 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     }
     if let Some(incident) = &circuit.incident {
         print_field(&mut out, "incident", &incidents::describe(incident, now))?;
+        for (name, measured) in [
+            ("before_limit", &incident.before_limit),
+            ("under_limit", &incident.under_limit),
+        ] {
+            if let Some(measured) = measured {
+                let length = format::duration(Duration::from_millis(measured.measured_ms));
+                print_field(
+                    &mut out,
+                    name,
+                    &format!("{} (measured for {length})", incidents::goodput(measured)),
+                )?;
+            }
+        }
     }
     if let Some(hosts) = failing_hosts {
         print_field(&mut out, "failing_hosts", &hosts)?;

@@ -8,6 +8,8 @@ mod commands;
 mod conditions;
 mod consistency;
 mod control;
+#[cfg(target_os = "linux")]
+mod descriptors;
 mod endpoints;
 #[cfg(target_os = "linux")]
 mod flood;
@@ -15,6 +17,7 @@ mod golden;
 mod history_repair;
 mod monitor;
 mod names;
+mod odd_names;
 mod offline;
 mod overview;
 mod processes;
@@ -23,3 +26,4 @@ mod released_interfaces;
 mod security;
 mod support;
 mod systemd;
+mod unused;

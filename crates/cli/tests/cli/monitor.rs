@@ -1,7 +1,9 @@
 //! Incidents, traffic, clients, metrics by circuit and webhooks, with real processes.
 
+mod many_circuits;
 mod problems;
 mod receiver;
+mod replicas;
 mod webhook_deliveries;
 mod webhook_proxy;
 mod webhooks;

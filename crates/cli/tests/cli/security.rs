@@ -10,6 +10,7 @@ mod operations;
 mod policy_files;
 mod procedures;
 mod proxies;
+mod renewal;
 mod site;
 
 use std::os::unix::fs::PermissionsExt as _;

@@ -17,6 +17,7 @@
 
 mod backup;
 mod defaults;
+mod descriptors;
 mod error;
 mod keys;
 mod layers;
@@ -38,10 +39,11 @@ use brama_core::limits::Limits;
 use brama_core::policy::{GlobalOptions, Policy};
 
 pub use backup::BackupConfig;
+pub(crate) use descriptors::DescriptorBudget;
 pub use error::ConfigError;
 pub use layers::{Loaded, Override, Sources, load};
-pub(crate) use security::{EXPIRES_SOON, expiry_warnings};
 pub use security::{SecurityConfig, SecurityMode};
+pub(crate) use security::{expiry_warnings, warning_period, warning_time};
 pub use settings::Setting;
 pub use webhooks::{Proxy, WebhooksConfig};
 
@@ -150,9 +152,24 @@ pub struct LimitsConfig {
     pub max_watch_bytes: u64,
     /// The number of client connections to this node.
     pub max_connections: u32,
+    /// The file descriptors that the node may use. No key sets it, but the program that runs the
+    /// node. `None`: there are enough.
+    pub descriptors: Option<u64>,
     /// If the disk of the data directory has less free space, the node warns, and lets another node
     /// lead if one can.
     pub min_free_bytes: u64,
+}
+
+impl LimitsConfig {
+    /// The client connections that the node accepts: `max_connections`, as far as its descriptors
+    /// allow.
+    pub fn connections(&self) -> u32 {
+        self.budget().clients
+    }
+
+    pub(crate) fn budget(&self) -> DescriptorBudget {
+        DescriptorBudget::new(self.descriptors, self.max_connections)
+    }
 }
 
 /// `[defaults]`: the initial policy of the cluster, written to the log when it is created.

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use brama_tls::{CertificateFiles, NodeTls, TlsError};
+use brama_tls::{CertificateFiles, Expiry, NodeTls, TlsError};
 use ipnet::IpNet;
 use serde::Deserialize;
 
@@ -13,7 +13,10 @@ use super::validate::Validator;
 use super::{ClusterConfig, NodeConfig};
 
 /// A certificate or a token that expires within this time is a reason for a warning.
-pub(crate) const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
+const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
+/// It warns for at most one of so many parts of its life, because it may be meant to be short.
+/// cert-manager renews a certificate when a third is left.
+const PARTS_OF_LIFE: u32 = 4;
 
 /// `[security]`: encryption and access control.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,12 +195,22 @@ impl Validator<'_> {
     }
 }
 
+/// How long before its end a certificate or a token with this life warns.
+pub(crate) fn warning_period(life: Duration) -> Duration {
+    EXPIRES_SOON.min(life / PARTS_OF_LIFE)
+}
+
+/// When a certificate begins to warn.
+pub(crate) fn warning_time(expiry: &Expiry) -> SystemTime {
+    expiry.at - warning_period(expiry.life)
+}
+
 /// Warnings about the certificates that have expired, or will soon.
 pub(crate) fn expiry_warnings(tls: &NodeTls) -> impl Iterator<Item = String> {
     let soon = tls
         .expiries()
         .into_iter()
-        .filter(|expiry| expiry.left().unwrap_or_default() < EXPIRES_SOON);
+        .filter(|expiry| warning_time(expiry) <= SystemTime::now());
     soon.map(|expiry| {
         format!("{expiry}: replace the files in [security]; the node reads them again by itself")
     })

@@ -303,6 +303,7 @@ impl Validator<'_> {
             max_subscribers: small("limits.max_subscribers", raw.max_subscribers, 10_000)?,
             max_watch_bytes: at_least_one("limits.max_watch_bytes", raw.max_watch_bytes, 160 * 1024 * 1024)?,
             max_connections: small("limits.max_connections", raw.max_connections, 20_000)?,
+            descriptors: None,
             // 0 disables the check of free space. Then only failed writes matter.
             min_free_bytes: raw.min_free_bytes.unwrap_or(64 * 1024 * 1024),
         })

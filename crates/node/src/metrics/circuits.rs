@@ -29,6 +29,11 @@ pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica, conditions: &C
         overdue: machine.next_due().map(|due| now.since(due)).unwrap_or_default(),
     });
     state(encoder, &values)?;
+    encoder.gauge(
+        "brama_conditions_incomplete",
+        "1 while more circuits have calls than this node follows, so that failing ones can count as healthy",
+        conditions.is_incomplete(),
+    )?;
     applied(encoder, &values.apply_counters)?;
     event_log(encoder, &values)?;
     encoder.gauge(

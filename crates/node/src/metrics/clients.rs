@@ -69,7 +69,7 @@ pub(super) fn write(
     ];
     encoder.gauges(
         "brama_node_limit",
-        "Limits in the configuration of this node",
+        "Limits of this node: those of its configuration, as far as its file descriptors allow",
         ["limit"],
         limits,
     )

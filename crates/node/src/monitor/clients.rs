@@ -5,6 +5,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -18,6 +19,7 @@ use brama_core::{CircuitName, ClusterTime};
 use brama_proto::{convert, v1};
 
 use super::merge::add_calls;
+use super::presence::{CONNECTED_MS, Presence};
 use crate::access::Origin;
 
 /// A reader locks one part at a time, so that reports wait only briefly.
@@ -31,8 +33,6 @@ const MAX_SESSIONS: usize = 4;
 const MAX_REASON_BYTES: usize = 200;
 /// Of a larger batch without a `ClientInfo`, only the items with failures are counted.
 const MAX_UNNAMED_ITEMS: usize = 64;
-/// A client without a stream counts as connected for this long after a request.
-pub(super) const CONNECTED_MS: u64 = 60_000;
 /// How long a client without a stream counts as a running process after a request, in milliseconds.
 const RUNNING_MS: u64 = 30_000;
 /// How long clients and their circuits are remembered, unless the memory is almost full.
@@ -58,6 +58,7 @@ struct Client {
     instance: Option<u64>,
     service: Box<str>,
     host: Box<str>,
+    pid: Option<u32>,
     version: Box<str>,
     token: Box<str>,
     address: Option<IpAddr>,
@@ -70,6 +71,7 @@ struct Client {
     first_contact_at: ClusterTime,
     /// The time of the client's last request.
     contact_at: ClusterTime,
+    stream_ended_at: Option<ClusterTime>,
     dropped_outcomes: u64,
     /// With the last batch of each. The newest is last.
     sessions: Vec<SessionStamp>,
@@ -85,6 +87,8 @@ struct Use {
     used_at: ClusterTime,
     /// Calls, failures and rejected calls in the minute of `used_at`, and in the one before.
     minutes: [[u32; 3]; 2],
+    /// The last report with a success, or 0.
+    succeeded_at: ClusterTime,
     failed: Option<Box<Failed>>,
 }
 
@@ -92,6 +96,7 @@ struct Use {
 static UNUSED: Use = Use {
     used_at: ClusterTime::from_micros(0),
     minutes: [[0; 3]; 2],
+    succeeded_at: ClusterTime::ZERO,
     failed: None,
 };
 
@@ -118,6 +123,8 @@ pub(crate) struct WatchGuard {
     clients: Clients,
     id: u64,
     names: WatchedNames,
+    /// The start of the stream on both clocks.
+    began: (ClusterTime, Instant),
 }
 
 /// The id of a client, which is equal on all nodes. It includes the token, so nobody changes the
@@ -206,6 +213,7 @@ impl Clients {
             clients: self.clone(),
             id,
             names,
+            began: (now, Instant::now()),
         })
     }
 
@@ -222,7 +230,7 @@ impl Clients {
                     .uses
                     .retain(|name, used| used.used_at.ms_until(now) < keep_ms || is_watched(streams, name));
                 client.full_at.take_if(|at| at.ms_until(now) > CONNECTED_MS);
-                !streams.is_empty() || client.contact_at.ms_until(now) < keep_ms
+                client.presence().is_recent(now) || client.contact_at.ms_until(now) < keep_ms
             });
             shard.uses = shard.clients.values().map(|client| client.uses.len()).sum();
             shard.full_at.take_if(|at| at.ms_until(now) > CONNECTED_MS);
@@ -258,10 +266,11 @@ impl Clients {
                 let listed = instance.filter(|_| query.rights.is_empty());
                 response.instances.extend(listed);
                 (response.settled_instances).extend(listed.filter(|_| client.has_settled(now)));
+                let is_counted = query.by_instance || client.presence().is_connected(now);
                 for (name, used) in client.circuits().filter(|(name, _)| query.includes(name)) {
                     response.incomplete |= client.full_at.is_some();
                     let entry = uses.entry(name.clone()).or_default();
-                    entry.clients.push(instance.unwrap_or(*id));
+                    entry.clients.extend(is_counted.then(|| instance.unwrap_or(*id)));
                     add_calls(&mut entry.recent, Some(used.recent(now)));
                 }
             }
@@ -280,6 +289,8 @@ impl Drop for WatchGuard {
     fn drop(&mut self) {
         if let Some(client) = self.clients.shard(self.id).lock().clients.get_mut(&self.id) {
             client.streams.retain(|names| !Arc::ptr_eq(names, &self.names));
+            let (at, instant) = self.began;
+            client.stream_ended_at = Some(at.plus_ms(instant.elapsed().as_millis() as u64));
         }
     }
 }
@@ -304,11 +315,7 @@ impl ClientQuery {
                 client.instance.is_some()
                     && (!client.streams.is_empty() || client.contact_at.ms_until(now) < RUNNING_MS)
             }
-            None => {
-                self.name.is_some()
-                    || !client.streams.is_empty()
-                    || client.contact_at.ms_until(now) < CONNECTED_MS
-            }
+            None => self.name.is_some() || client.presence().is_recent(now),
         };
         is_listed
             && self
@@ -339,6 +346,7 @@ impl Shard {
                 instance: info.and_then(|info| instance_hash(cut(&info.instance, MAX_CALLER_BYTES))),
                 service: stated(|info| &info.service),
                 host: stated(|info| &info.host),
+                pid: info.map(|info| info.pid).filter(|pid| *pid != 0),
                 version: stated(|info| &info.version),
                 token: origin.token().into(),
                 address: None,
@@ -347,6 +355,7 @@ impl Shard {
                 full_at: None,
                 first_contact_at: now,
                 contact_at: now,
+                stream_ended_at: None,
                 dropped_outcomes: 0,
                 sessions: Vec::new(),
                 uses: HashMap::new(),
@@ -387,6 +396,16 @@ impl Shard {
 }
 
 impl Client {
+    fn presence(&self) -> Presence {
+        Presence {
+            is_watching: !self.streams.is_empty(),
+            is_process: self.pid.is_some(),
+            first_contact_at: self.first_contact_at,
+            contact_at: self.contact_at,
+            stream_ended_at: self.stream_ended_at,
+        }
+    }
+
     /// Whether its process has certainly lived for [`SETTLED_MS`].
     fn has_settled(&self, now: ClusterTime) -> bool {
         let alive_at = if self.streams.is_empty() {
@@ -464,6 +483,13 @@ impl Client {
         message.encrypted = self.is_encrypted;
         message.watching = !self.streams.is_empty();
         message.last_contact_at = Some(convert::timestamp(self.contact_at));
+        message.pid = self.pid;
+        message.first_contact_at = Some(convert::timestamp(self.first_contact_at));
+        message.stream_ended_at = self.stream_ended_at.map(convert::timestamp);
+        let succeeded_at = named.map(|(_, used)| used.succeeded_at);
+        message.last_success_at = succeeded_at
+            .filter(|at| *at > ClusterTime::ZERO)
+            .map(convert::timestamp);
         message.dropped_outcomes = self.dropped_outcomes;
         message.last_failure_at = failed.map(|failed| convert::timestamp(failed.last_at));
         match (&query.name, failed) {
@@ -527,6 +553,9 @@ impl Use {
         ];
         for (count, added) in self.minutes[0].iter_mut().zip(added) {
             *count = count.saturating_add(u32::try_from(added).unwrap_or(u32::MAX));
+        }
+        if results.map_or(summary.successes, |results| results.summary.successes) > 0 {
+            self.succeeded_at = self.used_at;
         }
         if failures == 0 {
             return;

@@ -79,12 +79,25 @@ impl Conditions {
         troubled
     }
 
+    /// Whether more circuits have calls than the node follows.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.version.is_incomplete
+    }
+
+    /// When the last incident or mode of a circuit ended, if that is recent.
+    pub(crate) fn recovered_at(&self, name: &CircuitName) -> Option<ClusterTime> {
+        self.starts.get(name)?.recovered_at
+    }
+
     /// The condition of a circuit.
     pub(crate) fn of(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Condition {
         let recent = self.recent_calls(circuit, now);
         let is_recent = |at: ClusterTime| at > circuit.changed_at() && at.ms_until(now) < RECENT_MS;
         // The counts can lack a failure that came before the first sample, or early in a phase.
-        let is_uncounted = !self.starts.contains_key(circuit.name()) && circuit.totals().successes > 0;
+        // Without room for the circuit, that failure can be one among any number of calls.
+        let is_uncounted = !self.is_incomplete()
+            && !self.starts.contains_key(circuit.name())
+            && circuit.totals().successes > 0;
         let has_failure =
             (circuit.failure_count() > 0 || is_uncounted) && circuit.last_failure_at().is_some_and(is_recent);
         let [calls, failures, slow, ..] = recent;
@@ -115,7 +128,12 @@ impl Conditions {
             (circuit.generation(), circuit.mode()) == (status.generation, status.mode())
         };
         if let Some(circuit) = machine.health(&status.name).filter(is_same) {
-            message.set_condition(self.of(circuit, now).into());
+            let condition = self.of(circuit, now);
+            message.set_condition(condition.into());
+            message.set_replicated_condition(condition.replicated().into());
+            message.condition_incomplete = self.is_incomplete()
+                && !self.starts.contains_key(&status.name)
+                && circuit.condition(now, false) == Condition::Healthy;
             message.admitted_share = self.admitted_share(circuit, now);
         }
         message

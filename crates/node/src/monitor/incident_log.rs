@@ -3,7 +3,7 @@
 use brama_core::Machine;
 use brama_core::event::Event;
 use brama_core::event::incident::Incident;
-use brama_proto::convert;
+use brama_proto::{convert, v1};
 use brama_raft::Replica;
 
 use super::traffic::CHUNK;
@@ -73,6 +73,7 @@ fn log(event: &Event) {
             seconds = end.since(incident.started_at).as_secs(),
             failures = incident.failures,
             rejected = incident.rejected,
+            ended_as = v1::Incident::from(incident).ended_as,
             "an incident has ended"
         ),
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::{convert, v1};
 
-use super::clients::CONNECTED_MS;
+use super::presence::Presence;
 
 pub(super) fn add_calls(sum: &mut Option<v1::RecentCalls>, added: Option<v1::RecentCalls>) {
     let (sum, added) = (sum.get_or_insert_default(), added.unwrap_or_default());
@@ -32,18 +32,17 @@ pub(crate) fn unsuccessful_share(recent: Option<v1::RecentCalls>) -> f64 {
     recent.failures.saturating_add(recent.rejected) as f64 / all as f64
 }
 
-pub(crate) fn is_connected(client: &v1::Client, now: ClusterTime) -> bool {
-    client.watching || time_of(client.last_contact_at).ms_until(now) < CONNECTED_MS
-}
-
 /// Each client once, in no order.
-pub(crate) fn clients(of_nodes: Vec<v1::Client>) -> Vec<v1::Client> {
+pub(crate) fn clients(of_nodes: Vec<v1::Client>, now: ClusterTime) -> Vec<v1::Client> {
     let mut merged: HashMap<String, v1::Client> = HashMap::with_capacity(of_nodes.len());
     for client in of_nodes {
         match merged.entry(client.id.clone()) {
             Entry::Vacant(entry) => _ = entry.insert(client),
             Entry::Occupied(mut entry) => add_client(entry.get_mut(), client),
         }
+    }
+    for client in merged.values_mut() {
+        client.gone = !Presence::of(client).is_connected(now);
     }
     merged.into_values().collect()
 }
@@ -61,8 +60,13 @@ fn add_client(client: &mut v1::Client, mut other: v1::Client) {
     }
     client.node_id = node_id;
     client.watching |= other.watching;
-    client.last_contact_at =
-        std::cmp::max_by_key(client.last_contact_at, other.last_contact_at, |at| time_of(*at));
+    let later = |a, b| std::cmp::max_by_key(a, b, |at| time_of(*at));
+    client.last_contact_at = later(client.last_contact_at, other.last_contact_at);
+    client.last_success_at = later(client.last_success_at, other.last_success_at);
+    client.stream_ended_at = later(client.stream_ended_at, other.stream_ended_at);
+    client.first_contact_at =
+        std::cmp::min_by_key(client.first_contact_at, other.first_contact_at, |at| time_of(*at));
+    client.pid = client.pid.or(other.pid);
     client.dropped_outcomes = client.dropped_outcomes.max(other.dropped_outcomes);
     client.circuits = client.circuits.max(other.circuits);
     client.total_failures = client.total_failures.saturating_add(other.total_failures);
@@ -73,15 +77,20 @@ fn add_client(client: &mut v1::Client, mut other: v1::Client) {
     client.sessions.append(&mut other.sessions);
 }
 
-/// The services of these clients, by name.
-pub(crate) fn services<'a>(
-    clients: impl Iterator<Item = &'a v1::Client>,
+/// The services of these clients, by name. Of those that have just left, only the calls count.
+pub(crate) fn services(
+    clients: &[v1::Client],
+    now: ClusterTime,
+    fails: impl Fn(&v1::Client) -> bool,
 ) -> impl Iterator<Item = v1::ServiceSummary> {
     let mut services: BTreeMap<&str, v1::ServiceSummary> = BTreeMap::new();
-    for client in clients {
+    for client in clients
+        .iter()
+        .filter(|client| Presence::of(client).is_recent(now))
+    {
         let service = services.entry(&client.service).or_default();
-        service.replicas += 1;
-        service.failing_replicas += u32::from(recent_failures(client) > 0);
+        service.replicas += u32::from(!client.gone);
+        service.failing_replicas += u32::from(!client.gone && fails(client));
         service.dropped_outcomes = service.dropped_outcomes.saturating_add(client.dropped_outcomes);
         add_calls(&mut service.recent, client.recent);
     }

@@ -7,12 +7,16 @@
 //! | [`incident_log`] | the lines of the leader about incidents |
 //! | [`clients`] | who sends reports to this node, and for which circuits |
 //! | [`merge`] | makes one answer of what several nodes know of clients |
+//! | [`presence`] | which clients are connected |
+//! | [`failing`] | which replicas fail now |
 
 mod clients;
 mod conditions;
+mod failing;
 pub(crate) mod health;
 mod incident_log;
 pub(crate) mod merge;
+mod presence;
 mod traffic;
 
 use std::sync::Arc;
@@ -25,6 +29,7 @@ use brama_raft::Replica;
 
 pub(crate) use self::clients::{ClientQuery, Clients};
 pub(crate) use self::conditions::Conditions;
+pub(crate) use self::failing::Failing;
 use self::incident_log::IncidentLog;
 pub(crate) use self::traffic::{STEP_MS, Traffic};
 

@@ -20,7 +20,7 @@ const STEPS: u64 = 60;
 const RATE_STEPS: u64 = 6;
 /// The time of these steps, in milliseconds.
 pub(super) const RECENT_MS: u64 = RATE_STEPS * STEP_MS;
-/// Circuits that are followed, and the higher limit for circuits with failures.
+/// Circuits that are followed, and the higher limit for circuits with failed or slow calls.
 const MAX_CIRCUITS: usize = 10_000;
 const MAX_WITH_FAILING: usize = 12_000;
 /// A sample looks for new circuits in this many of the newest events.
@@ -89,6 +89,8 @@ pub(super) struct Start {
     pub(super) phase: Phase,
     pub(super) registered_at: ClusterTime,
     pub(super) totals: Counts,
+    /// When the phase began, if it admits all calls and follows another one.
+    pub(super) recovered_at: Option<ClusterTime>,
 }
 
 /// While this stays the same, so does each [`Start`].
@@ -96,6 +98,8 @@ pub(super) struct Start {
 pub(super) struct StartsVersion {
     step: u64,
     changes: u64,
+    /// Whether circuits with calls are missing.
+    pub(super) is_incomplete: bool,
 }
 
 pub(super) fn totals_of(circuit: CircuitHealth<'_>) -> Counts {
@@ -229,8 +233,8 @@ impl Traffic {
         counts: Counts,
         now: ClusterTime,
     ) {
-        let [_, failures, _, rejected, _] = counts;
-        let limit = if failures > 0 || rejected > 0 {
+        let [_, failures, slow, rejected, _] = counts;
+        let limit = if failures > 0 || slow > 0 || rejected > 0 {
             MAX_WITH_FAILING
         } else {
             MAX_CIRCUITS
@@ -269,6 +273,7 @@ impl Traffic {
         StartsVersion {
             step: step_of(now),
             changes: self.start_changes,
+            is_incomplete: self.is_incomplete(),
         }
     }
 
@@ -359,6 +364,9 @@ impl Series {
             phase: self.phase,
             registered_at: self.registered_at,
             totals: of_phase.map_or(minus(self.totals, recent), |(_, totals)| totals),
+            recovered_at: of_phase
+                .map(|(at, _)| at)
+                .filter(|_| self.phase.condition == Condition::Failing),
         }
     }
 

@@ -8,17 +8,14 @@ use brama_proto::v1;
 use brama_raft::Replica;
 
 use super::RELOAD_INTERVAL;
-use crate::config::EXPIRES_SOON;
-
-/// A token warns for at most one of so many parts of its life, because it may be meant to be short.
-const PARTS_OF_LIFE: u32 = 4;
+use crate::config::warning_period;
 
 /// The warning for a token that is valid at `now`, but not for much longer.
 pub fn expiry_warning(token: &v1::Token, now: SystemTime) -> Option<String> {
     let end = system_time(token.expires_at.as_ref()?);
     let life = end.duration_since(system_time(token.created_at.as_ref()?)).ok()?;
     let left = end.duration_since(now).ok()?;
-    (left > Duration::ZERO && left <= EXPIRES_SOON.min(life / PARTS_OF_LIFE)).then(|| {
+    (left > Duration::ZERO && left <= warning_period(life)).then(|| {
         format!(
             "the token \"{}\" expires at {}: give its users a new one, and then revoke it",
             token.name,

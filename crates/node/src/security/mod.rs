@@ -1,5 +1,6 @@
 //! Encrypted connections of a node, and warnings about what is not protected.
 
+mod changed_ca;
 pub(crate) mod expiring_tokens;
 pub mod token;
 
@@ -7,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 
-use brama_raft::environment::{Environment, SecureSystem, System};
+use brama_raft::environment::{Environment, LimitedSystem, SecureSystem};
 use brama_tls::{NodeTls, TlsError, tcp_connector};
 
 use crate::config::{Config, SecurityMode, expiry_warnings};
@@ -29,6 +31,10 @@ pub(crate) struct Security {
     refused_files: Arc<Mutex<Option<String>>>,
     /// The warnings that the log has.
     logged: Arc<Mutex<Vec<String>>>,
+    /// The file descriptors for the port for nodes.
+    peer_descriptors: usize,
+    /// Limits the connections of [`Security::connect`], which clients can cause.
+    questions: Arc<Semaphore>,
 }
 
 impl Security {
@@ -42,11 +48,14 @@ impl Security {
             }
         };
         let warnings = warnings(config).into();
+        let budget = config.limits.budget();
         let security = Self {
             tls,
             warnings,
             refused_files: Arc::default(),
             logged: Arc::default(),
+            peer_descriptors: budget.peers,
+            questions: Arc::new(Semaphore::new(budget.questions)),
         };
         security.log_new_warnings();
         Ok(security)
@@ -60,8 +69,8 @@ impl Security {
     /// How this node connects to the others.
     pub(crate) fn environment(&self) -> Arc<dyn Environment> {
         match &self.tls {
-            Some(tls) => Arc::new(SecureSystem::new(tls.clone())),
-            None => Arc::new(System),
+            Some(tls) => Arc::new(SecureSystem::new(tls.clone()).limited_to(self.peer_descriptors)),
+            None => Arc::new(LimitedSystem(self.peer_descriptors)),
         }
     }
 
@@ -71,6 +80,7 @@ impl Security {
         if let Some(tls) = &self.tls {
             warnings.extend(tls.check().err().map(|error| error.to_string()));
             warnings.extend(expiry_warnings(tls));
+            warnings.extend(tls.refuses_previous().then(|| changed_ca::WARNING.to_owned()));
         }
         warnings.extend(self.refused_files.lock().clone());
         warnings
@@ -85,8 +95,18 @@ impl Security {
         }
     }
 
-    /// Connects to the port for clients of another node.
-    pub(crate) async fn connect(&self, node: u64, address: &str) -> Result<Channel, String> {
+    /// Connects to the port for clients of another node. The caller limits the time, and keeps the
+    /// permit for as long as the channel.
+    pub(crate) async fn connect(
+        &self,
+        node: u64,
+        address: &str,
+    ) -> Result<(Channel, SemaphorePermit<'_>), String> {
+        let permit = self
+            .questions
+            .acquire()
+            .await
+            .map_err(|error| error.to_string())?;
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.map_err(|error| format!("{address:?} is not an address: {error}"))?;
         let connected = match &self.tls {
@@ -96,7 +116,7 @@ impl Security {
                 endpoint.connect_with_connector(connector).await
             }
         };
-        connected.map_err(|_| "the node cannot be reached".to_owned())
+        Ok((connected.map_err(|_| "the node cannot be reached")?, permit))
     }
 
     /// Reads the certificates again, and uses them for new connections. If they cannot be used, the

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
 use super::connection_limit::{ConnectionLimit, ConnectionSlot};
+use super::spare::Waiting;
 use crate::access::Peer;
 
 /// The delay before the next attempt when the system refuses to accept, usually because the process
@@ -59,6 +60,7 @@ pub(crate) fn connections(
         cut,
         tls,
         handshakes: FuturesUnordered::new(),
+        waiting: Waiting::default(),
         last_warning: None,
     };
     futures::stream::unfold(acceptor, |mut acceptor| async move {
@@ -73,6 +75,7 @@ struct Acceptor {
     tls: Option<NodeTls>,
     /// Connections that are not encrypted yet. Each has a slot, so their number is limited.
     handshakes: FuturesUnordered<BoxFuture<'static, Option<Connection>>>,
+    waiting: Waiting,
     /// When the last warning about rejected connections was logged.
     last_warning: Option<Instant>,
 }
@@ -108,6 +111,8 @@ impl Acceptor {
         tokio::task::yield_now().await;
         loop {
             let accepted = tokio::select! {
+                // Handshakes that have ended free their slots.
+                biased;
                 Some(connection) = self.handshakes.next(), if !self.handshakes.is_empty() => match connection {
                     Some(connection) => return connection,
                     None => continue,
@@ -115,22 +120,39 @@ impl Acceptor {
                 accepted = self.listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, from)) => match (self.limit.accept(), &self.tls) {
-                    (None, _) => self.warn_of_limit(from),
-                    (Some(slot), None) => {
-                        return Connection::new(Transport::Plain(stream), slot, &self.cut, None);
+                Ok((stream, from)) => {
+                    if let Some(connection) = self.admit(stream, from) {
+                        return connection;
                     }
-                    (Some(slot), Some(tls)) => {
-                        let connection = encrypt(stream, from, slot, tls.clone(), self.cut.clone());
-                        self.handshakes.push(connection.boxed());
-                    }
-                },
+                }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a client connection");
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
+    }
+
+    /// Returns the connection if it can be served now. `None`: it is closed, or in its handshake.
+    fn admit(&mut self, stream: TcpStream, from: SocketAddr) -> Option<Connection> {
+        let slot = self.limit.accept();
+        if slot.as_ref().is_none_or(|slot| slot.spare.is_some()) {
+            self.warn_of_limit(from);
+        }
+        let slot = slot?;
+        let spare = slot.spare.clone();
+        if let Some(spare) = &spare {
+            self.waiting.add(spare, self.limit.max_spare() / 2);
+        }
+        let Some(tls) = self.tls.clone() else {
+            return Some(Connection::new(Transport::Plain(stream), slot, &self.cut, None));
+        };
+        let handshake = encrypt(stream, from, slot, tls, self.cut.clone()).boxed();
+        self.handshakes.push(match spare {
+            None => handshake,
+            Some(spare) => async move { spare.handshake(handshake).await }.boxed(),
+        });
+        None
     }
 
     fn warn_of_limit(&mut self, from: SocketAddr) {
@@ -140,7 +162,7 @@ impl Acceptor {
         {
             self.last_warning = Some(Instant::now());
             let limit = self.limit.max();
-            tracing::warn!(%from, limit, "rejecting client connections: limits.max_connections is reached");
+            tracing::warn!(%from, limit, "rejecting client connections: {}", self.limit.cause());
         }
     }
 }

@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use super::connection_limit::ConnectionSlot;
 use super::idle::{Exchanges, IdleTimers};
 use super::protocol::DetectedProtocol;
+use super::spare::Spare;
 use crate::access::Peer;
 
 /// The most bytes of one read with HTTP/1.1. After a read of 8 KiB, hyper doubles its buffer, up to
@@ -55,6 +56,11 @@ impl Connection {
     /// Whose connection it is. `None`: the node has no access control.
     pub(super) fn peer(&self) -> Option<Arc<Peer>> {
         self.peer.clone()
+    }
+
+    /// Set if the connection is beyond the limit.
+    pub(super) fn spare(&self) -> Option<Arc<Spare>> {
+        self.slot.spare.clone()
     }
 
     /// The address of the other end. `None`: it has disconnected.

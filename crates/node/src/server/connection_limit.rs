@@ -5,11 +5,18 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::spare::Spare;
+use crate::config::Config;
+
 /// The limit, and the connections since the node started.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimit {
     max: u32,
+    /// Whether the descriptors allow less than `limits.max_connections`.
+    is_lowered: bool,
     slots: Arc<Semaphore>,
+    max_spare: usize,
+    spare_slots: Arc<Semaphore>,
     accepted: AtomicU64,
     rejected: AtomicU64,
     timed_out: AtomicU64,
@@ -19,13 +26,20 @@ pub(crate) struct ConnectionLimit {
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
     limit: Arc<ConnectionLimit>,
+    /// Set if the connection is beyond the limit.
+    pub(super) spare: Option<Arc<Spare>>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl ConnectionLimit {
-    pub(crate) fn new(max: u32) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
+        let budget = config.limits.budget();
+        let max = budget.clients;
         Self {
             max,
+            is_lowered: max < config.limits.max_connections,
+            max_spare: budget.spare,
+            spare_slots: Arc::new(Semaphore::new(budget.spare)),
             slots: Arc::new(Semaphore::new(max as usize)),
             accepted: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
@@ -35,15 +49,33 @@ impl ConnectionLimit {
 
     /// Counts a new connection. `None`: the limit is reached, the connection must be closed.
     pub(super) fn accept(self: &Arc<Self>) -> Option<ConnectionSlot> {
-        let Ok(permit) = self.slots.clone().try_acquire_owned() else {
+        let (permit, spare) = if let Ok(permit) = self.slots.clone().try_acquire_owned() {
+            self.accepted.fetch_add(1, Relaxed);
+            (permit, None)
+        } else if let Ok(permit) = self.spare_slots.clone().try_acquire_owned() {
+            (permit, Some(Arc::default()))
+        } else {
             self.rejected.fetch_add(1, Relaxed);
             return None;
         };
-        self.accepted.fetch_add(1, Relaxed);
         Some(ConnectionSlot {
             limit: self.clone(),
+            spare,
             _permit: permit,
         })
+    }
+
+    /// Why there are no more slots, for the log.
+    pub(super) fn cause(&self) -> &'static str {
+        match self.is_lowered {
+            true => "the limit of open files allows no more; raise it (ulimit -n, LimitNOFILE)",
+            false => "limits.max_connections is reached",
+        }
+    }
+
+    /// The largest number of [spare](super::spare) connections.
+    pub(super) fn max_spare(&self) -> usize {
+        self.max_spare
     }
 
     /// The largest number of open connections.
@@ -76,5 +108,13 @@ impl ConnectionSlot {
     /// Counts the connection as closed for being idle.
     pub(super) fn record_timeout(&self) {
         self.limit.timed_out.fetch_add(1, Relaxed);
+    }
+}
+
+impl Drop for ConnectionSlot {
+    fn drop(&mut self) {
+        if self.spare.as_ref().is_some_and(|spare| !spare.is_admitted()) {
+            self.limit.rejected.fetch_add(1, Relaxed);
+        }
     }
 }

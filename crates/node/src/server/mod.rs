@@ -20,6 +20,7 @@ pub(crate) mod overloaded;
 mod protocol;
 pub(crate) mod request_body;
 pub(crate) mod request_stats;
+mod spare;
 pub(crate) mod upload;
 mod write_coalescing;
 
@@ -52,6 +53,7 @@ use self::idle::Exchanges;
 use self::messages::Messages;
 use self::request_body::{RequestBody, Timeout};
 use self::request_stats::{RequestStats, TrackedResponse};
+use self::spare::Spare;
 use self::write_coalescing::{CoalescedWrites, PendingCall, PendingCalls};
 use crate::access::{AccessControl, Peer, run_from};
 
@@ -98,6 +100,7 @@ struct ConnectionService<S> {
     /// `None` without access control.
     peer: Option<Arc<Peer>>,
     address: Option<IpAddr>,
+    spare: Option<Arc<Spare>>,
 }
 
 impl<S: GrpcService> Services<S> {
@@ -157,7 +160,9 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
         if is_http1 && stream == Some(StreamKind::Views) {
             self.exchanges.expect_reads();
         }
+        let is_refused = (self.spare.as_ref()).is_some_and(|spare| !spare.admits(request.uri().path()));
         let response = match &self.services.access {
+            _ if is_refused => std::future::pending().boxed(),
             None => run_from(self.address, self.services.clone().respond(request)).boxed(),
             Some(access) => {
                 let services = self.services.clone();
@@ -210,16 +215,27 @@ pub(crate) async fn serve<S: GrpcService>(
         let mut incoming = pin!(incoming.take_until(closing.cancelled_owned()));
         while let Some(mut connection) = incoming.next().await {
             let pending_calls = PendingCalls::default();
+            let spare = connection.spare();
             let service = ConnectionService {
                 exchanges: connection.close_when_idle(idle_timeout),
                 services: services.clone(),
                 pending_calls: pending_calls.clone(),
                 peer: connection.peer(),
                 address: connection.address(),
+                spare: spare.clone(),
             };
             let served = builder
                 .serve_connection(TokioIo::new(Box::new(connection)), service)
                 .into_owned();
+            if let Some(spare) = spare {
+                let (tracked, own) = (graceful.watcher(), GracefulShutdown::new());
+                let served = CoalescedWrites::new(own.watch(served), pending_calls);
+                tokio::spawn(async move {
+                    spare.serve(served, own.shutdown()).await;
+                    drop(tracked);
+                });
+                continue;
+            }
             let served = CoalescedWrites::new(graceful.watch(served), pending_calls);
             // `graceful` tracks the connection, so the task needs no handle. An async block would
             // take twice the memory: it stores the connection once as a capture and once for the

@@ -5,17 +5,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use futures::StreamExt as _;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint};
 
 use brama_tls::{Accepted, NodeTls, Stream};
 
 use super::{
-    BoxFuture, Environment, Incoming, LogWriter, MAX_CONNECTIONS, MAX_PENDING, PREFACE_TIMEOUT,
-    PeerCertificate, PeerStream, System, accept_http2, dns_cache,
+    BoxFuture, Environment, Incoming, LogWriter, MAX_PORT_DESCRIPTORS, PREFACE_TIMEOUT, PeerCertificate,
+    PeerStream, System, accept_http2, dns_cache, peer_port,
 };
 
 /// As [`System`], but nodes prove with certificates who they are, and their connections are
@@ -23,12 +21,22 @@ use super::{
 #[derive(Clone)]
 pub struct SecureSystem {
     tls: NodeTls,
+    descriptors: usize,
 }
 
 impl SecureSystem {
     /// Uses the certificate of this node.
     pub fn new(tls: NodeTls) -> Self {
-        Self { tls }
+        Self {
+            tls,
+            descriptors: MAX_PORT_DESCRIPTORS,
+        }
+    }
+
+    /// Gives the port for nodes this number of file descriptors.
+    #[must_use]
+    pub fn limited_to(self, descriptors: usize) -> Self {
+        Self { descriptors, ..self }
     }
 }
 
@@ -43,16 +51,11 @@ impl Environment for SecureSystem {
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
         let tls = self.tls.clone();
-        Box::pin(async move {
-            let listener = TcpListener::bind(address).await?;
-            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-            let incoming = incoming
-                .map(move |stream| accept(stream, tls.clone(), permits.clone()))
-                .buffer_unordered(MAX_PENDING)
-                .filter_map(std::future::ready);
-            Ok(Box::pin(incoming) as Incoming)
-        })
+        Box::pin(peer_port::listen(
+            address,
+            self.descriptors,
+            move |stream, permits| Box::pin(accept(stream, tls.clone(), permits)),
+        ))
     }
 
     fn connect(&self, endpoint: Endpoint) -> Channel {

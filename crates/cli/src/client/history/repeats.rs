@@ -73,7 +73,7 @@ fn can_repeat(event: &v1::Event) -> bool {
         | Type::CircuitHalfOpened
         | Type::ShadowHalfOpened => true,
         Type::CircuitOpened | Type::ShadowOpened => event.cause() == v1::Cause::Probe,
-        _ => event.subtype() == "shedding_changed",
+        _ => matches!(event.subtype(), "shedding_changed" | "condition_updated"),
     }
 }
 

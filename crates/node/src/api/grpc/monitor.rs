@@ -26,7 +26,7 @@ use crate::access::{self, Origin};
 use crate::api::Api;
 use crate::errors;
 use crate::history::part_of;
-use crate::monitor::{ClientQuery, STEP_MS, merge};
+use crate::monitor::{ClientQuery, Failing, STEP_MS, merge};
 
 /// How long another node may take to answer, and the size of its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,9 +35,6 @@ const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
 const MAX_LIST_BYTES: usize = 3 * 1024 * 1024;
 /// The most services or dependencies in a response.
 const MAX_GROUPS: usize = 1000;
-/// How long a failure names its replica, and how long before an incident.
-const FAILING_MS: u64 = 5 * 60_000;
-const BEFORE_INCIDENT_MS: u64 = 60_000;
 
 /// The part of all calls that failed or were rejected, from 0 to 1.
 fn unsuccessful_share(traffic: &v1::CircuitTraffic) -> f64 {
@@ -84,7 +81,7 @@ impl Monitor for Api {
                 let (now, machine) = (replica.now(), replica.read(Machine::freeze).reader());
                 let conditions = monitor.conditions();
                 let is_wanted = |circuit: CircuitHealth<'_>| {
-                    circuit.matches(&selector)
+                    circuit.matches_at(&selector, now)
                         && (wanted.is_empty() || wanted.contains(&conditions.of(circuit, now)))
                 };
                 let mut found: Vec<_> = traffic
@@ -135,21 +132,25 @@ impl Monitor for Api {
     ) -> Result<Response<v1::ListClientsResponse>, Status> {
         let (message, deadline) = open(request)?;
         let limit = limit(message.limit, 1000, 10_000)?;
+        let is_of_session = !message.session_id.is_empty();
         let question = v1::NodeClientsRequest {
             service: message.service,
             session_id: message.session_id,
             ..Default::default()
         };
         let (known, coverage) = self.ask_all_nodes(question, deadline).await?;
-        let header = self.current_header();
+        let (header, now) = (self.current_header(), self.replica.now());
         let response = blocking(move || {
-            let mut clients = merge::clients(known.clients);
+            let mut clients = merge::clients(known.clients, now);
             clients.sort_unstable_by(|a, b| {
                 merge::unsuccessful_share(b.recent)
                     .total_cmp(&merge::unsuccessful_share(a.recent))
                     .then_with(|| (&a.service, &a.host, &a.id).cmp(&(&b.service, &b.host, &b.id)))
             });
-            let services = merge::services(clients.iter()).take(MAX_GROUPS).collect();
+            let services = merge::services(&clients, now, |client| merge::recent_failures(client) > 0)
+                .take(MAX_GROUPS)
+                .collect();
+            clients.retain(|client| is_of_session || !client.gone);
             v1::ListClientsResponse {
                 header,
                 total: clients.len() as u64,
@@ -174,20 +175,18 @@ impl Monitor for Api {
         };
         let (known, coverage) = self.ask_all_nodes(question, deadline).await?;
         let (header, now) = (self.current_header(), self.replica.now());
+        let recovered_at = self.monitor.conditions().recovered_at(&name);
         let response = read_frozen(self.replica.read(Machine::freeze), move |machine| {
             let incident = machine.health(&name).and_then(|circuit| circuit.incident());
-            let of_incident = incident.map_or(0, |incident| {
-                incident.started_at.ms_until(now) + BEFORE_INCIDENT_MS
-            });
+            let failing = Failing {
+                now,
+                incident_at: incident.map(|incident| incident.started_at),
+                recovered_at,
+            };
             let suspects: HashSet<_> = machine.suspects(&name, now).into_iter().collect();
             let stops = machine.suspended_clients(&name, now).into_iter();
             let stops: HashMap<_, _> = stops.map(|stop| (stop.session, stop)).collect();
-            let mut clients = merge::clients(known.clients);
-            let connected = || clients.iter().filter(|client| merge::is_connected(client, now));
-            let (total, services) = (
-                connected().count(),
-                merge::services(connected()).take(MAX_GROUPS).collect(),
-            );
+            let mut clients = merge::clients(known.clients, now);
             for client in &mut clients {
                 let ids = client.sessions.iter().filter_map(|id| id[..].try_into().ok());
                 let session = ids.map(u128::from_be_bytes).find(|id| suspects.contains(id));
@@ -198,11 +197,11 @@ impl Monitor for Api {
                     probe_at: stop.probe_at.map(convert::timestamp),
                 });
             }
-            clients.retain(|client| {
-                let is_recent =
-                    || merge::time_of(client.last_failure_at).ms_until(now) <= FAILING_MS.max(of_incident);
-                client.suspect || (client.last_failure_at.is_some() && is_recent())
-            });
+            let total = clients.iter().filter(|client| !client.gone).count();
+            let services = merge::services(&clients, now, |client| failing.includes(client))
+                .take(MAX_GROUPS)
+                .collect();
+            let mut clients = failing.named(clients);
             clients.sort_unstable_by(|a, b| {
                 let weight = |client: &v1::Client| {
                     (
@@ -354,7 +353,7 @@ impl Api {
         member: &MemberStatus,
         question: v1::NodeClientsRequest,
     ) -> Option<v1::NodeClientsResponse> {
-        let channel = self
+        let (channel, _permit) = self
             .security
             .connect(member.node_id, &member.client_address)
             .await

@@ -59,7 +59,7 @@ impl Api {
     }
 
     async fn request_status(&self, member: &MemberStatus) -> Result<v1::ClusterStatusResponse, String> {
-        let channel = self
+        let (channel, _permit) = self
             .security
             .connect(member.node_id, &member.client_address)
             .await?;
