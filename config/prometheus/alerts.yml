@@ -27,7 +27,8 @@ groups:
           )
       # Begins with an incident of 30 seconds, or with the third one in 10 minutes. Ends after 5
       # minutes without any, so a circuit that flaps has one alert. Each pause would reset a `for`.
-      # The value is -1 if it flaps, else the seconds of the incident, and 0 after its end.
+      # The value is -1 if it flaps, else the seconds of the incident, and 0 after its end. A limit
+      # and a suspension of most clients are incidents too, during which the circuit is not `down`.
       - alert: BramaCircuitOpen
         expr: >-
           (
@@ -47,7 +48,11 @@ groups:
         annotations:
           summary: >-
             Circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }}
-            {{ if lt $value 0.0 }}opens again and again{{ else if gt $value 0.0 }}has been open for
+            {{ $own := printf "job=%q,cluster=%q,namespace=%q,scope=%q,circuit=%q" $labels.job $labels.cluster $labels.namespace $labels.scope $labels.circuit -}}
+            {{ if printf "last_over_time(brama_circuit_condition{%s,condition=~'limited|failing'}[6m]) unless on () last_over_time(brama_circuit_condition{%s,condition='down'}[6m])" $own $own | query -}}
+            {{ if lt $value 0.0 }}rejects a part of its calls again and again{{ else if gt $value 0.0 }}has been rejecting a part of its calls for
+            {{ humanizeDuration $value }}{{ else }}rejected a part of its calls within the last 5 minutes{{ end -}}
+            {{ else if lt $value 0.0 }}opens again and again{{ else if gt $value 0.0 }}has been open for
             {{ humanizeDuration $value }}{{ else }}was open within the last 5 minutes{{ end }}
       # The share of calls that failed or were rejected in 5 minutes, if there were at least 20.
       - record: circuit:brama_circuit_unsuccessful_calls:ratio_rate5m
@@ -198,18 +203,22 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.instance }} records no history: {{ $labels.state }}" }
+      # The start of the last 14 days of a certificate, or of the last quarter of a shorter life.
+      # Nodes before 0.11 state only the end.
+      - record: instance:brama_certificate_warning_time:seconds
+        expr: brama_certificate_warning_time_seconds > 0 or (brama_certificate_expiry_time_seconds > 0) - 14 * 86400
       # Then nobody can connect. See security.md.
       - alert: BramaCertificateExpires
-        expr: (brama_certificate_expiry_time_seconds > 0) - time() < 14 * 86400
+        expr: brama_certificate_expiry_time_seconds - time() and instance:brama_certificate_warning_time:seconds < time()
         labels: { severity: warning }
         annotations: { summary: "The certificate of {{ $labels.instance }} expires in {{ humanizeDuration $value }}" }
       # Services whose token has expired decide without the cluster. The metric also counts
-      # refused certificates and the mode `migrate`. Left out are nodes without TLS, which need no
-      # tokens, and the warning of the alert above.
+      # refused certificates, a replaced CA and the mode `migrate`. Left out are nodes without TLS,
+      # which need no tokens, and the warning of the alert above.
       - alert: BramaSecurityWarning
         expr: >-
           max by (job, cluster, namespace) (
-            brama_security_warnings > ((brama_certificate_expiry_time_seconds > 0) - time() < bool 14 * 86400)
+            brama_security_warnings > (instance:brama_certificate_warning_time:seconds < bool time())
             unless on (cluster, namespace, instance) instance:brama_node:stale
           )
         for: 10m

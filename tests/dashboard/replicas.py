@@ -49,6 +49,8 @@ class Dependency:
             return "connection refused", "ConnectionRefusedError"
         if self.behaviour == "unreachable-from-one" and replica == 0:
             return "no route to host", "OSError"
+        if self.behaviour == "revoked-for-most" and replica > 0:
+            return "the key is revoked", "401"
         if self.behaviour == "overloaded":
             if self.tokens < 1:
                 self.tokens -= REFUSAL

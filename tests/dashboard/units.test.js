@@ -10,7 +10,7 @@ import { Model } from "../../crates/dashboard/assets/model.js";
 import { changeText, changesIn, eventChangeText, originText } from "../../crates/dashboard/assets/policy.js";
 import { problemsOf } from "../../crates/dashboard/assets/problems.js";
 import { RecentEvents, repeats } from "../../crates/dashboard/assets/recent-events.js";
-import { detail, failures, happened, meaning, stretches } from "../../crates/dashboard/assets/state.js";
+import { detail, failures, happened, interventions, meaning, stretches } from "../../crates/dashboard/assets/state.js";
 import { suspectText, suspectsOf, suspensions } from "../../crates/dashboard/assets/suspensions.js";
 import { fittingRange, marks, scale } from "../../crates/dashboard/assets/axes.js";
 import { callsIn, failingSince, shownFigures, trafficIn } from "../../crates/dashboard/assets/traffic.js";
@@ -512,4 +512,25 @@ test("silence is no recovery", () => {
   };
   assert.match(texts("down"), /^no success since the outage\. No call has succeeded/);
   assert.match(texts("limited"), /^recovers from an outage\. All calls pass again/);
+});
+
+test("the list follows a ramp and a suspension of most replicas", () => {
+  const model = new Model();
+  model.set(circuit("a"));
+  const apply = (/** @type {object} */ more) => [model.apply(event("a", "configured", more)), model.get({ identifier: "a" })?.condition];
+  assert.deepEqual(apply({ revision: 2, subtype: "condition_updated", condition: "limited" }), [false, "limited"]);
+  assert.deepEqual(apply({ revision: 3, subtype: "condition_updated", condition: "healthy" }), [false, "healthy"]);
+  const incident = { id: 4, rule: "suspension" };
+  assert.deepEqual(apply({ revision: 4, subtype: "suspension_started", incident }), [false, "failing"]);
+  // Only a node knows whether calls still fail.
+  assert.deepEqual(apply({ revision: 5, subtype: "suspension_ended", incident: { ...incident, ended_at: earlier(0) } }), [true, "failing"]);
+  assert.equal(model.get({ identifier: "a" })?.incident, undefined);
+});
+
+test("each stop and each limit counts once", () => {
+  const shed = (/** @type {string} */ since, /** @type {string} */ cause, more = {}) => event("a", "configured", { shedding: { since, cause }, ...more });
+  const events = [shed("1", "overload"), shed("1", "outage"), shed("1", "outage"), shed("2", "outage", { shadow: {} }), shed("3", "outage")];
+  assert.equal(interventions(events), "stopped 2 times, limited 1 time");
+  assert.equal(interventions([], { shedding: events[1].shedding }), "stopped 1 time, limited 0 times");
+  assert.equal(interventions([event("a", "circuit_opened", {})]), "opened 1 time");
 });

@@ -41,10 +41,10 @@ function callsText(periods) {
 }
 
 /**
- * @param {{ calls: Calls, stretches: Stretch[], suspensions: Suspension[], openings: number,
+ * @param {{ calls: Calls, stretches: Stretch[], suspensions: Suspension[], interventions: string,
  *   at?: number }} props A line marks `at`.
  */
-export function Chart({ calls, stretches, suspensions, openings, at }) {
+export function Chart({ calls, stretches, suspensions, interventions, at }) {
   const { from, to, step, periods } = calls;
   const isShown = (/** @type {{ from: number, to: number }} */ each) => each.to > from && each.from <= to;
   const [shownStretches, suspended] = [stretches.filter(isShown), suspensions.filter(isShown)];
@@ -72,7 +72,7 @@ export function Chart({ calls, stretches, suspensions, openings, at }) {
     `;
   };
   const replicas = new Set(suspended.map(({ client }) => client.session)).size;
-  const text = `${callsText(periods)}, opened ${counted(openings, "time")}${replicas > 0 ? `, ${counted(replicas, "replica")} suspended` : ""}`;
+  const text = `${callsText(periods)}, ${interventions}${replicas > 0 ? `, ${counted(replicas, "replica")} suspended` : ""}`;
   const outcomes = OUTCOMES.toReversed().filter((outcome) => !["slow", "ignored"].includes(outcome) || periods.some((period) => period[outcome] > 0));
   const states = [...new Set(shownStretches.map(({ state }) => state))];
   return html`

@@ -7,7 +7,7 @@ import { Share } from "./fleet.js";
 import { ago, clock, counted, percent, rate, roughly } from "./format.js";
 import { ActionButton } from "./rights.js";
 import { Sparkline } from "./sparkline.js";
-import { detail, failures, incidentCause, recentIncident } from "./state.js";
+import { detail, failures, incidentCause, recentIncident, unrecovered } from "./state.js";
 import { shownFigures } from "./traffic.js";
 import { useStart } from "./trouble.js";
 import { html, useMemo } from "./ui.js";
@@ -91,7 +91,7 @@ function trouble(circuit, failing, start, now) {
   if (failing) return { start, reason: lastReason };
   const ended = recentIncident(circuit, now);
   if (!ended) return {};
-  const reason = `Incident of ${roughly(ended.lastedMs)}: ${ended.incident.reason ?? incidentCause(ended.incident)}`;
+  const reason = `Incident of ${[roughly(ended.lastedMs), unrecovered(ended.incident)].filter(Boolean).join(", ")}: ${ended.incident.reason ?? incidentCause(ended.incident)}`;
   return { start: at(ended.incident.ended_at), reason, hasEnded: true };
 }
 

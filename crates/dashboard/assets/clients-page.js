@@ -27,8 +27,8 @@ export function ClientsPage({ live }) {
       <h1>Clients</h1>
       <${Missing} coverage=${list?.coverage} problem=${problem} />
       ${!list && !problem && html`<p class="note">Loading...</p>`}
-      ${list?.total === 0 && html`<p class="note">No client is connected, and none has reported in the last minute.</p>`}
-      ${list && list.total > 0 && html`
+      ${list?.total === 0 && html`<p class="note">No client is connected.</p>`}
+      ${list && list.services.length > 0 && html`
         <p class="note">${counted(list.total, "client")}. ${RECENT}</p>
         <section><h2>Services</h2><${Services} services=${list.services} /></section>
         <${Replicas} list=${list} showAll=${showAll} withService />
@@ -49,7 +49,7 @@ export function ServicePage({ live, service }) {
       <${Missing} coverage=${list?.coverage} problem=${problem ?? uses.problem} />
       ${!list && !problem && html`<p class="note">Loading...</p>`}
       ${list?.total === 0 && html`<p class="note">No replica of this service is connected.</p>`}
-      ${list && list.total > 0 && html`
+      ${list && list.services.length > 0 && html`
         <p class="note">${counted(list.total, "replica")}. ${RECENT}</p>
         ${uses.data && html`<${Dependencies} ...${uses.data} />`}
         <${Replicas} list=${list} showAll=${showAll} />
@@ -85,6 +85,7 @@ function Replicas({ list, showAll, withService }) {
     ];
     return table("Replicas", columns.filter(([name]) => withService || name !== "Service"), worstFirst(clients));
   }, [list]);
+  if (total === 0) return null;
   return html`
     <section>
       <h2>Replicas</h2>

@@ -78,8 +78,8 @@ export function serviceLink({ service }) {
 }
 
 /** @param {Client} client */
-export function hostName({ host, address }) {
-  return html`<bdi class="host" title=${address}>${visible(host || address)}</bdi>`;
+export function hostName({ host, address, pid }) {
+  return html`<bdi class="host" title=${address}>${visible(host || address)}${pid && html` <small>pid ${pid}</small>`}</bdi>`;
 }
 
 /** @param {{ services: ServiceSummary[] }} props */

@@ -7,7 +7,7 @@ import { Dialog, Field, Name, Select } from "./dialog.js";
 import { clock, counted, duration } from "./format.js";
 import { changesIn, valuesOf } from "./policy.js";
 import { usePolled } from "./poll.js";
-import { happened, stretches } from "./state.js";
+import { happened, interventions, stretches } from "./state.js";
 import { suspensions } from "./suspensions.js";
 import { callsIn } from "./traffic.js";
 import { html, useMemo, useState } from "./ui.js";
@@ -55,7 +55,7 @@ export function History({ circuit, recent, events, clients, fitMs }) {
     // A suspension can have begun before the range.
     const earlier = events.filter(({ revision }) => revision < (recorded[0]?.revision ?? 0)).reverse();
     const suspended = suspensions([...earlier, ...recorded, ...newer], calls.to, clients);
-    return html`<${Chart} calls=${calls} stretches=${states} suspensions=${suspended} openings=${all.filter(({ type }) => type === "circuit_opened").length} />`;
+    return html`<${Chart} calls=${calls} stretches=${states} suspensions=${suspended} interventions=${interventions(all, circuit)} />`;
   }, [live, history, clients, circuit.state, circuit.shedding?.since, events[0]?.revision, events.length]);
   return html`
     <section class="history">

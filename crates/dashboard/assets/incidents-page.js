@@ -7,7 +7,7 @@ import { TimeLink } from "./events.js";
 import { ago, clock, number, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
 import { table } from "./table.js";
-import { why } from "./trouble.js";
+import { explained } from "./trouble.js";
 import { html, useEffect, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").CircuitIncident} CircuitIncident */
@@ -41,7 +41,7 @@ export function IncidentsPage({ live, now }) {
     ["Ended", ({ incident: { ended_at: end } }) => end && html`<time datetime=${end} title=${clock(end)}>${ago(now - Date.parse(end))}</time>`],
     ["Start", ({ name, incident }) => html`<${TimeLink} name=${name} time=${incident.started_at} />`],
     ["Duration", ({ incident: { started_at: start, ended_at: end } }) => html`<time>${roughly((end ? Date.parse(end) : now) - Date.parse(start))}</time>`],
-    ["Why", ({ incident }) => why(incident)],
+    ["Why", ({ incident }) => explained(incident)],
     ["Failed", ({ incident }) => number(incident.failures)],
     ["Rejected", ({ incident }) => number(incident.rejected)],
   ];

@@ -46,6 +46,9 @@ export const LINKED_STATES = {
 /** The shares between the groups of failing circuits. Rows with about the same share keep their places. */
 const RANK_SHARES = [0.5, 0.2, 0.05, NOTABLE_SHARE, 0];
 
+/** These events have the type `configured`, but say all that has changed. */
+const WITHOUT_POLICY = ["condition_updated", "suspension_started"];
+
 /** @returns {Counts} */
 const noCircuits = () => ({ down: 0, limited: 0, failing: 0, forced: 0, healthy: 0 });
 
@@ -174,7 +177,7 @@ export class Model {
     const circuit = this.get(event.name);
     if (circuit && event.revision <= circuit.revision) return false;
     this.set(changed(circuit ?? unknown(event.name), event));
-    const hasPolicy = (event.type === "configured" && !event.shedding) || event.type === "registration";
+    const hasPolicy = (event.type === "configured" && !event.shedding && !WITHOUT_POLICY.includes(event.subtype ?? "")) || event.type === "registration";
     // The condition of an event does not cover a ramp. An older node sends none.
     const lacksCondition = event.condition ? event.ramp_ends_at : (event.previous_state === "closed") !== (event.new_state === "closed");
     return !circuit || hasPolicy || Boolean(lacksCondition);
@@ -301,6 +304,8 @@ function changed(circuit, event) {
   };
   if (event.condition) Object.assign(after, { condition: event.condition, condition_revision: event.revision, admitted_share: undefined });
   if (event.incident) after.incident = event.incident.ended_at ? undefined : event.incident;
+  // No event has the condition `failing`.
+  if (after.condition === "healthy" && after.incident?.rule === "suspension") Object.assign(after, { condition: "failing", condition_revision: event.revision });
   // An event has no limit, and the last one belongs to another share.
   if (event.shedding) return { ...after, limit: undefined, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };
   // A transition ends the shedding.

@@ -9,7 +9,7 @@ import { FLEET_INTERVAL_MS } from "./fleet.js";
 import { ago, clock } from "./format.js";
 import { GoToTime, RangeChoice } from "./history.js";
 import { usePolled } from "./poll.js";
-import { stretches } from "./state.js";
+import { interventions, stretches } from "./state.js";
 import { suspectText, suspensions } from "./suspensions.js";
 import { callsIn } from "./traffic.js";
 import { html, useMemo, useState } from "./ui.js";
@@ -90,11 +90,11 @@ export function Past({ name, circuit, events, at, now, clockOffset }) {
     const gaps = [...history.gaps, ...cut];
     const states = stretches({ ...history, events: known, gaps }, { ...circuit, state });
     const suspended = suspensions(known, Date.parse(history.to), clients);
-    const openings = inRange.filter(({ type }) => type === "circuit_opened").length;
+    const counts = interventions(inRange.toReversed(), { policy: circuit?.policy });
     const time = Math.min(at, Date.parse(history.to) - 1);
     return [
       html`<${Summary} name=${name} at=${time} end=${Date.parse(history.to)} states=${states} suspended=${suspended} events=${known} />`,
-      html`<${Chart} calls=${callsIn(history)} stretches=${states} suspensions=${suspended} openings=${openings} at=${at} />`,
+      html`<${Chart} calls=${callsIn(history)} stretches=${states} suspensions=${suspended} interventions=${counts} at=${at} />`,
     ];
   }, [history, isRead, known, later, clients, at, circuit?.state]);
   const when = at > now + MINUTE_MS ? "which is still to come" : ago(now - at);

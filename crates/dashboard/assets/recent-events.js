@@ -17,7 +17,7 @@ const MIN_REPEATS = 3;
 /** After a longer silence, equal events belong to another outage. */
 const MAX_SILENCE_MS = 10 * 60_000;
 /** What a circuit does by itself, again and again. */
-const REPEATING = /^(failure|reporter_suspect|probe_|shadow_|circuit_|shedding_|expiry_changed)/;
+const REPEATING = /^(failure|reporter_suspect|probe_|shadow_|circuit_|shedding_|condition_|expiry_changed)/;
 
 export class RecentEvents {
   /** The oldest first. @type {CircuitEvent[]} */
@@ -76,7 +76,7 @@ export function repeats(events) {
     const { type, subtype, cause, rule, suspects, shedding, shadow, time } = event;
     const isOwn = cause !== "manual" && REPEATING.test(subtype ?? type);
     if (!isOwn || Date.parse(events[i - 1]?.time) - Date.parse(time) > MAX_SILENCE_MS) run += 1;
-    const key = JSON.stringify([run, subtype ?? type, cause, rule?.kind, suspects, shedding?.cause, !shadow]);
+    const key = JSON.stringify([run, subtype ?? type, cause, rule?.kind, suspects, shedding?.cause, !shadow, subtype === "condition_updated" && event.condition]);
     const group = groups.get(key) ?? [];
     group.push(event);
     groups.set(key, group);

@@ -34,6 +34,14 @@ export const MODES = {
 };
 
 /**
+ * Whether most replicas of a closed circuit reject their calls.
+ * @param {Circuit} circuit
+ */
+export function isSuspended({ condition, incident }) {
+  return condition === "failing" && incident?.rule === "suspension";
+}
+
+/**
  * What decides about the calls, in a few words. Empty: all calls pass as usual.
  * @param {Circuit} circuit
  * @param {number} now Cluster time, in milliseconds.
@@ -43,6 +51,7 @@ export function detail(circuit, now) {
   if (mode) return MODES[mode.mode].toLowerCase() + (mode.ends_at ? ` for ${roughly(Date.parse(mode.ends_at) - now)}` : "");
   if (state === "half_open") return "half-open, probes pass";
   if (state === "open") return expires_at ? `open for ${roughly(Date.parse(expires_at) - now)} more` : "open until closed by hand";
+  if (isSuspended(circuit)) return "most are suspended";
   return condition === "down" || condition === "limited" ? admits(circuit) : "";
 }
 
@@ -119,6 +128,8 @@ export function meaning(circuit, now) {
   if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it would shed calls because of an ${shedding.cause}.` : "");
   if (shedding) return sheddingMeaning(circuit, shedding);
   if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
+  if (isSuspended(circuit)) return "Most replicas are suspended, and reject their calls. Each one calls again when its own probe succeeds.";
+  if (circuit.condition_incomplete && condition === "healthy") return "All calls pass. Some may fail: the node follows too many other circuits to count them.";
   if (state === "closed") return condition === "failing" ? "The circuit is closed, but calls fail or are slow, or replicas are suspended." : "All calls pass.";
   if (state === "open") {
     const end = expires_at && `It half-opens in ${roughly(Date.parse(expires_at) - now)}, at ${clock(expires_at)}.`;
@@ -187,10 +198,34 @@ export function ruleFigures({ kind, class: name, figure, calls }) {
  * What began an incident: `5 failures in a row`.
  * @param {import("./types.js").Incident} incident
  */
-export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding }) {
+export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding, suspended_clients: suspended = 0, calling_clients: calling = 0 }) {
+  if (rule === "suspension") return `${number(suspended)} of ${counted(calling, "replica")} stayed suspended`;
   if (shedding) return `shedding because of an ${shedding.cause}`;
   if (rule === "manual") return "opened by hand";
   return rule === "unknown" ? "not recorded" : ruleFigures({ kind: rule, class: name, figure, calls });
+}
+
+/**
+ * How an incident has ended, unless that was a recovery.
+ * @param {import("./types.js").Incident} [incident]
+ */
+export function unrecovered(incident) {
+  return incident?.ended_as && `ended as ${visible(incident.ended_as)}, no recovery was seen`;
+}
+
+/**
+ * How often a circuit has rejected calls: `opened 2 times`. An adaptive one stops or limits them.
+ * @param {CircuitEvent[]} events Those of a period, the oldest first.
+ * @param {Pick<Circuit, "policy" | "shedding" | "mode">} [current] The circuit at the end of it.
+ */
+export function interventions(events, current) {
+  const openings = events.filter(({ type }) => type === "circuit_opened").length;
+  // A shedding counts once with each cause in turn, also if it has begun before the period.
+  const obeyed = [...events.filter(({ shadow }) => !shadow), ...(current && !current.mode ? [current] : [])].flatMap(({ shedding }) => shedding ?? []);
+  const causes = obeyed.filter(({ since, cause }, i) => since !== obeyed[i - 1]?.since || cause !== obeyed[i - 1].cause);
+  if (!current?.policy?.adaptive && causes.length === 0) return `opened ${counted(openings, "time")}`;
+  const stops = causes.filter(({ cause }) => cause === "outage").length;
+  return `stopped ${counted(openings + stops, "time")}, limited ${counted(causes.length - stops, "time")}`;
 }
 
 /**
@@ -220,6 +255,9 @@ export function happened(event) {
     const text = subtype === "shedding_ended" ? "No longer sheds calls" : `${change} because of an ${shedding.cause}`;
     return shadow ? `Without the mode: ${text}` : text;
   }
+  if (event.subtype === "condition_updated") return `Became ${event.condition}`;
+  if (event.subtype === "suspension_started" && event.incident) return `Incident: ${incidentCause(event.incident)}`;
+  if (event.subtype === "suspension_ended") return "The suspension of most replicas is over";
   switch (type) {
     case "mode_changed":
       if (!mode || mode.mode === "normal") return cause === "expiry" ? "The mode ended" : `The mode ended${byHand}`;
@@ -229,7 +267,7 @@ export function happened(event) {
     case "connection_unregistered":
       return "Removed";
     case "connection_removed":
-      return "Removed, because it was not used";
+      return `Removed, because it was not used${event.incident?.ended_as ? `. Its incident ${unrecovered(event.incident)}` : ""}`;
     case "configured":
       return event.subtype === "entry_changed" ? "Policy changed before the registration" : "Policy changed";
     case "failure": {

@@ -21,7 +21,8 @@ export function suspectsOf({ suspects = [], suspect_clients: stored = [] }, clie
   return suspects.map((session) => {
     const named = stored.find((each) => each.session === session && (each.host || each.service));
     const known = clients.find(({ sessions }) => sessions.includes(session));
-    return named ?? { session, service: known?.service, host: known && (known.host || known.address) };
+    const client = named ?? { session, service: known?.service, host: known && (known.host || known.address) };
+    return known?.pid ? { ...client, pid: known.pid } : client;
   });
 }
 
@@ -29,9 +30,9 @@ export function suspectsOf({ suspects = [], suspect_clients: stored = [] }, clie
  * `checkout-2 (checkout)`.
  * @param {SuspectClient} client
  */
-export function suspectText({ session, service, host }) {
+export function suspectText({ session, service, host, pid }) {
   if (session === "") return "clients without a session";
-  return `${host ? visible(host) : `session ${session}`}${service ? ` (${visible(service)})` : ""}`;
+  return `${host ? visible(host) : `session ${session}`}${pid ? ` pid ${pid}` : ""}${service ? ` (${visible(service)})` : ""}`;
 }
 
 /**

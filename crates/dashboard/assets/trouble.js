@@ -5,7 +5,7 @@ import { TimeLink } from "./events.js";
 import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
-import { incidentCause, recentIncident, ruleFigures } from "./state.js";
+import { incidentCause, recentIncident, ruleFigures, unrecovered } from "./state.js";
 import { table } from "./table.js";
 import { callsIn, changedAt, failingSince, shownFigures } from "./traffic.js";
 import { html, useEffect, useState } from "./ui.js";
@@ -64,10 +64,11 @@ export function Trouble({ circuit, traffic, isFailing, start, callers, now }) {
   const rows = [
     [incident ? "Incident since" : "Failing since", since],
     ["Why", hasTrouble && (incident ? why(incident) : lastReason && html`<bdi>${lastReason}</bdi>`)],
+    ...aroundLimit(incident),
     ["Failures from", hasTrouble && callers && callers.failing.length > 0 && hosts(callers)],
     ["So far", incident && losses(incident)],
     ["Traffic", trafficText(circuit, traffic, now)],
-    ["Last incident", ended && html`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}. Cause: ${why(ended.incident)}`],
+    ["Last incident", ended && html`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}. Cause: ${explained(ended.incident)}`],
   ];
   return html`
     <dl class=${`summary ${incident ? "incident" : ""} ${hasTrouble ? "trouble" : ""}`}>
@@ -82,15 +83,37 @@ function losses({ failures, rejected }) {
 }
 
 /** The rule and the reason that began an incident. @param {Incident} incident */
-export function why(incident) {
+function why(incident) {
   const code = incident.code && ` (${incident.code})`;
   return html`${incidentCause(incident)}${incident.reason && html`: <bdi>${incident.reason}</bdi>`}${code}`;
 }
 
+/**
+ * What was measured before a limit and under it, with a label for each.
+ * @param {Incident} [incident]
+ * @returns {[string, string][]}
+ */
+function aroundLimit(incident) {
+  return Object.entries({ "Before the limit": incident?.before_limit, "Under the limit": incident?.under_limit }).flatMap(([label, measured]) => {
+    if (!measured) return [];
+    const { successes_per_second: successes, latency_ms: ms, measured_ms: length } = measured;
+    const latency = ms === undefined ? "" : `, latency ${number(Number(ms.toPrecision(2)))} ms`;
+    return [[label, `${rate(successes)} successes a second${latency} (measured for ${roughly(length)})`]];
+  });
+}
+
+/** Why an incident began, what its limit did, and an end without a recovery. @param {Incident} incident */
+export function explained(incident) {
+  const notes = aroundLimit(incident).map((row) => row.join(": "));
+  if (incident.ended_as) notes.unshift(`It ${unrecovered(incident)}`);
+  return html`${why(incident)}${notes.map((note) => html`<small class="remark">${note}</small>`)}`;
+}
+
 /** @param {CallerList} callers */
 function hosts({ failing, total_failing: count, total }) {
-  const named = worstFirst(failing).slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspended)"}`);
+  const named = worstFirst(failing).slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspended)"}${client.gone && " (gone)"}`);
   const more = count > named.length ? ` and ${number(count - named.length)} more` : "";
+  if (failing.some(({ gone }) => gone)) return html`${named}${more}; ${counted(total, "replica")} connected`;
   return html`${number(count)} of ${counted(Math.max(total, count), "replica")}: ${named}${more}`;
 }
 
@@ -121,7 +144,7 @@ export function Callers({ callers, problem }) {
       <section>
         <h2>Replicas with failures</h2>
         ${table("Replicas with failures", [
-          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspended</span>`}${client.stop && html`<div class="note">Began ${ago(now - Date.parse(client.stop.since))}: ${ruleFigures(client.stop.rule)}</div>`}`],
+          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspended</span>`}${client.gone && " (gone)"}${client.stop && html`<div class="note">Began ${ago(now - Date.parse(client.stop.since))}: ${ruleFigures(client.stop.rule)}</div>`}`],
           ["Service", serviceLink],
           ...CALL_COLUMNS,
           ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
@@ -135,7 +158,7 @@ export function Callers({ callers, problem }) {
       <h2>Services that call it</h2>
       <${Missing} coverage=${callers?.coverage} problem=${problem} />
       ${callers?.total === 0 && html`<p class="note">No connected client uses this circuit.</p>`}
-      ${callers && callers.total > 0 && html`<${Services} services=${callers.services} /><p class="note">${RECENT}</p>`}
+      ${callers && callers.services.length > 0 && html`<${Services} services=${callers.services} /><p class="note">${RECENT}</p>`}
     </section>
   `;
 }
@@ -152,7 +175,7 @@ export function Incidents({ name, incidents }) {
       ${table("Earlier incidents", [
         ["Start", ({ started_at: at }) => html`<${TimeLink} name=${name} time=${at} />`],
         ["Lasted", ({ started_at: start, ended_at: end }) => end && roughly(Date.parse(end) - Date.parse(start))],
-        ["Why", why],
+        ["Why", explained],
         ["Failed", ({ failures }) => number(failures)],
         ["Rejected", ({ rejected }) => number(rejected)],
       ], incidents)}

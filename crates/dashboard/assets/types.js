@@ -39,6 +39,7 @@
  * @property {Condition} condition
  * @property {number} [condition_revision] The revision at which `condition` was known to hold, if
  *   that is not `revision`. The dashboard adds it.
+ * @property {boolean} [condition_incomplete] The node does not follow its calls.
  * @property {number} [admitted_share] It is measured, unlike the share of `shedding`.
  * @property {State} state
  * @property {number} generation
@@ -80,7 +81,10 @@
  *
  * @typedef {{ id: number, started_at: string, ended_at?: string, rule: string, class?: string,
  *   figure: number, window_calls: number, reason?: string, failures: number, rejected: number,
- *   shedding?: Shedding, code?: string }} Incident
+ *   shedding?: Shedding, code?: string, ended_as?: string, suspended_clients?: number,
+ *   calling_clients?: number, before_limit?: Goodput, under_limit?: Goodput }} Incident
+ *
+ * @typedef {{ successes_per_second: number, latency_ms?: number, measured_ms: number }} Goodput
  *
  * @typedef {{ name: CircuitName, incident: Incident }} CircuitIncident
  *
@@ -120,7 +124,8 @@
  * @property {SuspectClient[]} [suspect_clients] Events of older versions lack them.
  * @property {boolean} [verified] Whether a node has verified `actor` and `origin`.
  *
- * @typedef {{ session: string, service?: string, host?: string }} SuspectClient
+ * @typedef {{ session: string, service?: string, host?: string, pid?: number }} SuspectClient The
+ *   dashboard adds `pid`.
  *
  * @typedef {{ from: string, to: string }} HistoryGap
  *
@@ -169,7 +174,7 @@
  * @typedef {{ service: string, host: string, address: string, version: string, token: string,
  *   node_id: number, last_contact_at: string, dropped_outcomes: number, sessions: string[],
  *   recent?: RecentCalls, last_failure_at?: string, last_reason?: string, suspect: boolean,
- *   stop?: { rule: DecidingRule, since: string } }} Client
+ *   stop?: { rule: DecidingRule, since: string }, pid?: number, gone?: boolean }} Client
  *
  * @typedef {{ service: string, replicas: number, failing_replicas: number, recent?: RecentCalls,
  *   dropped_outcomes: number }} ServiceSummary
