@@ -102,6 +102,8 @@ export class Scout {
 
   /** When all nodes that are being asked count as silent. */
   private get silentAt(): number {
+    // The stream of another feed shows that the node answers.
+    if (this.context.nodes.streaming) return Infinity;
     const starts = Array.from(this.inquiries.values(), ({ since }) => since);
     return Math.max(this.feed.attempt?.waitsSince ?? Infinity, ...starts) + this.silence;
   }
