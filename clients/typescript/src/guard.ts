@@ -118,7 +118,7 @@ function invoke<Result>(
 ): Promise<Result> {
   try {
     if (!ticket.lends) return Promise.resolve(action.apply(context, args as never[]));
-    return gate.admission.nesting.run(ticket, async () => action.apply(context, args as never[]));
+    return gate.admission.nesting.run(ticket, () => Promise.resolve(action.apply(context, args as never[])));
   } catch (error) {
     return Promise.reject(error);
   } finally {

@@ -1,4 +1,4 @@
-/** Runs compare.ts in a process of its own, because the test runner makes all promises slow. */
+/** Runs each benchmark in a process of its own, because the test runner slows all promises. */
 
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
@@ -8,5 +8,6 @@ import { Cluster } from "./support.js";
 
 test("guarded calls", async () => {
   const env = { ...process.env, ...(await Cluster.start()).environment };
-  execFileSync(process.execPath, [join(__dirname, "compare.js")], { env, stdio: "inherit" });
+  for (const file of ["compare.js", "tracking.js"])
+    execFileSync(process.execPath, [join(__dirname, file)], { env, stdio: "inherit" });
 });

@@ -30,8 +30,9 @@ export class Nesting {
 
   /** Runs the action of a call that `lends`. All that it starts is inside it, until it ends. */
   run<T>(ticket: Ticket, action: () => T): T {
-    const running = around.getStore()?.filter((outer) => outer.ticket.running) ?? [];
-    return around.run([{ nesting: this, ticket }, ...running], action);
+    const own = { nesting: this, ticket };
+    const running = around.getStore()?.filter((outer) => outer.ticket.running);
+    return around.run(running ? [own, ...running] : [own], action);
   }
 
   end(): void {
