@@ -69,19 +69,26 @@ final class Outcomes {
   void error(@Nullable Call call, Duration took, Throwable thrown) {
     boolean wrapped = thrown instanceof CompletionException || thrown instanceof ExecutionException;
     Throwable error = wrapped && thrown.getCause() != null ? thrown.getCause() : thrown;
-    if (tracker.current().state() == State.HALF_OPEN && isOwnRejection(error)) {
+    Phase phase = tracker.current();
+    if (phase.state() == State.HALF_OPEN && isOwnRejection(error)) {
       probes.widen();
     }
-    if (!config.getIgnoreExceptionPredicate().test(error)) {
+    boolean bySibling = false;
+    if (phase.standIn() != null
+        && phase.state() == State.HALF_OPEN
+        && causes(error).anyMatch(Outcomes::isCancellation)) {
+      call = find(call, took);
+      bySibling = probes.onCancelled(call);
+    }
+    if (!bySibling && !config.getIgnoreExceptionPredicate().test(error)) {
       boolean failed = config.getRecordExceptionPredicate().test(error);
       end(call, took, null, failed ? error : null, pauseAfter(Either.right(error)));
       return;
     }
-    Phase phase = tracker.current();
-    if (phase.standIn() != null) {
+    Call ignored = find(call, took);
+    if (phase.standIn() != null && !probes.lacksPlace(ignored)) {
       phase.standIn().releasePermission();
     }
-    Call ignored = find(call, took);
     if (ignored.isProbe() && causes(error).anyMatch(Outcomes::isCancellation)) {
       ignored.forget(); // It is ignored too, and the client learns to protect the next probe.
     } else {
@@ -125,19 +132,18 @@ final class Outcomes {
     }
     boolean counts = outcome != Outcome.IGNORED;
     CircuitBreaker standIn = phase.standIn();
-    if (probes.end(call, counts)
-        || (counts
-            && standIn == null
-            && phase.state() == State.CLOSED
-            && longestHold != null
-            && phase.meter().holdAfter(failure != null, took.toNanos(), longestHold))) {
-      tracker.askForVerdict();
-    }
     if (standIn != null) {
       Meter.count(standIn, failure != null, took.toNanos());
       if (pause != null && standIn.getState() == State.CLOSED) {
         standIn.transitionToOpenStateFor(pause);
       }
+      probes.end(call, counts); // Its siblings wait for the verdict.
+    } else if (probes.end(call, counts)
+        || (counts
+            && phase.state() == State.CLOSED
+            && longestHold != null
+            && phase.meter().holdAfter(failure != null, took.toNanos(), longestHold))) {
+      tracker.askForVerdict();
     }
   }
 

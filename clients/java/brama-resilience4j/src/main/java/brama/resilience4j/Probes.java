@@ -8,6 +8,7 @@ import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -25,10 +26,12 @@ final class Probes {
   // "Siblings" in protocol.md. Those of an event loop cannot wait, so they are overdue at once.
   private static final long SIBLING_AGE = MILLISECONDS.toNanos(100);
   private static final int MAX_SIBLINGS = 8;
+  private static final long LONGEST_WAIT_SECONDS = 120;
 
   private static final class Probe {
     final long admitted = System.nanoTime();
     final Call call;
+    final CompletableFuture<Boolean> ended = new CompletableFuture<>();
 
     /** It is taken for a call inside or beside another probe, and has no place. */
     final boolean nested;
@@ -113,10 +116,7 @@ final class Probes {
 
   /** Returns a call that has no place if its rejection would cancel a probe, and else null. */
   synchronized @Nullable Call admitSibling(Supplier<Call> call) {
-    List<Probe> young =
-        running.stream()
-            .filter(probe -> !probe.nested && age(probe.admitted) < SIBLING_AGE)
-            .toList();
+    List<Probe> young = young();
     for (Probe probe : young) {
       if (admitsSiblings && probe.siblings < MAX_SIBLINGS) {
         probe.siblings++;
@@ -127,6 +127,42 @@ final class Probes {
     }
     young.forEach(probe -> probe.hasRejectedSibling = true);
     return null;
+  }
+
+  /**
+   * Returns the end of the probe for which a further sibling waits, or null. It completes under a
+   * lock.
+   */
+  synchronized @Nullable CompletableFuture<Boolean> detainSibling() {
+    List<Probe> young = young();
+    return admitsSiblings && !young.isEmpty()
+        ? young.get(0).ended.copy().completeOnTimeout(false, LONGEST_WAIT_SECONDS, SECONDS)
+        : null;
+  }
+
+  /** Notes a cancellation, and returns whether the rejection of a sibling has caused it. */
+  synchronized boolean onCancelled(Call call) {
+    Probe probe = find(call);
+    boolean bySibling = probe != null && probe.hasRejectedSibling;
+    admitsSiblings |= bySibling;
+    return bySibling;
+  }
+
+  /** Returns whether the call runs, and has one of the permitted places. */
+  boolean hasPlace(Call call) {
+    if (!inUse) {
+      return false;
+    }
+    synchronized (this) {
+      Probe probe = find(call);
+      return probe != null && !probe.nested;
+    }
+  }
+
+  /** Returns whether the call runs inside or beside a probe. */
+  synchronized boolean lacksPlace(Call call) {
+    Probe probe = find(call);
+    return probe != null && probe.nested;
   }
 
   /** The breaker has rejected a call inside its own probe, so it must admit such calls. */
@@ -185,6 +221,7 @@ final class Probes {
       Probe probe = find(call);
       if (probe != null) {
         running.remove(probe);
+        probe.ended.complete(true);
         taken = Math.max(hasCounted || probe.nested ? taken : taken - 1, 0);
       }
       return probe != null;
@@ -197,31 +234,40 @@ final class Probes {
     end(call, false);
   }
 
-  /** Gives up the oldest adopted probe. Its outcome, if one follows, counts without a permit. */
-  void release() {
-    if (inUse) {
-      synchronized (this) {
-        running.stream()
-            .filter(probe -> !probe.owned)
-            .findFirst()
-            .ifPresent(
-                probe -> {
-                  admitsSiblings |= probe.hasRejectedSibling;
-                  abandon(probe.call);
-                });
+  /**
+   * Gives up the oldest adopted probe. Its outcome, if one follows, counts without a permit.
+   * Returns false if it had no place.
+   */
+  boolean release() {
+    if (!inUse) {
+      return true;
+    }
+    synchronized (this) {
+      Probe oldest = running.stream().filter(probe -> !probe.owned).findFirst().orElse(null);
+      if (oldest != null) {
+        onCancelled(oldest.call);
+        abandon(oldest.call);
       }
+      return oldest == null || !oldest.nested;
     }
   }
 
   /** Begins anew, at the end of the half-open state. */
   synchronized void clear() {
     running.stream().filter(probe -> !probe.owned).forEach(probe -> probe.call.forget());
+    running.forEach(probe -> probe.ended.complete(true));
     running.clear();
     taken = 0;
     hasRejected = false;
     wide = false;
     admitsSiblings = false;
     inUse = false;
+  }
+
+  private List<Probe> young() {
+    return running.stream()
+        .filter(probe -> !probe.nested && age(probe.admitted) < SIBLING_AGE)
+        .toList();
   }
 
   private void expire() {

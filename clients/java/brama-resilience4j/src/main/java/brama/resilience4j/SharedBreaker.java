@@ -133,10 +133,9 @@ final class SharedBreaker implements CircuitBreaker {
   @Override
   public void releasePermission() {
     CircuitBreaker standIn = tracker.current().standIn();
-    if (standIn != null) {
+    if (probes.release() && standIn != null) {
       standIn.releasePermission();
     }
-    probes.release();
     circuit.pastCall(Duration.ZERO).forget(); // Frees the place of a detached call.
   }
 
