@@ -26,6 +26,21 @@ fn a_stray_failure_does_not_make_a_later_blip_seem_long() {
 }
 
 #[test]
+fn wrong_requests_do_not_make_an_earlier_blip_seem_long() {
+    assert_holds(4_200_405, Property::Harmless);
+}
+
+#[test]
+fn a_few_accepted_long_calls_prevent_a_stop() {
+    assert_holds(4_200_418, Property::Harmless);
+}
+
+#[test]
+fn the_trickle_of_a_quiet_fleet_grows_while_its_long_calls_run() {
+    assert_holds(4_200_201, Property::NotWorse);
+}
+
+#[test]
 fn an_outage_that_ends_long_calls_stops_the_fleet() {
     assert_holds(3_501_624, Property::Told);
 }

@@ -238,7 +238,9 @@ impl Outage {
             (mean.max(1.0), mean.max(1.0))
         };
         let step = |factor: f64| FEW / (factor * rate).min(demand.total);
-        let factor = self.growth(1.0 / mean - 1.0 / rate, step, demand.total / rate, fleet, judge);
+        // A quiet fleet needs one step too, because that raises the tokens of its clients.
+        let largest = (demand.total / rate).max(2.0);
+        let factor = self.growth(1.0 / mean - 1.0 / rate, step, largest, fleet, judge);
         let most = UNEVEN * if factor > 1.0 { factor * rate } else { mean };
         let rate = factor * rate;
         (rate, demand.trickle(rate, most, traffic.latency))

@@ -16,8 +16,8 @@ use crate::tuning::{OUTLIER, REPORT_TIME};
 
 /// The shortest run of picked failures that stops a fleet.
 const MIN_RUN: u64 = 10;
-/// A wrong stop lasts as long as a call. So failures must go on for
-/// `min(OF_LATENCY * latency, LONGEST_BLIP)` seconds.
+/// A wrong stop lasts as long as a call. So failures must go on for this part of the latency. If
+/// no older call succeeds either, [`LONGEST_BLIP`] seconds are enough.
 const OF_LATENCY: f64 = 0.25;
 const LONGEST_BLIP: f64 = 2.5;
 /// A single client with fewer calls a second has a plain breaker: it has no load to shed.
@@ -74,7 +74,7 @@ impl Refused {
             && fleet.traffic.rise.is_none()
             && self.failures >= 2.0 * MEASURED
             && self.accepted <= ACCEPTED * self.failures
-            && seconds(self.since, self.failed_at) >= SETTLING
+            && seconds(self.since, self.failed_at) >= SETTLING.max(OF_LATENCY * fleet.traffic.latency)
             && judge.is_no_chance(self.failures as u64)
             && failing.count() as f64 >= (MOST_CLIENTS * judge.present().count() as f64).max(least)
             && !judge.present().any(|(_, client)| works(client))
@@ -113,7 +113,9 @@ impl Judge<'_> {
         let Some(began_at) = run.began_at.filter(|_| run.failures > 0) else {
             return false;
         };
-        let failed_at = self.clients().map(|(_, client)| client.failed_at).max();
+        let has_answer = |client: &Client| client.run.as_ref().is_some_and(|run| run.ends_invalid);
+        let unanswered = self.clients().filter(|(_, client)| !has_answer(client));
+        let failed_at = unanswered.map(|(_, client)| client.failed_at).max();
         // The stop has ended only because nobody called, and the first new call has failed.
         if run.has_stopped && limit.is_none() {
             return failed_at > Some(limited_at);
