@@ -43,7 +43,8 @@ export class Scout {
   /** Until this time, calls can be waiting for views. */
   private urgentUntil = 0;
   private silence = MAX_SILENCE;
-  private movedAt = -Infinity;
+  /** A search has one winner, or slow nodes would take the stream from each other for ever. */
+  private hasMoved = false;
   private readonly work = new Signal();
   private readonly context: Context;
 
@@ -78,6 +79,7 @@ export class Scout {
     for (const { connection } of this.inquiries.values()) connection.close();
     this.inquiries.clear();
     this.urgentUntil = 0;
+    this.hasMoved = false;
     this.work.notify();
   }
 
@@ -89,7 +91,7 @@ export class Scout {
       for (const node of all) if (now >= this.dueAt(node)) void this.ask(node);
       return this.work.wait(Math.min(...all.map((node) => this.dueAt(node))) - now);
     }
-    if (!isUrgent) return this.work.wait();
+    if (!isUrgent || this.hasMoved) return this.work.wait();
     if (now < this.silentAt) return this.work.wait(Math.min(this.silentAt - now, MIN_SILENCE));
     // After a blocked event loop, timers run before the input that has arrived meanwhile.
     await new Signal().wait(1);
@@ -152,8 +154,8 @@ export class Scout {
 
   /** The first answer wins. Without waiting calls, a stream that is only slow keeps its time. */
   private onQuorum(node: Node, askedAt: number): void {
-    if (askedAt <= this.movedAt || askedAt >= this.urgentUntil) return;
-    this.movedAt = clock();
+    if (this.hasMoved || askedAt >= this.urgentUntil) return;
+    this.hasMoved = true;
     this.context.moveTo(node, () => true);
   }
 }

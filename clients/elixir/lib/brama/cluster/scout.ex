@@ -18,7 +18,8 @@ defmodule Brama.Cluster.Scout do
   # `inquiries` are by the number of the node. Each has the `task` that runs `since` some time, and
   # the circuits for which the node has answered or failed: those are `covered`.
   # Until `urgent_until`, calls can be waiting for views.
-  defstruct [:urgent_until, :moved_at, :timer, inquiries: %{}, silence: @max_silence]
+  # A search has `moved` at most once, or slow nodes would take the stream from each other.
+  defstruct [:urgent_until, :timer, moved: false, inquiries: %{}, silence: @max_silence]
 
   @spec start_link(term()) :: GenServer.on_start()
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
@@ -63,13 +64,13 @@ defmodule Brama.Cluster.Scout do
 
   def handle_info({ref, {node, pids, result}}, state) when is_reference(ref) do
     Process.demonitor(ref, [:flush])
-    %{since: since, covered: covered} = inquiry = state.inquiries[node]
+    %{covered: covered} = inquiry = state.inquiries[node]
 
     state =
       put_in(state.inquiries[node], %{inquiry | task: nil, covered: Enum.into(pids, covered)})
 
     note_quorum(node, result)
-    state = if result == :has, do: move(state, node, since), else: state
+    state = if result == :has, do: move(state, node), else: state
     # An offline VM does not wait for nodes that have been silent for seconds.
     awaited = if Cluster.get(:offline), do: Cluster.get(:without_quorum), else: nodes()
 
@@ -98,7 +99,7 @@ defmodule Brama.Cluster.Scout do
       Cluster.get(:without_quorum) != [] and (urgent?(state) or Cluster.get(:offline)) ->
         nodes() |> Enum.reduce(state, &(ask(&2, &1) || &2)) |> plan_in(@max_silence)
 
-      urgent?(state) ->
+      urgent?(state) and not state.moved ->
         watch_silence(state)
 
       true ->
@@ -121,7 +122,7 @@ defmodule Brama.Cluster.Scout do
     # A registration can still wait for a node without a quorum.
     if urgent?(state) and Cluster.get(:without_quorum) != [], do: Reporter.follow_node()
     Cluster.put(without_quorum: [])
-    %{state | inquiries: %{}}
+    %{state | inquiries: %{}, moved: false}
   end
 
   defp watch_silence(state) do
@@ -184,14 +185,12 @@ defmodule Brama.Cluster.Scout do
   end
 
   # The first answer wins. Without waiting calls, a stream that is only slow keeps its time.
-  defp move(state, node, asked_at) do
-    first? = state.moved_at == nil or asked_at > state.moved_at
-
-    if first? and urgent?(state) and !Cluster.get(:streaming) do
+  defp move(state, node) do
+    if not state.moved and urgent?(state) and !Cluster.get(:streaming) do
       if node != node_in_use(), do: Watcher.move(node)
       Cluster.put(node: node, tried_node: node)
       Reporter.follow_node()
-      %{state | moved_at: Clock.now()}
+      %{state | moved: true}
     else
       state
     end
