@@ -82,7 +82,9 @@ pub use brama_core::command::query::{Availability, CircuitStatus, Totals, Window
 pub use brama_core::command::reply::{Admission, BatchReply, ItemReply, Kept};
 pub use brama_core::command::{Caller, ClientName, IfExists, PermitId};
 /// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
-pub use brama_core::event::incident::{Incident, Trigger};
+pub use brama_core::event::incident::{
+    Ending as IncidentEnding, Goodput, Incident, LimitEffect, SuspendedFleet, Trigger,
+};
 pub use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
@@ -92,7 +94,7 @@ pub use brama_core::policy::{
     InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window,
 };
 pub use brama_core::report::meaning::{Finding, Meaning};
-pub use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
+pub use brama_core::report::{CallResults, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample};
 pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::status::condition::Condition;
 pub use brama_core::status::mode::{Mode as CircuitMode, ModeStatus, ReplacedMode, UnderlyingState};

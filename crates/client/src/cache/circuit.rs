@@ -435,6 +435,9 @@ impl CachedCircuit {
         if effects.wants_permit {
             client.permit_wanted.notify_one();
         }
+        if let Some(wait) = effects.needs_view {
+            client.view_needs.on_waiting_call(wait);
+        }
         if effects.has_view {
             client.decides_alone.store(false, Ordering::Relaxed);
             if let Some(interval) = logic.report_interval() {

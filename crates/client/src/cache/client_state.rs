@@ -20,6 +20,7 @@ use super::registry::MAX_CIRCUITS;
 use super::rejection_log::RejectionLog;
 use super::short_interval::ShortInterval;
 use super::timers::Timers;
+use super::view_needs::ViewNeeds;
 use crate::logic::{OnUnreachable, Outcomes, Settings};
 use crate::outcome::failure::{Failure, Reasons};
 use crate::outcome::secrets::{Reason, fitting_reason};
@@ -57,6 +58,7 @@ pub(crate) struct ClientState {
     pub(crate) registration_unanswered: Notify,
     /// Notified when a circuit wants a request for a permit for which no call waits.
     pub(crate) permit_wanted: Notify,
+    pub(crate) view_needs: ViewNeeds,
     pub(crate) reports: ReportCounters,
     /// For circuits that need regular reports more often than the others.
     pub(crate) short_interval: ShortInterval,

@@ -15,5 +15,6 @@ mod shown_state;
 #[cfg(test)]
 mod tests;
 mod timers;
+pub(crate) mod view_needs;
 
 pub(crate) use self::circuit::CachedCircuit;

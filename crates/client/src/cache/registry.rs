@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use brama_core::CircuitName;
 use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_core::policy::EffectivePolicy;
+use brama_core::{CircuitName, ClusterTime};
 use brama_proto::{convert, v1};
 use hashbrown::{Equivalent, HashMap};
 use parking_lot::Mutex;
@@ -231,15 +231,40 @@ impl Registry {
         }
         let time = convert::cluster_time(&header.cluster_time.unwrap_or_default());
         let time = self.client.observe_time(time);
-        // The stream logs errors and invalid views.
-        for view in response.views.into_iter().filter(|view| view.error.is_none()) {
-            if let Ok(name) = convert::circuit_name(view.name.as_ref())
-                && let Some(circuit) = self.get(&name)
-                && let Ok(view) = View::received(view, time)
-            {
-                circuit.update(view, Source::Sync);
-            }
+        for (circuit, view) in response
+            .views
+            .into_iter()
+            .filter_map(|view| self.read_view(view, time))
+        {
+            circuit.update(view, Source::Sync);
         }
+    }
+
+    /// Takes only the modes in the response of a node that need not have a quorum.
+    pub(crate) fn on_modes(&self, response: &v1::SyncResponse) {
+        let Some(header) = &response.header else { return };
+        if self.client.cluster_id().is_empty() {
+            // The revisions of the modes belong to this cluster.
+            self.check_cluster(&header.cluster_id);
+        }
+        if self.client.cluster_id() != header.cluster_id {
+            return;
+        }
+        let time = convert::cluster_time(&header.cluster_time.unwrap_or_default());
+        for (circuit, view) in response
+            .views
+            .iter()
+            .filter_map(|view| self.read_view(view.clone(), time))
+        {
+            circuit.change(|logic, now| logic.on_mode(&view, now));
+        }
+    }
+
+    /// `None` for errors and invalid views, which the stream logs.
+    fn read_view(&self, view: v1::CircuitView, time: ClusterTime) -> Option<(Arc<CachedCircuit>, View)> {
+        let name = convert::circuit_name(view.name.as_ref()).ok()?;
+        let circuit = self.get(&name).filter(|_| view.error.is_none())?;
+        Some((circuit, View::received(view, time).ok()?))
     }
 
     /// Limits the share of picked calls of all circuits.

@@ -179,10 +179,7 @@ impl Client {
     }
 
     /// Refuses a selector that an older node would ignore in part. It would select too much.
-    pub(crate) async fn check_selector(
-        &self,
-        selector: &brama_core::selector::Selector,
-    ) -> Result<(), Error> {
+    pub(crate) async fn check_selector(&self, selector: &Selector) -> Result<(), Error> {
         if !selector.has_condition_or_idle_time() {
             return Ok(());
         }

@@ -171,6 +171,7 @@ impl CircuitLogic {
             decision = match decision {
                 Ok(verdict) => return Next::Decided(self.after_wait(verdict, wait, now)),
                 Err(Need::View) => {
+                    self.effects.needs_view = Some(wait.end(10, began + self.settings.view_timeout) - began);
                     // All calls share this time: a timeout outside may drop each of them before its
                     // own end.
                     let give_up_at = *self.first_wait.get_or_insert(now) + self.settings.view_timeout;
@@ -231,6 +232,7 @@ impl CircuitLogic {
             Err(Need::Registration) if !is_declared => return None,
             // The report of the outcome registers the circuit.
             Err(Need::View | Need::Registration) => {
+                self.effects.needs_view = self.awaits_view().then_some(self.settings.view_timeout);
                 self.decide_offline(&Wait::new(None, now).inside(inside), now)
             }
             Err(Need::Answer(_)) => Err(self.reject_by_hold(now)),
@@ -320,6 +322,7 @@ impl CircuitLogic {
         if self.phase == Phase::HalfOpen {
             self.offline.drop_breaker();
             self.obeyed_state = self.view.state;
+            self.end_offline_calls();
         }
         self.effects.wakes = true;
         if !admission.admitted {
@@ -422,11 +425,12 @@ impl CircuitLogic {
             return Ok(Ok(self.admit(self.generation, HeldPermit::None, now)));
         };
         self.obeyed_state = Some(admission.state);
+        let has_mode = self.offline.breaker(now).is_some_and(|breaker| breaker.has_mode);
         if !admission.admitted {
             let mut rejection = Rejection::from(admission);
             // The machine's time means nothing to others.
             rejection.opened_at = None;
-            if self.offline.breaker(now).is_some_and(|breaker| breaker.has_mode) {
+            if has_mode {
                 rejection.cause = RejectionCause::Forced;
             } else if self.offline.is_suspended {
                 rejection.cause = RejectionCause::Suspended;
@@ -437,6 +441,7 @@ impl CircuitLogic {
         }
         if admission.state == StateName::Closed
             && self.phase == Phase::Offline
+            && !has_mode
             // Without the cluster, nobody would raise the share of its shedding.
             && self.view.shedding.is_none()
             && let Some(rejection) = self.view.reject_by_ramp(self.random.random(), now)

@@ -30,7 +30,7 @@ pub struct Call {
     pub(super) generation: u64,
     pub(super) permit: HeldPermit,
     /// `None`: nobody has read the clock.
-    admitted_at: Option<Instant>,
+    pub(super) admitted_at: Option<Instant>,
     /// For the client, before the admission.
     waited: Duration,
     /// The call's number among the [`WatchedCalls`].

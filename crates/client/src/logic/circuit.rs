@@ -15,6 +15,8 @@ use super::call::WatchedCalls;
 use super::hold::Holds;
 use super::load::LoadMeter;
 use super::local_breaker::Offline;
+use super::newest_mode::NewestMode;
+use super::offline_calls::LastOfflineCalls;
 use super::own_breaker::OwnBreaker;
 use super::own_rate::OwnRate;
 use super::pending_outcomes::PendingOutcomes;
@@ -85,6 +87,8 @@ pub struct Effects {
     pub registers: bool,
     /// A request for a permit waits to be [sent](CircuitLogic::request_in_background).
     pub wants_permit: bool,
+    /// A call needs a view, and can wait for this long.
+    pub needs_view: Option<Duration>,
     /// A view has arrived, so the cluster decides.
     pub has_view: bool,
     /// A call was decided without the cluster.
@@ -131,6 +135,8 @@ pub struct CircuitLogic {
     pub(super) holds: Holds,
     pub(super) probes: Probes,
     pub(super) offline: Offline,
+    pub(super) newest_mode: NewestMode,
+    pub(super) offline_calls: LastOfflineCalls,
     pub(super) own: OwnBreaker,
     pub(crate) registration: Registration,
 
@@ -172,6 +178,8 @@ impl CircuitLogic {
             holds: Holds::default(),
             probes: Probes::default(),
             offline: Offline::default(),
+            newest_mode: NewestMode::default(),
+            offline_calls: LastOfflineCalls::default(),
             own: OwnBreaker::default(),
             registration: Registration::default(),
             // Without a view, failures are reported at once.

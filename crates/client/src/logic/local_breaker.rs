@@ -31,7 +31,7 @@ use rand::{Rng, SeedableRng};
 use super::local_policy::{as_defaults, for_one_reporter, without_inheritance};
 use super::outcomes::Outcomes;
 use super::pending_item::PendingItem;
-use super::view::{CachedView, FORCED_OPEN, KnownStatus, Ramp, underlying_reason};
+use super::view::{CachedView, FORCED_OPEN, KnownStatus, ModeId, Ramp, underlying_reason};
 
 /// The only term: there are no other leaders.
 const TERM: u64 = 1;
@@ -76,6 +76,8 @@ pub(super) struct LocalBreaker {
     underlying: StateName,
     /// Whether an operator decides about the calls.
     pub(super) has_mode: bool,
+    /// The mode that it was given last, which may have ended.
+    mode_id: Option<ModeId>,
     /// Whether a view, a hold or a suspension has opened it, and it has not closed since.
     is_inherited: bool,
     /// What the next calls need, while the circuit is closed and has no mode. So they need not ask
@@ -149,6 +151,7 @@ impl LocalBreaker {
             start_time: ClusterTime::from_micros(1),
             underlying: StateName::Closed,
             has_mode: false,
+            mode_id: None,
             is_inherited: false,
             closed: None,
         };
@@ -174,15 +177,7 @@ impl LocalBreaker {
             breaker.restore(status, view);
         }
         breaker.set_policy(&own);
-        if let Some(status) = &view.status
-            && let Some(mode) = &status.circuit.mode
-        {
-            let instant = |at: Option<ClusterTime>| at.map(|at| status.instant(at));
-            for replaced in mode.replaced.iter().rev() {
-                breaker.set_mode(replaced.mode, instant(replaced.ends_at), replaced.reason.clone());
-            }
-            breaker.set_mode(mode.mode, instant(mode.ends_at), mode.reason.clone());
-        }
+        breaker.follow_mode(view.status.as_ref());
         breaker.is_inherited = !breaker.is_closed();
         breaker
     }
@@ -229,6 +224,28 @@ impl LocalBreaker {
             is_restricted: false,
             caller: Caller::default(),
         }))
+    }
+
+    /// Replaces its mode by that in `status`, and by those that return after it. Returns whether
+    /// that is another one.
+    pub(super) fn follow_mode(&mut self, status: Option<&KnownStatus>) -> bool {
+        let id = status.and_then(KnownStatus::mode_id);
+        if std::mem::replace(&mut self.mode_id, id) == id {
+            return false;
+        }
+        if self.has_mode {
+            self.set_mode(Mode::Normal, None, None);
+        }
+        if let Some(status) = status
+            && let Some(mode) = &status.circuit.mode
+        {
+            let instant = |at: Option<ClusterTime>| at.map(|at| status.instant(at));
+            for replaced in mode.replaced.iter().rev() {
+                self.set_mode(replaced.mode, instant(replaced.ends_at), replaced.reason.clone());
+            }
+            self.set_mode(mode.mode, instant(mode.ends_at), mode.reason.clone());
+        }
+        true
     }
 
     /// Sets a mode of the cluster, unless it has ended.

@@ -34,6 +34,8 @@ mod hold;
 mod load;
 mod local_breaker;
 mod local_policy;
+mod newest_mode;
+mod offline_calls;
 mod outcomes;
 mod own_breaker;
 mod own_rate;

@@ -61,9 +61,12 @@ impl CircuitLogic {
                 let details = item.details.get_or_insert_default();
                 (details.load, details.calls_per_pick) = (load, calls_per_pick(share));
             }
-            if !take(item) && !self.pending.items.is_empty() {
+            if !take(item) && (!self.pending.items.is_empty() || self.has_offline_item()) {
                 return false;
             }
+        }
+        if let Some(item) = self.take_offline_item(now) {
+            take(item);
         }
         self.holds.on_sent();
         self.probes.on_sent();
@@ -143,6 +146,7 @@ impl CircuitLogic {
         if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
             self.own.on_failure(self.view.rules.offline, now);
         }
+        self.follow_offline_call(call, kind, now);
         match call.permit {
             HeldPermit::Cluster(permit) => {
                 let generation = reported(call.generation);
@@ -350,7 +354,7 @@ impl CircuitLogic {
         self.has_failed = false;
     }
 
-    fn announce(&mut self, urgency: Urgency) {
+    pub(super) fn announce(&mut self, urgency: Urgency) {
         self.effects.report = self.effects.report.max(Some(urgency));
     }
 

@@ -236,6 +236,9 @@ pub(crate) fn changes_policy(event: &Event) -> bool {
                 | S::SheddingStarted
                 | S::SheddingChanged
                 | S::SheddingEnded
+                | S::ConditionUpdated
+                | S::SuspensionStarted
+                | S::SuspensionEnded
         )
     );
     let mode = event.details.as_ref().and_then(|details| details.mode);

@@ -142,6 +142,7 @@ impl CircuitLogic {
     pub(crate) fn accept_any_revision(&mut self) {
         self.registration.on_removed();
         self.defaults = None;
+        (self.newest_mode, self.offline_calls) = Default::default();
         (
             self.view.revision,
             self.view.generation,
@@ -201,6 +202,7 @@ impl CircuitLogic {
         }
         self.watched_calls.set_limit(breaker.slow_call_duration(), now);
         self.offline.set_breaker(breaker);
+        self.follow_mode(now);
     }
 
     /// Lets an open period of the local breaker end when a breaker of this client would probe.
@@ -233,6 +235,7 @@ impl CircuitLogic {
     fn leave_view(&mut self, phase: Phase, now: Instant) {
         self.collect(now);
         (self.phase, self.success_matters, self.effects.wakes) = (phase, false, true);
+        self.follow_mode(now);
     }
 
     /// Lets the cached view decide. The counted outcomes are collected.
@@ -275,6 +278,10 @@ impl CircuitLogic {
         self.watched_calls.set_limit(view.rules.slow_limit, now);
         self.effects.registers |= view.state.is_some() && self.registration.on_registered();
         (self.effects.has_view, self.effects.wakes) = (true, true);
+        self.follow_mode(now);
+        if !self.probes.is_offline(now) {
+            self.end_offline_calls();
+        }
     }
 }
 

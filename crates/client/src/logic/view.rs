@@ -20,6 +20,9 @@ use crate::types::from_proto;
 /// The reason of a rejection if the operator gave none.
 pub(super) const FORCED_OPEN: &str = "the circuit is forced open";
 
+/// Tells the modes of a circuit apart: the mode, its beginning and its end.
+pub(super) type ModeId = (Mode, ClusterTime, Option<ClusterTime>);
+
 /// A view that has arrived now, or that the client has made for an older node.
 #[derive(Clone, Debug)]
 pub struct View {
@@ -131,6 +134,12 @@ impl View {
 }
 
 impl KnownStatus {
+    /// `None`: the circuit has no mode.
+    pub(super) fn mode_id(&self) -> Option<ModeId> {
+        let mode = self.circuit.mode.as_ref()?;
+        Some((mode.mode, mode.set_at, mode.ends_at))
+    }
+
     /// When it is `time`, by this process's clock.
     pub(super) fn instant(&self, time: ClusterTime) -> Instant {
         let at = self.arrived_at.checked_add(time.since(self.time));

@@ -8,9 +8,10 @@ use brama_core::ClusterTime;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{legacy, view_sync};
+use super::{legacy, node_search, view_sync};
 use crate::cache::client_state::ClientState;
 use crate::cache::registry::Registry;
+use crate::cache::view_needs::SeekingWatch;
 use crate::session::{permits, registration};
 use crate::transport::pool::Pool;
 use crate::transport::retry::pauses;
@@ -101,6 +102,7 @@ impl CacheSync {
             () = registrations => {}
             () = permits => {}
             () = self.state.timers.run() => {}
+            () = node_search::run(&self) => {}
             // Last, because there may always be another message.
             () = self.watch(), if !self.pool.is_standalone() => {}
         }
@@ -121,6 +123,29 @@ impl CacheSync {
             } else {
                 Box::pin(legacy::run(self, &mut plan)).await;
             }
+        }
+    }
+
+    /// Tells the [`node_search`] how the watch stands.
+    pub(super) fn show_watch(&self, plan: &WatchPlan, has_quorum: bool) {
+        let additions = self.registry.additions();
+        self.state
+            .view_needs
+            .on_watch((!has_quorum).then(|| SeekingWatch {
+                node: plan.node,
+                is_offline: self.state.connectivity.is_degraded(),
+                additions,
+            }));
+    }
+
+    /// Continues at the node that the [`node_search`] has found. Drops an attempt on another one.
+    pub(super) fn follow_search<T>(&self, plan: &mut WatchPlan, attempt: &mut Option<T>) {
+        let node = self.pool.preferred();
+        if std::mem::replace(&mut plan.node, node) != node {
+            *attempt = None;
+        }
+        if attempt.is_none() {
+            plan.open_within(Duration::ZERO);
         }
     }
 

@@ -4,6 +4,7 @@ mod batch;
 pub(crate) mod cache_sync;
 mod denied_scopes;
 mod legacy;
+mod node_search;
 mod open_views;
 pub(crate) mod permits;
 mod policy_differences;

@@ -12,6 +12,7 @@ use futures::stream::{BoxStream, SelectAll};
 use tonic::{Code, Status};
 
 use crate::cache::CachedCircuit;
+use crate::cache::client_state::ClientState;
 use crate::logic::CircuitLogic;
 use crate::transport::channel::Channel;
 use crate::transport::fleet;
@@ -27,6 +28,7 @@ pub(super) type Tags = HashMap<CircuitName, String>;
 
 pub(super) struct ViewRequest {
     pub(super) pool: Arc<Pool>,
+    pub(super) client: Arc<ClientState>,
     pub(super) node: usize,
     /// Without circuits.
     pub(super) request: v1::SyncRequest,
@@ -78,6 +80,7 @@ pub(super) async fn open_views(request: ViewRequest) -> Option<Opened> {
 async fn open(
     ViewRequest {
         pool,
+        client,
         node,
         request,
         circuits,
@@ -123,6 +126,7 @@ async fn open(
         while more {
             let message = stream.next().await.ok_or_else(ended)??;
             if !message.has_quorum {
+                client.view_needs.on_no_quorum();
                 return Ok(None);
             }
             more = message.more;

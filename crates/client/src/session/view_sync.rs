@@ -89,6 +89,7 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
 
 impl ViewSync<'_> {
     async fn step(&mut self) {
+        self.sync.show_watch(self.plan, self.has_quorum);
         let may_open = self.opening.as_ref().is_none_or(|(_, is_return)| *is_return);
         if self.has_new_circuits && may_open && self.fetching.is_none() {
             self.plan_new_circuits();
@@ -101,6 +102,9 @@ impl ViewSync<'_> {
             biased;
             () = self.sync.state.stalls.resumed.notified() => self.on_resumed(),
             Some(opened) = opened => self.on_opened(opened),
+            () = self.sync.state.view_needs.found.notified() => if !self.has_quorum {
+                self.sync.follow_search(self.plan, &mut self.opening);
+            },
             () = self.sync.registry.added.notified() => self.has_new_circuits = true,
             Some(response) = fetched => self.on_fetched(response),
             () = sleep_until(self.plan.open_at), if may_open => {
@@ -165,6 +169,7 @@ impl ViewSync<'_> {
         let CacheSync { pool, state, .. } = self.sync;
         ViewRequest {
             pool: pool.clone(),
+            client: state.clone(),
             node,
             request: v1::SyncRequest {
                 client: Some(state.info.clone()),
@@ -247,6 +252,7 @@ impl ViewSync<'_> {
         let silence_ms = 2 * u64::from(self.pace.heartbeat_ms) + u64::from(self.pace.spread_ms);
         self.silence = Some((now + Duration::from_millis(silence_ms), false));
         if !message.has_quorum {
+            state.view_needs.on_no_quorum();
             if std::mem::take(&mut self.has_quorum) {
                 self.leave_at =
                     Some(now + NO_QUORUM_TIMEOUT + self.sync.pool.patience() + self.random_spread());

@@ -37,6 +37,8 @@ pub(super) struct Node {
     is_down: AtomicBool,
     /// Whether that attempt has ended by its timeout.
     pub(super) has_timed_out: AtomicBool,
+    /// When it last answered on a new connection.
+    pub(super) connected_at: Mutex<Option<tokio::time::Instant>>,
 }
 
 impl Nodes {
@@ -88,8 +90,9 @@ impl Nodes {
         let other_server = error.filter(|error| error.is_other_server);
         let now = other_server.map(|error| (Instant::now(), error.message.clone()));
         let before = std::mem::replace(&mut *node.other_server.lock(), now);
-        if let Some(error) = error {
-            *self.last_error.lock() = Some(error.message.clone());
+        match error {
+            Some(error) => *self.last_error.lock() = Some(error.message.clone()),
+            None => *node.connected_at.lock() = Some(tokio::time::Instant::now()),
         }
         let is_down = error.is_some_and(|error| !error.is_timeout);
         node.has_timed_out
@@ -122,6 +125,7 @@ impl Node {
             other_server: Mutex::new(None),
             is_down: AtomicBool::new(false),
             has_timed_out: AtomicBool::new(false),
+            connected_at: Mutex::new(None),
         })
     }
 

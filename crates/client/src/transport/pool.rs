@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use brama_proto::authorization::BearerToken;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::address;
 use super::attempt_error::{AttemptError, Unavailable};
@@ -24,6 +25,8 @@ pub(crate) struct Pool {
     /// Of the addresses of each name, so that clients spread over them.
     pub(crate) rotation: usize,
     preferred: AtomicUsize,
+    /// See [`Pool::move_to`].
+    moved: Notify,
     /// What the last new connection has found.
     has_fleet_protocol: Arc<AtomicBool>,
     pub(crate) has_holds: Arc<AtomicBool>,
@@ -62,6 +65,7 @@ impl Pool {
             nodes: Arc::new(Nodes::new(Vec::new())),
             rotation: 0,
             preferred: AtomicUsize::new(0),
+            moved: Notify::new(),
             has_fleet_protocol: Arc::default(),
             has_holds: Arc::default(),
             patience_ms: AtomicU32::new(0),
@@ -155,6 +159,28 @@ impl Pool {
         (0..self.len())
             .filter(|other| *other != node)
             .for_each(|other| self.drop_connection(other));
+    }
+
+    /// Prefers `node`, also for the requests that still wait for a connection to another one.
+    pub(crate) fn move_to(&self, node: usize) {
+        self.preferred.store(node, Ordering::Relaxed);
+        self.moved.notify_waiters();
+    }
+
+    /// As [`Pool::channel`]. If the client [moves](Pool::move_to) meanwhile, `node` follows.
+    pub(super) async fn moving_channel(&self, node: &mut usize) -> Result<Channel, Arc<str>> {
+        loop {
+            tokio::select! {
+                biased;
+                channel = self.channel(*node) => return channel,
+                () = self.moved.notified() => *node = self.preferred(),
+            }
+        }
+    }
+
+    /// When `node` last answered on a new connection.
+    pub(crate) fn connected_at(&self, node: usize) -> Option<tokio::time::Instant> {
+        *self.nodes.get(node).connected_at.lock()
     }
 
     /// What each timeout gets in addition. If a large fleet gives up on a busy node, its new

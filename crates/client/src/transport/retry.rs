@@ -78,7 +78,7 @@ where
         } else {
             left
         };
-        let result = attempt(pool, node, timeout, request.clone(), &send).await;
+        let result = attempt(pool, &mut node, timeout, request.clone(), &send).await;
         // That a short deadline has passed says nothing against a crowded node. If all its clients
         // left it, they would overload the next one.
         let stays = pool.is_crowded()
@@ -154,7 +154,7 @@ pub(crate) fn pauses() -> impl Iterator<Item = Duration> + Send + Unpin {
 
 async fn attempt<M, R, Fut>(
     pool: &Pool,
-    node: usize,
+    node: &mut usize,
     timeout: Duration,
     request: M,
     send: impl Fn(Channel, Request<M>) -> Fut,
@@ -163,7 +163,7 @@ where
     Fut: Future<Output = Result<Response<R>, Status>>,
 {
     let until = Instant::now() + timeout;
-    let channel = match tokio::time::timeout_at(until, pool.channel(node)).await {
+    let channel = match tokio::time::timeout_at(until, pool.moving_channel(node)).await {
         Ok(Ok(channel)) => channel,
         Ok(Err(message)) => return Err(not_connected(&message)),
         Err(_) => return Err(not_connected("connect timeout")),
@@ -185,7 +185,7 @@ where
             let error = pool.check_token(status.into(), token.as_ref()).await;
             if let AttemptError::NotApplied(Unavailable::NotConnected(_) | Unavailable::NotANode(_)) = error {
                 // The next attempt makes a new connection, and finds out where it leads.
-                pool.drop_connection(node);
+                pool.drop_connection(*node);
             }
             Err(error)
         }

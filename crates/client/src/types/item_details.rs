@@ -24,6 +24,7 @@ pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<
         details.is_some_and(|details| {
             details.retry_after_ms.is_some()
                 || !details.facts.is_empty()
+                || details.offline.is_some()
                 || details.results.is_some()
                 || details.sample.is_some()
                 || details.consecutive.is_some()

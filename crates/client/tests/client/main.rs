@@ -24,6 +24,7 @@ mod layer;
 mod local;
 mod macros;
 mod modes;
+mod new_clients;
 mod opossum;
 mod own_delay;
 mod parallel;

@@ -80,6 +80,7 @@ impl SyncLoop<'_> {
     async fn run(mut self) {
         let registry = &self.sync.registry;
         while !self.sync.pool.has_fleet_protocol() {
+            self.sync.show_watch(self.plan, self.has_quorum);
             let degrade_at = self.sync.degrade_at(self.plan).filter(|_| !self.has_quorum);
             let open_at = [self.plan.open_at, self.policy_refresh.due_at()];
             let open_at = open_at.into_iter().flatten().min();
@@ -102,6 +103,9 @@ impl SyncLoop<'_> {
                     self.opening = None;
                     self.on_opened(result);
                 }
+                () = self.sync.state.view_needs.found.notified() => if !self.has_quorum {
+                    self.sync.follow_search(self.plan, &mut self.opening);
+                },
                 () = registry.added.notified() => {
                     self.cursor_before_new.get_or_insert_with(|| self.position.cursor.clone());
                     self.plan.open_within(REFRESH_DELAY);
