@@ -9,7 +9,7 @@
 use std::process::Stdio;
 use std::sync::Arc;
 
-use brama_client::{CallError, Circuit, Client, Decision, Expiry, Policy, StateName};
+use brama_client::{CallError, Circuit, Client, Expiry, Policy, StateName};
 use nix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
@@ -284,6 +284,9 @@ pub async fn replicas(endpoints: &[String], first: usize, clients: usize) -> Res
         let client = Client::builder()
             .endpoints(endpoints)
             .begin_with_first()
+            // On a busy machine, a client must not decide alone: G6 does not limit offline probes.
+            .acquire_timeout(TIMEOUT)
+            .unreachable_after(2 * TIMEOUT)
             .connect_lazy()?;
         tasks.spawn(replica(number, client.circuit(CIRCUIT), sender.clone()));
     }
@@ -314,37 +317,30 @@ async fn replica(number: usize, circuit: Circuit, lines: mpsc::Sender<String>) -
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
         interval.tick().await;
-        let observation = match circuit.decide() {
-            Decision::Pass(permit) => {
+        let observation = match circuit.try_acquire().await {
+            Ok(permit) if permit.is_probe() => {
+                let generation = permit.generation();
+                lines
+                    .send(format!("{number} {} probe {generation}\n", now()?))
+                    .await?;
+                sleep(PROBE_TIME).await;
+                // Write this before the report, so that the observed time of the probe lies
+                // within the life of its permit.
+                lines
+                    .send(format!("{number} {} probed {generation}\n", now()?))
+                    .await?;
+                permit.success();
+                continue;
+            }
+            Ok(permit) => {
                 permit.success();
                 Observation::Passes
             }
-            Decision::Reject(_) => Observation::Rejects,
-            Decision::Ask => match circuit.try_acquire().await {
-                Ok(permit) if permit.is_probe() => {
-                    let generation = permit.generation();
-                    lines
-                        .send(format!("{number} {} probe {generation}\n", now()?))
-                        .await?;
-                    sleep(PROBE_TIME).await;
-                    // Write this before the report, so that the observed time of the probe lies
-                    // within the life of its permit.
-                    lines
-                        .send(format!("{number} {} probed {generation}\n", now()?))
-                        .await?;
-                    permit.success();
-                    continue;
-                }
-                Ok(permit) => {
-                    permit.success();
-                    Observation::Passes
-                }
-                Err(CallError::Rejected { .. }) => Observation::Rejects,
-                Err(error) => {
-                    lines.send(format!("client {number}: {error}\n")).await?;
-                    continue;
-                }
-            },
+            Err(CallError::Rejected { .. }) => Observation::Rejects,
+            Err(error) => {
+                lines.send(format!("client {number}: {error}\n")).await?;
+                continue;
+            }
         };
         if last_observation != Some(observation) {
             last_observation = Some(observation);
