@@ -258,6 +258,19 @@ impl Cluster {
         self.specs().map(|spec| spec.client.to_string()).collect()
     }
 
+    /// The settings of `crates/client` with the certificates that the nodes need. They have no
+    /// endpoints.
+    pub(crate) fn client_settings(&self) -> brama_client::ClientBuilder {
+        let settings = brama_client::Client::builder();
+        let Some(Security { certificates, .. }) = &self.security else {
+            return settings;
+        };
+        let [certificate, key] = ["crt", "key"].map(|end| certificates.path(&format!("{CLIENT}.{end}")));
+        settings
+            .ca_file(certificates.path("ca.crt"))
+            .certificate_files(certificate, key)
+    }
+
     /// The disk of a node. The cluster must have [`ClusterOptions::disk_mib`].
     pub(crate) fn disk(&self, position: usize) -> &Disk {
         &self.disks[position]

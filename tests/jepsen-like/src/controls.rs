@@ -158,6 +158,7 @@ impl Selection {
             metadata: team.into_iter().collect(),
             states: self.states.clone(),
             modes: self.modes.iter().map(|mode| mode.wire()).collect(),
+            ..Default::default()
         }
     }
 

@@ -188,6 +188,8 @@ impl RunArgs {
 }
 
 fn main() -> ExitCode {
+    #[cfg(feature = "mutants")]
+    brama_faults::mutants::choose_for_clients();
     brama_harness::closed_pipe::end_quietly(start)
 }
 

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::check::{self, Evidence, figures};
 use crate::circuits::Circuits;
 use crate::cluster::{Cluster, ClusterOptions, Setting};
+use crate::conditions::{self, Compared};
 use crate::controls::Selection;
 use crate::filtered::{self, Filter, FilteredSubscriber};
 use crate::findings::{Findings, Verdict};
@@ -31,6 +32,7 @@ use crate::history::History;
 use crate::ledger::{Ledger, Progress};
 use crate::monitor::Monitor;
 use crate::nemesis::{Nemesis, NemesisOptions};
+use crate::new_clients::{self, NewClients};
 use crate::progress::{self, RunProgress};
 use crate::recorded;
 use crate::report::{self, FaultBar, Keeps, Report};
@@ -39,7 +41,7 @@ use crate::subscriber::{Subscriber, reread};
 use crate::time::{Clock, Micros};
 use crate::tokens::TokenWorkload;
 use crate::toolkit::wait;
-use crate::workload::{Client, Protocol};
+use crate::workload::{Client, Mix, Protocol};
 use coverage::ChosenFaults;
 use idle_check::IdleCheck;
 use node_writer::NodeWriter;
@@ -167,7 +169,7 @@ impl Run {
         let mut watchers = JoinSet::new();
         let mut clients = JoinSet::new();
 
-        // All clients and subscribers start before the first fault.
+        // Only the clients of `new_clients` start after the first fault.
         watchers.spawn(
             monitor
                 .clone()
@@ -196,6 +198,16 @@ impl Run {
             let circuits = self.circuits.clone();
             views.spawn(view_watcher::watch(node.clone(), circuits, working.clone()));
         }
+        let mut copies = JoinSet::new();
+        for node in 0..self.cluster.nodes().len() {
+            copies.spawn(conditions::keep(self.cluster.connect()?, node, working.clone()));
+        }
+        let mut starting = JoinSet::new();
+        starting.spawn(
+            NewClients::prepare(&self.cluster, *clock)
+                .await?
+                .run(working.clone()),
+        );
         let mut claimed = JoinSet::new();
         claimed.spawn(crate::claims::record(
             self.cluster.connect()?,
@@ -301,6 +313,15 @@ impl Run {
         }
         let mut reported = deciding.join_all().await;
         let reported = reported.remove(0).context("the deciding clients failed")?;
+        let first_calls = starting
+            .join_all()
+            .await
+            .remove(0)
+            .context("the new clients failed")?;
+        findings.merge(Compared::judge(
+            copies.join_all().await,
+            options.mix == Mix::Everything,
+        ));
         let mut last = self.client(u32::MAX, &history)?;
         // Leaves out the circuits of the deciding clients.
         let checked = Selection {
@@ -386,6 +407,7 @@ impl Run {
         // With a short log, events can be missing. The line above reports that.
         if evidence.events.keys().next_back() == Some(&(evidence.events.len() as u64)) {
             findings.merge(check::views::check(&evidence, &views.join_all().await.concat()));
+            findings.merge(check::first_calls::check(&evidence.events, &first_calls, max_age));
         }
         Ok((findings, evidence, ledger.last_arrivals()))
     }
@@ -430,7 +452,7 @@ impl Run {
         let nodes = self.cluster.connect()?;
         let deadline = Instant::now() + HEAL;
         loop {
-            let circuits = self.circuits.len() + deciders::CIRCUITS.len();
+            let circuits = self.circuits.len() + deciders::CIRCUITS.len() + new_clients::CIRCUITS.len();
             let idle_check = IdleCheck::look(&self.cluster, &nodes, ledger, circuits).await;
             if idle_check.problems.is_empty() {
                 findings.figure("final state", idle_check.summary);

@@ -7,6 +7,7 @@
 //!   of the unknown ones.
 //! - `modes` (G13): clients obey the mode of a circuit, from the moment it is set until its end.
 //!   All checks but this one and `reads` see the circuits `underneath` their modes.
+//! - `first_calls` (G13): a client that starts during a fault obeys the mode from its first call.
 //! - `bulk` (G14): a bulk command changes exactly the circuits that match, each once.
 //! - `profiles` (G8, G9): each change of a profile has its operation. This also finds the profile
 //!   of each circuit at an event.
@@ -29,6 +30,7 @@
 mod bulk;
 mod effects;
 pub mod figures;
+pub(crate) mod first_calls;
 pub mod freshness;
 mod levels;
 mod lifetimes;
@@ -142,9 +144,29 @@ impl Evidence {
         all
     }
 
+    /// The revision without the `condition_updated` that can end a change of a circuit.
+    fn before_update(&self, revision: u64) -> u64 {
+        let mut events = self.events.range(..=revision).rev().map(|(_, seen)| &*seen.event);
+        match (events.next(), events.next()) {
+            (Some(last), Some(before))
+                if last.revision == revision
+                    && updates_condition(last)
+                    && (&last.name, last.time) == (&before.name, before.time) =>
+            {
+                before.revision
+            }
+            _ => revision,
+        }
+    }
+
     fn circuit_of(&self, event: &v1::Event) -> Option<CircuitIndex> {
         self.circuits.find(event.name.as_ref()?)
     }
+}
+
+/// Whether an event only tells a new condition. Its type is that of a configuration.
+fn updates_condition(event: &v1::Event) -> bool {
+    event.subtype.as_deref() == Some("condition_updated")
 }
 
 /// The registration label in the metadata of an event.

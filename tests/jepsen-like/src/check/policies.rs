@@ -15,7 +15,7 @@ use brama_proto::v1::EventType;
 use self::candidates::{Configuration, candidates};
 use super::bulk::BulkEvents;
 use super::profiles::Profiles;
-use super::{Evidence, label};
+use super::{Evidence, label, updates_condition};
 use crate::circuits::CircuitIndex;
 use crate::controls::BulkChange;
 use crate::findings::Findings;
@@ -372,6 +372,7 @@ fn configured_events(evidence: &Evidence, bulk: &BulkEvents<'_>) -> BTreeMap<Tar
         let is_update = label(event).and_then(|label| labels.get(label)) == Some(&event.revision);
         if event.r#type() == EventType::Configured
             && !is_update
+            && !updates_condition(event)
             && !moves_only_layers(event)
             && !bulk.caused(event.revision)
         {

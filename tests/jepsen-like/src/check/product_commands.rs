@@ -117,6 +117,7 @@ fn selector(selection: &Selection) -> Selector {
             .collect(),
         states: selection.states.iter().map(state).collect(),
         modes: selection.modes.iter().copied().map(product_mode).collect(),
+        ..Selector::default()
     }
 }
 

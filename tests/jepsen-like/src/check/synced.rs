@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use brama_proto::v1::{Event, EventType};
 
-use super::Evidence;
 use super::effects::named_item;
 use super::lifetimes::Lifetimes;
+use super::{Evidence, updates_condition};
 use crate::history::{Answer, OpResult};
 
 /// The evidence with the answers that `Circuits.Report` would have given.
@@ -20,11 +20,12 @@ pub(super) fn with_exact_revisions(evidence: &Evidence) -> Evidence {
     for (revision, seen) in &evidence.events {
         let event = &*seen.event;
         // Such an event follows those of its item, without the name of the batch.
-        let suspects = matches!(
-            event.r#type(),
-            EventType::ReporterSuspect | EventType::ShadowReporterSuspect
-        );
-        if !(suspects && previous.is_some_and(|own| own.name == event.name && own.time == event.time)) {
+        let follows = updates_condition(event)
+            || matches!(
+                event.r#type(),
+                EventType::ReporterSuspect | EventType::ShadowReporterSuspect
+            );
+        if !(follows && previous.is_some_and(|own| own.name == event.name && own.time == event.time)) {
             previous = Some(event);
         }
         last_events.extend(previous.and_then(named_item).map(|(batch, _)| (batch, *revision)));

@@ -1,11 +1,11 @@
 //! Checks that the events of a circuit are a chain of valid transitions: each begins in the state
 //! in which the one before ended. Modes are left out: see `underneath`.
 
-use brama_proto::v1::{Cause, Event, EventType, State};
+use brama_proto::v1::{Cause, Condition, Event, EventType, State};
 
 use super::levels::{FeatureLevel, Levels};
 use super::policies::{Policies, PolicyPart};
-use super::{Evidence, show};
+use super::{Evidence, show, updates_condition};
 use crate::circuits::CircuitIndex;
 use crate::controls::Mode;
 use crate::findings::Findings;
@@ -182,6 +182,12 @@ fn problem(
         ));
     }
     let possible = match (kind, event.cause()) {
+        // Other events tell all conditions but those of a ramp, and that before a removal.
+        (EventType::Configured, cause) if updates_condition(event) => match (event.condition(), cause) {
+            (Condition::Limited, Cause::Request) => !moved && before.ramp.is_some(),
+            (Condition::Healthy, Cause::Request | Cause::Expiry) => !moved,
+            _ => false,
+        },
         (EventType::CircuitOpened, Cause::Threshold) => from == State::Closed && to == State::Open,
         (EventType::CircuitOpened, Cause::Probe | Cause::Expiry) => {
             from == State::HalfOpen && to == State::Open
@@ -277,6 +283,24 @@ mod tests {
             ..opened_by_hand("a", 0, 1000)
         };
         assert_eq!(sample([causeless]).count("G9"), 1);
+    }
+
+    #[test]
+    fn a_condition_is_limited_only_by_a_ramp() {
+        let found = |condition: Condition, new_state: State| {
+            let updated = Event {
+                r#type: EventType::Configured.into(),
+                subtype: Some("condition_updated".into()),
+                cause: Cause::Request.into(),
+                condition: Some(condition.into()),
+                new_state: new_state.into(),
+                ..gone(1)
+            };
+            sample([updated]).count("G9")
+        };
+        assert_eq!(found(Condition::Healthy, State::Closed), 0);
+        assert_eq!(found(Condition::Limited, State::Closed), 1);
+        assert_eq!(found(Condition::Healthy, State::Open), 1);
     }
 
     fn gone(generation: u64) -> Event {

@@ -1,10 +1,10 @@
 //! Tests the fault suite itself: breaks one guarantee of the product at a time, and checks that a
 //! scenario notices it.
 //!
-//! This requires a special build (`scripts/faults --mutants` creates it), whose nodes read from the
-//! variable `MUTANT` which guarantee to break. Each [`Mutant`] has a [`Trial`]: the shortest
-//! scenario that must notice it. The scenario runs in a separate process, so that the variable only
-//! reaches its nodes, and so that it can be repeated by hand.
+//! This requires a special build (`scripts/faults --mutants` creates it), whose nodes and clients
+//! read from the variable `MUTANT` which guarantee to break. Each [`Mutant`] has a [`Trial`]: the
+//! shortest scenario that must notice it. The scenario runs in a separate process, so that the
+//! variable reaches no other one, and so that it can be repeated by hand.
 //!
 //! The same build must pass all trials without a mutant. Otherwise a finding would prove nothing.
 
@@ -73,6 +73,15 @@ pub async fn mutants(names: &[String]) -> anyhow::Result<Findings> {
     let caught = rows.iter().filter(|row| row.is_caught()).count();
     findings.checked("MUT", format!("{caught} of {} mutants are noticed", chosen.len()));
     Ok(findings)
+}
+
+/// Gives the clients in this process the mutant that `MUTANT` names. Nodes refuse an unknown name.
+#[cfg(feature = "mutants")]
+pub fn choose_for_clients() {
+    let name = std::env::var("MUTANT").unwrap_or_default();
+    if let Some(mutant) = brama_core::mutants::Mutant::named(&name) {
+        brama_core::mutants::choose(mutant);
+    }
 }
 
 async fn play(mutant: Option<&Mutant>, trial: Trial) -> anyhow::Result<Row> {

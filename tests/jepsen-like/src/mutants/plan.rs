@@ -32,6 +32,8 @@ const STALE_READS: Trial = trial(&["stale-reads", "--times", "3"]);
 const RECOVERY: Trial = trial(&["recovery", "--times", "2"]);
 const REVOCATION: Trial = trial(&["revocation", "--times", "1"]);
 const HALF_ALIVE: Trial = trial(&["half-alive", "--short", "--case", "full-followers"]);
+const NEW_CLIENTS: Trial = trial(&["new-clients", "--clients", "3"]);
+const CONDITIONS: Trial = trial(&["conditions"]);
 /// Most requests are safe to repeat, so it takes many crashes to lose the answer of another one.
 const LOST_ANSWERS: Trial = trial(&[
     "failpoints",
@@ -73,6 +75,8 @@ pub const MUTANTS: &[Mutant] = &[
     mutant("retry-of-unknown", LOST_ANSWERS, &["G3", "G8", "G9"]),
     mutant("no-leader-token-check", REVOCATION, &["G15"]),
     mutant("stall-unnoticed", HALF_ALIVE, &["G17"]),
+    mutant("silent-node-awaited", NEW_CLIENTS, &["G13"]),
+    mutant("condition-untold", CONDITIONS, &["G7"]),
 ];
 
 /// The mutants with these names, or all if `names` is empty.

@@ -60,6 +60,13 @@ impl IdleCheck {
                 if open > 0 {
                     problems.push(("G5", format!("{open} circuits are still open")));
                 }
+                // The end of a ramp is an event.
+                let has_ramp = |circuit: &v1::Circuit| {
+                    circuit.condition() == v1::Condition::Limited && circuit.shedding.is_none()
+                };
+                if list.circuits.iter().any(has_ramp) {
+                    problems.push(("G5", "a ramp has not ended".to_owned()));
+                }
                 let out = list
                     .circuits
                     .iter()

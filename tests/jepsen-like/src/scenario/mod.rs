@@ -21,6 +21,7 @@ mod busy;
 mod churn;
 mod clocks;
 mod cold_start;
+mod conditions;
 mod crowd;
 mod cursors;
 mod damage;
@@ -46,6 +47,7 @@ mod lost_majority;
 mod many_due;
 mod membership;
 mod modes;
+mod new_clients;
 mod pause_leader;
 mod power;
 mod promises;
@@ -114,6 +116,8 @@ scenarios! {
     LostMajority(lost_majority) needs Nothing,
     Damage(damage) needs Nothing,
     Modes(modes) needs Nothing,
+    NewClients(new_clients) needs Nothing,
+    Conditions(conditions) needs Nothing,
     Fleet(fleet) needs Nothing,
     Busy(busy) needs Nothing,
     HeldReports(held_reports) needs Nothing,

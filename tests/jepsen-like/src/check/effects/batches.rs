@@ -202,6 +202,7 @@ fn check_is_atomic(evidence: &Evidence, batch: &str, oldest: u64, newest: u64, f
         .map(|(_, seen)| &*seen.event)
         // An item that makes a session suspect has such an event at its end, without its name.
         .filter(|event| event.r#type() != EventType::ReporterSuspect)
+        .filter(|event| evidence.before_update(event.revision) == event.revision)
         .find(|event| super::named_item(event).is_none_or(|(of, _)| of != batch));
     findings.require(other.is_none(), "G3", || {
         format!(

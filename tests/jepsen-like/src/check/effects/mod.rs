@@ -131,7 +131,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
     }
 
     batches::check(evidence, &requests, &counted, &lifetimes, &mut findings);
-    check_manual(&requests, &manual, &mut findings);
+    check_manual(evidence, &requests, &manual, &mut findings);
     check_permits(&evidence.ops, &granted, &mut findings);
     registrations::check(evidence, &requests, &lifetimes, &mut findings);
     sessions::check(&evidence.ops, &mut findings);
@@ -139,7 +139,12 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
     findings
 }
 
-fn check_manual(requests: &Requests<'_>, manual: &HashMap<&str, Vec<u64>>, findings: &mut Findings) {
+fn check_manual(
+    evidence: &Evidence,
+    requests: &Requests<'_>,
+    manual: &HashMap<&str, Vec<u64>>,
+    findings: &mut Findings,
+) {
     let none = Vec::new();
     for (reason, (op, kind, _)) in &requests.manual {
         let revisions = manual.get(reason).unwrap_or(&none);
@@ -151,7 +156,7 @@ fn check_manual(requests: &Requests<'_>, manual: &HashMap<&str, Vec<u64>>, findi
         };
         match &op.outcome {
             OpResult::Ok(Answer::Changed { revision, .. }) => {
-                findings.require(revisions == &[*revision], "G8", what);
+                findings.require(revisions == &[evidence.before_update(*revision)], "G8", what);
             }
             OpResult::Ok(Answer::ModeSet(circuit)) => {
                 // A circuit without a mode stays as it is.
@@ -162,7 +167,8 @@ fn check_manual(requests: &Requests<'_>, manual: &HashMap<&str, Vec<u64>>, findi
                         ..
                     }
                 );
-                let matches = revisions == &[circuit.revision] || stays && revisions.is_empty();
+                let matches =
+                    revisions == &[evidence.before_update(circuit.revision)] || stays && revisions.is_empty();
                 findings.require(matches, "G8", what);
             }
             OpResult::Ok(Answer::Unregistered { existed, at }) => {

@@ -95,7 +95,8 @@ fn check_labelled(
         }) => {
             // A new expiry can also change the end of the current opening. Then that event is the
             // last one.
-            let moved = evidence.events.get(revision);
+            let revision = evidence.before_update(*revision);
+            let moved = evidence.events.get(&revision);
             let moved = moved.is_some_and(|seen| seen.event.r#type() == EventType::ExpiryChanged);
             let expected = update.then(|| revision - u64::from(moved));
             findings.require(created.is_empty() && labelled_at.copied() == expected, "G8", what);
