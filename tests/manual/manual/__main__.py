@@ -14,7 +14,7 @@ from conformance.expect import until
 from .page import PROJECT, Block, blocks, shows
 from .terminal import Terminal
 
-# Even on an idle machine, the incident of an overload needs 20 s to end.
+# An incident ends only after seconds without a rejection, which a busy machine delays.
 PATIENCE = 120.0
 BANK = """
 class CardDeclined(Exception): pass
