@@ -79,10 +79,10 @@ after(async () => {
 test("an adaptive circuit counts its stops, and a limit shows what was measured", async () => {
   await open("search");
   behave("search overloaded");
+  await until(async () => /before_limit +[\d.]+ successes\/s.*\n +under_limit +[\d.]+ successes\/s/.test(await brama("status", "search")));
   for (const label of ["Before the limit", "Under the limit"]) await says(label, /^[\d.]+ successes a second.*measured for/);
   await page.locator("figcaption").getByText(/limited [1-9]/).waitFor();
   await fitsScreens("overload");
-  await until(async () => /before_limit +[\d.]+ successes\/s.*\n +under_limit +[\d.]+ successes\/s/.test(await brama("status", "search")));
 
   behave("search dead");
   await page.locator("figcaption").getByText(/stopped [1-9]/).waitFor();

@@ -46,7 +46,7 @@ fn full_nodes_write_snapshots_take_peers_back_and_serve_metrics() {
     eventually(|| std::process::Command::new(&binary).arg("--version").output().ok());
     let cluster = Cluster::start(&Options {
         binary,
-        ..three_nodes("raft.snapshot_every = 100")
+        ..three_nodes("raft.snapshot_every = 20")
     });
     let (nodes, runtime) = (cluster.endpoints(), tokio::runtime::Runtime::new().unwrap());
     run(&nodes, &["register", "a"]);
@@ -84,12 +84,13 @@ fn full_nodes_write_snapshots_take_peers_back_and_serve_metrics() {
     }
     cluster.kill_node(2);
     cluster.start_node(2);
+    cluster.wait_until_listening(2);
     run(&nodes[2..], &["success", "a"]);
 
     let before = [0, 1].map(|i| metric(i, SNAPSHOTS));
     for round in 1..=3 {
         eventually(|| {
-            for _ in 0..50 {
+            for _ in 0..10 {
                 let name = v1::CircuitName {
                     scope: None,
                     identifier: "a".to_owned(),
