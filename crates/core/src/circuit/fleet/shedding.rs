@@ -16,6 +16,8 @@ use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
 
 /// For this long after a success, in milliseconds, a `retry_after` means a quota and no outage.
 const QUOTA_MS: u64 = 2000;
+/// A failure that is older than this, in milliseconds, is not the reason of an overload.
+const OVERLOAD_REASON_MS: u64 = 5000;
 
 /// A change of the shedding that has an event.
 #[derive(Clone, Copy, Debug)]
@@ -162,7 +164,11 @@ impl Circuit {
             subkind,
             shedding: shed.shedding,
         });
-        effect.reason.clone_from(&self.last_reason);
+        let failed_at = self.last_failure_at.get();
+        let is_outdated = rules.level.describes_incidents()
+            && shed.shedding.cause == SheddingCause::Overload
+            && failed_at.is_none_or(|at| at.plus_ms(OVERLOAD_REASON_MS) < rules.now);
+        effect.reason = self.last_reason.clone().filter(|_| !is_outdated);
     }
 
     /// Applies [`Action::EndShedding`](crate::controller::decision::Action::EndShedding).

@@ -137,8 +137,12 @@ impl ReferenceModel {
 
     fn record_shedding(&mut self, at: usize, subkind: EventSubkind, shedding: Shedding) {
         let circuit = &self.circuits[at];
+        let fails = (circuit.status.last_failure_at).is_some_and(|at| at.ms_until(self.now) <= 5000);
         let (cause, reason) = match subkind {
             EventSubkind::SheddingEnded => (Cause::Expiry, None),
+            _ if self.has_level_11 && shedding.cause == SheddingCause::Overload && !fails => {
+                (Cause::Threshold, None)
+            }
             _ => (Cause::Threshold, circuit.status.last_reason.clone()),
         };
         let details = EventDetails {
