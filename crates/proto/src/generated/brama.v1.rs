@@ -78,8 +78,8 @@ pub struct Selector {
     #[prost(enumeration = "Mode", repeated, tag = "5")]
     pub modes: ::prost::alloc::vec::Vec<i32>,
     /// The replicated condition is one of these, so healthy includes failing, which is refused.
-    /// Empty: any. This field and the next one are only for lists and bulk commands. Use them only from
-    /// feature level 11 on, because older nodes ignore them.
+    /// Empty: any. This field and the next one are only for lists and bulk commands. Use them only
+    /// from feature level 11 on, because older nodes ignore them.
     #[prost(enumeration = "Condition", repeated, tag = "6")]
     pub conditions: ::prost::alloc::vec::Vec<i32>,
     /// Nobody has used the circuit for at least this many milliseconds. 0: any.

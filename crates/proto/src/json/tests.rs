@@ -30,6 +30,7 @@ fn the_format_is_stable() {
         }),
         state: v1::State::HalfOpen.into(),
         condition: v1::Condition::Down.into(),
+        replicated_condition: v1::Condition::Down.into(),
         generation: u64::MAX,
         opened_at: Some(Timestamp {
             seconds: 45_296,
@@ -40,10 +41,11 @@ fn the_format_is_stable() {
         ..Default::default()
     };
     let expected = concat!(
-        r#"{"condition":"down","#,
+        r#"{"condition":"down","condition_incomplete":false,"#,
         r#""failure_count":0,"generation":18446744073709551615,"last_classes":{},"metadata":{"a":"1","b":"2"},"#,
         r#""name":{"identifier":"a \"b\"\n😀"},"opened_at":"1970-01-01T12:34:56.789123Z","#,
-        r#""openings_in_a_row":0,"probe_failures":0,"probe_successes":0,"probes_in_flight":0,"reporters":0,"#,
+        r#""openings_in_a_row":0,"probe_failures":0,"probe_successes":0,"probes_in_flight":0,"#,
+        r#""replicated_condition":"down","reporters":0,"#,
         r#""revision":0,"slow_calls":0,"slow_failures":0,"state":"half_open","#,
         r#""totals":{"failures":0,"ignored":0,"rejected":0,"successes":0}}"#,
     );

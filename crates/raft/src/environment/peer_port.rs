@@ -48,7 +48,7 @@ pub(super) async fn listen(
                             pending.pop_front();
                         }
                         pending.push_back(next?);
-                        // The runtime sees its first bytes before further connections can replace it.
+                        // Lets the runtime read it before further connections can replace it.
                         tokio::task::yield_now().await;
                     }
                 }
