@@ -57,11 +57,13 @@ impl Machine {
         }
     }
 
-    /// Gives timers to the ramps that have begun before the upgrade. O(n).
+    /// Gives timers to the ramps that have begun before the upgrade. Their statuses say `limited`
+    /// already, so this has no event. O(n).
     pub(super) fn time_ramps(&mut self) {
         let in_ramp = (self.circuits.iter()).filter(|(_, circuit)| circuit.has_ramp(self.state.time));
         for id in in_ramp.map(|(id, _)| id).collect::<Vec<_>>() {
-            self.change(id, |circuit, _| {
+            self.changed.push(id);
+            self.circuits.change(id, |circuit| {
                 circuit
                     .change_rule_state(|state| state.ramp.iter_mut().for_each(|ramp| ramp.has_timer = true));
             });
