@@ -9,6 +9,9 @@ use crate::circuits::DECIDED_SCOPE;
 use crate::new_clients::{CHANGES, NewClients, STAYS};
 use crate::toolkit::*;
 
+/// On a busy machine, the wait of a client can run out. One of this many must still obey the mode.
+const MOST_CLIENTS: usize = 150;
+
 /// Start clients while a node is silent, and without a quorum: they obey a mode
 #[derive(Args, Debug)]
 pub struct Arguments {
@@ -28,10 +31,9 @@ pub(super) async fn run(Arguments { clients: count }: Arguments) -> Result<Findi
     let mut calls = clients.start(&ALL).await?;
 
     cluster.pause(silent).await?;
-    // Four timeouts in a row are longer than the wait that a busy machine needs.
-    let order = [silent, silent, silent, silent, last, leader];
+    let order = [silent, last, leader];
     calls.extend(clients.start(&order).await?);
-    call_with_defaults(&clients, &order[3..], count, "a silent node", &mut findings).await?;
+    call_with_defaults(&clients, &order, count, "a silent node", &mut findings).await?;
 
     cluster.kill(&[silent, leader]).await?;
     let has_none = async || clients.ask(last).await.is_some_and(|answer| !answer.has_quorum);
@@ -61,7 +63,7 @@ async fn call_with_defaults(
     findings: &mut Findings,
 ) -> Result<()> {
     let (mut passed, mut waits) = (0, Vec::new());
-    for _ in 0..count {
+    while waits.len() < count || (passed == waits.len() && passed < MOST_CLIENTS) {
         let circuit = clients
             .settings(order)
             .connect_lazy()?
@@ -70,8 +72,10 @@ async fn call_with_defaults(
         passed += usize::from(circuit.call_within(Duration::from_secs(2), call).await.is_ok());
         waits.push(micros(began.elapsed()));
     }
+    let count = waits.len();
     let result = format!("{passed} of {count} new clients called a dependency that is forced open");
     findings.figure(fault, format!("{result}; waits: {}", distribution(&mut waits)));
+    findings.require(passed < count, "G13", || format!("{fault}: {result}"));
     findings.require_speed(passed == 0, "G13", || format!("{fault}: {result}"));
     Ok(())
 }
