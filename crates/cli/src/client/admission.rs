@@ -79,7 +79,7 @@ pub(crate) async fn available(args: Available) -> CommandResult {
 pub(crate) async fn acquire(args: Acquire) -> CommandResult {
     // The client chooses the id, so that a retry does not take a second permit.
     let permit: [u8; 16] = rand::random();
-    let name = args.name.resolve(&args.connection).await?;
+    let name = names::resolve(&args.connection, args.name.name()).await?;
     let request = v1::AcquireRequest {
         name: Some(name.clone()),
         permit_id: permit.to_vec(),

@@ -9,8 +9,6 @@ pub(crate) use brama_proto::convert::{parse_mode, parse_state};
 use brama_proto::{convert, v1};
 use clap::{Args, ValueEnum};
 
-use super::connection::Connection;
-use super::names;
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 
@@ -31,11 +29,6 @@ impl NameArg {
             scope: self.scope.clone(),
             identifier: self.identifier.clone(),
         }
-    }
-
-    /// The name of the circuit that a command changes: see [`names::resolve`].
-    pub(super) async fn resolve(&self, connection: &Connection) -> Result<v1::CircuitName, CommandError> {
-        names::resolve(connection, self.name()).await
     }
 }
 

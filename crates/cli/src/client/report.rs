@@ -11,8 +11,8 @@ use super::args::{
     NameArg, PermitId, parse_key_value, parse_milliseconds, parse_permit, require_field, shell_args,
 };
 use super::connection::Connection;
-use super::format;
 use super::json::print_json;
+use super::{format, names};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 
 /// Options of all commands that report outcomes.
@@ -119,7 +119,7 @@ pub(crate) async fn report(args: Report) -> CommandResult {
         .into_iter()
         .filter(|calls| calls.slow > 0)
         .collect();
-    let name = args.name.resolve(&args.connection).await?;
+    let name = names::resolve(&args.connection, args.name.name()).await?;
     let item = v1::ReportItem {
         name: Some(name.clone()),
         generation: args.options.generation,
@@ -178,7 +178,7 @@ fn summarize(args: &Report) -> Summary {
 }
 
 pub(crate) async fn success(args: Success) -> CommandResult {
-    let name = args.name.resolve(&args.connection).await?;
+    let name = names::resolve(&args.connection, args.name.name()).await?;
     let request = v1::SuccessRequest {
         name: Some(name.clone()),
         generation: args.options.generation,
@@ -196,7 +196,7 @@ pub(crate) async fn success(args: Success) -> CommandResult {
 }
 
 pub(crate) async fn failure(args: Failure) -> CommandResult {
-    let name = args.name.resolve(&args.connection).await?;
+    let name = names::resolve(&args.connection, args.name.name()).await?;
     let request = v1::FailureRequest {
         name: Some(name.clone()),
         generation: args.options.generation,
