@@ -7,7 +7,8 @@ use brama_proto::v1;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 
-use super::connection::{Connection, EndpointError, is_current};
+use super::connection::{Connection, is_current};
+use super::errors::EndpointError;
 use super::json::print_json;
 use super::{format, limits};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};

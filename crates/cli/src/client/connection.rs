@@ -10,7 +10,6 @@
 //! No request goes to a node that would [ignore a part of it](super::features).
 
 use std::cell::Cell;
-use std::error::Error;
 use std::time::Duration;
 
 use brama_proto::rpc::{Channel, Idempotency, Rpc};
@@ -25,7 +24,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::args;
-use super::errors;
+use super::errors::{self, EndpointError};
 use super::features::{self, Feature};
 use super::secure_connection::SecurityArgs;
 use crate::exit::CommandError;
@@ -73,9 +72,6 @@ pub(crate) struct Connection {
     #[arg(skip)]
     has_ignored: Cell<bool>,
 }
-
-/// An endpoint, and why it gave no response.
-pub(crate) type EndpointError = (String, String);
 
 /// The result of sending a request to one node.
 enum Attempt<T> {
@@ -480,18 +476,6 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     match args::parse_duration(text) {
         Some(timeout) if !timeout.is_zero() && timeout <= Duration::from_secs(60) => Ok(timeout),
         _ => Err(expected.to_owned()),
-    }
-}
-
-/// The innermost error: "connection refused" says more than "transport error".
-pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let mut cause = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    match cause.downcast_ref::<std::io::Error>().map(std::io::Error::kind) {
-        Some(std::io::ErrorKind::ConnectionRefused) => "connection refused".to_owned(),
-        _ => cause.to_string(),
     }
 }
 

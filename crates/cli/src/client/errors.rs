@@ -8,8 +8,10 @@ use brama_proto::transport::{needs_encryption, was_cut, was_never_sent};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::connection::EndpointError;
 use crate::exit::{CommandError, ExitCode};
+
+/// An endpoint, and why it gave no response.
+pub(crate) type EndpointError = (String, String);
 
 /// Whether the request was certainly not applied.
 pub(super) fn is_not_applied(status: &Status) -> bool {

@@ -11,12 +11,12 @@ use super::format::{
     caller, circuit_name, classes, count, duration, event_time, mode, pad, percent, shedding, state,
     system_time,
 };
-use super::{fleet, incidents, policy_notes};
+use super::{incident_text, policy_notes, replicas};
 use crate::unicode;
 
 /// An event as one line: time, circuit, type, details, and the condition if that changes.
 pub(crate) fn event(event: &v1::Event) -> String {
-    let hosts: Vec<_> = event.suspect_clients.iter().map(fleet::suspended).collect();
+    let hosts: Vec<_> = event.suspect_clients.iter().map(replicas::suspended).collect();
     with_hosts(event, &hosts)
 }
 
@@ -121,7 +121,7 @@ fn details(event: &v1::Event, hosts: &[String]) -> Vec<String> {
         .as_ref()
         .filter(|incident| incident.ended_at.is_some())
     {
-        details.extend(incidents::notes(incident));
+        details.extend(incident_text::notes(incident));
     }
     details.extend(policy_notes::changes(event));
     details.extend(event.by_registration.then(|| "registered again".to_owned()));

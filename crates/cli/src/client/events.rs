@@ -18,7 +18,7 @@ use super::connection::{Connection, MAX_MESSAGE_BYTES};
 use super::errors;
 use super::json::print_json;
 use super::selector::{no_match, parse_standing_selector, selects_circuit, selects_event};
-use super::{event_line, fleet, format, names};
+use super::{event_line, format, hosts, names};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 use v1::subscribe_request::From;
@@ -229,7 +229,7 @@ async fn print_events(
             };
             let hosts = match &next.message {
                 Some(Subscribed::Event(event)) if is_selected && !printer.json => {
-                    fleet::hosts_of(connection, event).await
+                    hosts::hosts_of(connection, event).await
                 }
                 _ => Vec::new(),
             };

@@ -5,21 +5,16 @@ use std::time::{Duration, SystemTime};
 
 use brama_proto::{convert, v1};
 use clap::Args;
-use tokio::time::timeout;
 
 use super::connection::Connection;
 use super::json::{print_json, print_json_lines};
 use super::output::print_table;
-use super::{format, names};
+use super::replicas::{standing, text};
+use super::{event_line, format, names};
 use crate::exit::{CommandResult, eprint_line};
-use crate::unicode;
 
 const MAX_CLIENTS: u32 = 10_000;
 const MAX_FAILING: u32 = 1000;
-/// The replicas that `status` names.
-const MAX_NAMED: u32 = 5;
-/// How long another command waits for the names of hosts.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `brama clients ..`
 #[derive(Args, Debug)]
@@ -214,9 +209,7 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
         [
             text(&client.host),
             format::ago(stop.since.as_ref(), now),
-            stop.rule
-                .as_ref()
-                .map_or_else(String::new, super::event_line::rule),
+            stop.rule.as_ref().map_or_else(String::new, event_line::rule),
             next_probe,
             pid(client),
         ]
@@ -232,114 +225,8 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
     )
 }
 
-/// "web-3 (checkout, suspended), web-1 (checkout); 30 replicas call it". `None`: no replica that
-/// names itself has failed, or the nodes do not say.
-pub(super) async fn failing_hosts(connection: &Connection, name: v1::CircuitName) -> Option<String> {
-    let request = v1::ListCallersRequest {
-        name: Some(name),
-        limit: MAX_NAMED,
-    };
-    let response = timeout(LOOKUP_TIMEOUT, connection.call(request))
-        .await
-        .ok()?
-        .ok()?;
-    response
-        .failing
-        .iter()
-        .find(|client| client.suspect || client.host != client.address)?;
-    let mut hosts: Vec<_> = response.failing.iter().map(replica).collect();
-    let others = response.total_failing.saturating_sub(hosts.len() as u64);
-    hosts.extend((others > 0).then(|| format!("and {others} more")));
-    Some(format!(
-        "{}; {} connected",
-        hosts.join(", "),
-        format::count(response.total, "replica")
-    ))
-}
-
-/// The hosts of the first suspended clients of a circuit. Empty if the nodes do not say.
-pub(super) async fn suspended_hosts(connection: &Connection, name: v1::CircuitName) -> Vec<String> {
-    let request = v1::ListCallersRequest {
-        name: Some(name),
-        limit: MAX_NAMED,
-    };
-    let response = timeout(LOOKUP_TIMEOUT, connection.call(request)).await;
-    let failing = response
-        .into_iter()
-        .flatten()
-        .flat_map(|response| response.failing);
-    let suspended: Vec<_> = failing.filter(|client| client.suspect).collect();
-    // A row has little room, so only replicas of the same host get their process ids.
-    let name = |client: &v1::Client| match suspended.iter().filter(|other| other.host == client.host).count()
-    {
-        1 => text(&client.host),
-        _ => text(&client.host) + &pid_suffix(client),
-    };
-    suspended.iter().map(name).collect()
-}
-
-/// The replicas with the sessions that an event suspends, as far as the nodes still know them.
-pub(super) async fn hosts_of(connection: &Connection, event: &v1::Event) -> Vec<String> {
-    let stored = |session: &[u8]| {
-        event
-            .suspect_clients
-            .iter()
-            .any(|client| client.session == session)
-    };
-    let lookups = event
-        .suspects
-        .iter()
-        .filter(|session| !stored(session))
-        .map(|session| {
-            let request = v1::ListClientsRequest {
-                session_id: session.clone(),
-                ..Default::default()
-            };
-            timeout(LOOKUP_TIMEOUT, connection.call(request))
-        });
-    let responses = futures::future::join_all(lookups)
-        .await
-        .into_iter()
-        .flatten()
-        .flatten();
-    let named = event.suspect_clients.iter().map(suspended);
-    named
-        .chain(responses.filter_map(|response| response.clients.first().map(replica)))
-        .collect()
-}
-
-/// "web-7 (checkout)".
-pub(super) fn suspended(client: &v1::SuspectClient) -> String {
-    replica(&v1::Client {
-        service: client.service().to_owned(),
-        host: client.host().to_owned(),
-        ..Default::default()
-    })
-}
-
-fn standing(client: &v1::Client) -> Option<&'static str> {
-    (client.suspect.then_some("suspended")).or(client.gone.then_some("gone"))
-}
-
-fn pid_suffix(client: &v1::Client) -> String {
-    client.pid.map_or_else(String::new, |pid| format!(" pid {pid}"))
-}
-
 fn pid(client: &v1::Client) -> String {
     client.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string())
-}
-
-fn replica(client: &v1::Client) -> String {
-    let service = (!client.service.is_empty()).then(|| text(&client.service));
-    let notes: Vec<_> = service
-        .into_iter()
-        .chain(standing(client).map(str::to_owned))
-        .collect();
-    let name = match notes.is_empty() {
-        true => text(&client.host),
-        false => format!("{} ({})", text(&client.host), notes.join(", ")),
-    };
-    name + &pid_suffix(client)
 }
 
 fn warn_of_missing(coverage: Option<&v1::Coverage>, shown: usize, total: u64) {
@@ -359,12 +246,4 @@ fn warn_of_missing(coverage: Option<&v1::Coverage>, shown: usize, total: u64) {
 fn failed_calls(recent: Option<v1::RecentCalls>) -> String {
     let recent = recent.unwrap_or_default();
     format!("{} of {}", recent.failures, recent.calls)
-}
-
-/// A text that a client states, or "-".
-fn text(stated: &str) -> String {
-    match stated {
-        "" => "-".to_owned(),
-        stated => unicode::escape_text(stated).into_owned(),
-    }
 }

@@ -17,7 +17,7 @@ use super::format::{self, count, event_time, pad, percent, system_time};
 use super::json::print_json;
 use super::period::PeriodArgs;
 use super::policy_flags::PolicyArgs;
-use super::{event_line, fleet, names};
+use super::{event_line, hosts, names};
 use crate::exit::CommandResult;
 
 const MAX_NAMED_HOSTS: usize = 10;
@@ -99,7 +99,7 @@ async fn suspended_hosts(connection: &Connection, events: &[v1::Event]) -> Optio
             .collect(),
         ..Default::default()
     };
-    let mut hosts = fleet::hosts_of(connection, &named).await;
+    let mut hosts = hosts::hosts_of(connection, &named).await;
     hosts.sort();
     let others = sessions.len() - hosts.len();
     let others = (others > 0).then(|| format!(", and {others} more"));

@@ -14,7 +14,7 @@ use super::connection::Connection;
 use super::json::{print_json, print_json_lines};
 use super::output::{CircuitTable, print_field, print_policy_with_origins};
 use super::selector::{no_match, parse_selector, selects_circuit};
-use super::{fleet, format, incidents, names};
+use super::{format, hosts, incident_text, names};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
@@ -83,7 +83,7 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         .last_failure_at
         .is_some_and(|at| format::elapsed(&at, now) < RECENT_FAILURE);
     let failing_hosts = match has_failed || circuit.incident.is_some() {
-        true => fleet::failing_hosts(&args.connection, name.clone()).await,
+        true => hosts::failing_hosts(&args.connection, name.clone()).await,
         false => None,
     };
     let policy = circuit.policy.clone().unwrap_or_default();
@@ -108,7 +108,7 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         print_field(&mut out, "mode", &mode)?;
     }
     if let Some(incident) = &circuit.incident {
-        print_field(&mut out, "incident", &incidents::describe(incident, now))?;
+        print_field(&mut out, "incident", &incident_text::describe(incident, now))?;
         for (name, measured) in [
             ("before_limit", &incident.before_limit),
             ("under_limit", &incident.under_limit),
@@ -118,7 +118,7 @@ pub(crate) async fn status(args: Status) -> CommandResult {
                 print_field(
                     &mut out,
                     name,
-                    &format!("{} (measured for {length})", incidents::goodput(measured)),
+                    &format!("{} (measured for {length})", incident_text::goodput(measured)),
                 )?;
             }
         }

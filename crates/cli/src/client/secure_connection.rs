@@ -11,7 +11,6 @@ use brama_tls::{ClientFiles, ClientTls, ConnectError};
 use clap::Args;
 use tonic::transport::Endpoint;
 
-use super::connection::root_cause;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// The variable with a token. There is no option for it, because other users of the machine can
@@ -165,5 +164,17 @@ impl SecurityArgs {
             },
         };
         Ok(Credentials { tls, token })
+    }
+}
+
+/// The innermost error: "connection refused" says more than "transport error".
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    let mut cause = error;
+    while let Some(next) = cause.source() {
+        cause = next;
+    }
+    match cause.downcast_ref::<std::io::Error>().map(std::io::Error::kind) {
+        Some(std::io::ErrorKind::ConnectionRefused) => "connection refused".to_owned(),
+        _ => cause.to_string(),
     }
 }

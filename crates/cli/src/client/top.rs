@@ -1,6 +1,7 @@
 //! `brama top`: the nodes, and the circuits that are not healthy or have calls, on a screen that is
 //! kept up to date.
 
+mod args;
 mod nodes;
 mod overview;
 
@@ -8,7 +9,6 @@ use std::io::{self, IsTerminal as _, Read as _, Write};
 use std::time::Duration;
 
 use brama_core::status::condition::Condition;
-use clap::Args;
 use crossterm::style::{Color, PrintStyledContent, StyledContent, Stylize as _};
 use crossterm::terminal::ClearType;
 use crossterm::{cursor, execute, queue, terminal};
@@ -16,9 +16,8 @@ use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use tokio::sync::mpsc;
 
+pub(crate) use self::args::Top;
 use self::overview::Overview;
-use super::args::ConditionArgs;
-use super::connection::Connection;
 use crate::exit::{CommandError, CommandResult};
 use crate::unicode;
 use crate::wrapping::{cut, terminal_width, wrapped};
@@ -27,21 +26,6 @@ use crate::wrapping::{cut, terminal_width, wrapped};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of lines that the keys for pages scroll.
 const PAGE: usize = 10;
-
-/// `brama top ..`
-#[derive(Args, Debug)]
-pub(crate) struct Top {
-    /// Only circuits with this scope, or "" for circuits without one
-    #[arg(long, value_name = "SCOPE")]
-    scope: Option<String>,
-    #[command(flatten)]
-    condition: ConditionArgs,
-    /// Print everything once, and exit; the default if the output is not a terminal
-    #[arg(long)]
-    once: bool,
-    #[command(flatten)]
-    connection: Connection,
-}
 
 pub(crate) async fn top(args: Top) -> CommandResult {
     if args.connection.json {

@@ -13,8 +13,8 @@ use clap::Args;
 use tonic::{Code, Status};
 
 use super::inspect::Summary;
+use super::messages::{failed, progress_bar, time_text};
 use super::source::{Choice, is_standard_input, warn_without_majority};
-use super::{failed, progress_bar, time_text};
 use crate::client::args::{ConsistencyArg, parse_consistency};
 use crate::client::connection::Connection;
 use crate::client::errors;

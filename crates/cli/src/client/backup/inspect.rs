@@ -11,8 +11,9 @@ use brama_proto::{convert, v1};
 use clap::Args;
 use serde_json::{Map, Value, json};
 
+use super::listing;
+use super::messages::{failed, progress_bar, time_text};
 use super::source::{check_input, is_standard_input, warn_without_majority};
-use super::{failed, listing, progress_bar, time_text};
 use crate::client::output::{CircuitTable, print_field, print_policy};
 use crate::client::{json, profiles, tokens};
 use crate::exit::{CommandError, CommandResult};

@@ -11,8 +11,9 @@ use clap::Args;
 use serde_json::json;
 
 use super::inspect::{Summary, read_node};
+use super::messages::{failed, progress_bar, time_text};
+use super::settings;
 use super::source::{Choice, warn_without_majority};
-use super::{failed, progress_bar, settings, time_text};
 use crate::config::ConfigArgs;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 

@@ -7,7 +7,7 @@ use brama_core::ClusterTime;
 use brama_node::backup::{self, Origin, STANDARD_INPUT};
 use clap::Args;
 
-use super::{failed, time_text};
+use super::messages::{failed, time_text};
 use crate::exit::{CommandError, eprint_line};
 
 /// How a backup is chosen from a folder.

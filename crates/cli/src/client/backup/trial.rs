@@ -16,8 +16,8 @@ use clap::Args;
 use serde_json::json;
 
 use super::inspect::Summary;
+use super::messages::{failed, progress_bar};
 use super::source::{Choice, warn_without_majority};
-use super::{failed, progress_bar};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::serve::Signals;
 use crate::unicode;

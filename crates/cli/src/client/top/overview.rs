@@ -6,10 +6,11 @@ use brama_core::status::condition::Condition;
 use brama_proto::v1;
 use futures::future::{join, join_all, try_join};
 
-use super::{Top, nodes};
+use super::args::Top;
+use super::nodes;
 use crate::client::args::{ConsistencyArg, condition_numbers};
 use crate::client::circuit_rows::{self, CircuitLine, Row};
-use crate::client::{cluster, fleet, format, selector};
+use crate::client::{cluster, format, hosts, selector};
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 
@@ -61,7 +62,7 @@ impl Overview {
             |row: &&mut Row<'_>| row.traffic.is_some_and(|traffic| traffic.stopped_clients > 0);
         let name_hosts = async |row: &mut Row<'_>| {
             let name = row.circuit.name.clone().unwrap_or_default();
-            row.suspended_hosts = fleet::suspended_hosts(&args.connection, name).await;
+            row.suspended_hosts = hosts::suspended_hosts(&args.connection, name).await;
             row.suspended_hosts.sort();
         };
         join_all(
