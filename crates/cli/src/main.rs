@@ -1,19 +1,26 @@
 //! The binary `brama`: nodes, temporary clusters, and commands for clients and operators.
 
-mod cert;
-mod client;
-mod config;
-mod dev;
-mod exit;
-mod help;
-mod init;
-mod leading_options;
-mod process;
-mod serve;
-mod shell;
-mod systemd;
+// Texts for a terminal.
 mod unicode;
 mod wrapping;
+
+// What commands share: their errors, the parsing and help, and the settings of the process.
+mod exit;
+mod help;
+mod leading_options;
+mod process;
+mod systemd;
+
+// The commands that prepare and run a node, and the files for a shell.
+mod cert;
+mod config;
+mod init;
+mod serve;
+mod shell;
+
+// The commands for a cluster and its backups, and a temporary cluster.
+mod client;
+mod dev;
 
 use std::process::ExitCode;
 

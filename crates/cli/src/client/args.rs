@@ -1,5 +1,10 @@
 //! Arguments that several commands share, and their conversion to the protocol.
 
+pub(crate) mod caller;
+pub(crate) mod period;
+pub(crate) mod policy_flags;
+pub(crate) mod selector;
+
 use std::time::Duration;
 
 use brama_core::status::condition::Condition;
@@ -171,7 +176,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
 }
 
 /// What a flag with a duration takes.
-pub(super) const DURATION: &str = "a duration in whole milliseconds, such as 500ms, 30s or 1h 30m";
+pub(crate) const DURATION: &str = "a duration in whole milliseconds, such as 500ms, 30s or 1h 30m";
 
 /// Parses a duration in whole milliseconds.
 pub(crate) fn parse_milliseconds(text: &str) -> Result<u64, String> {

@@ -7,7 +7,11 @@
 //!   that is idempotent, or if the error says that nothing was applied. Otherwise the command ends
 //!   with "outcome unknown", and the user decides.
 //!
-//! No request goes to a node that would [ignore a part of it](super::features).
+//! No request goes to a node that would [ignore a part of it](features).
+
+pub(crate) mod errors;
+mod features;
+mod security;
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -23,10 +27,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use self::errors::EndpointError;
+use self::features::Feature;
+use self::security::SecurityArgs;
 use super::args;
-use super::errors::{self, EndpointError};
-use super::features::{self, Feature};
-use super::secure_connection::SecurityArgs;
 use crate::exit::CommandError;
 
 /// A node on the same continent connects in much less.
@@ -64,7 +68,7 @@ pub(crate) struct Connection {
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
-    pub(super) security: SecurityArgs,
+    pub(crate) security: SecurityArgs,
     /// The index of the endpoint to try first: the one that responded last.
     #[arg(skip)]
     preferred: Cell<usize>,
@@ -141,7 +145,7 @@ impl Connection {
     }
 
     /// Whether the node of the last change has ignored a part of it, with a warning.
-    pub(super) fn has_ignored(&self) -> bool {
+    pub(crate) fn has_ignored(&self) -> bool {
         self.has_ignored.get()
     }
 
@@ -463,7 +467,7 @@ fn has_quorum(status: Option<&v1::ClusterStatusResponse>) -> bool {
 }
 
 /// Whether a node has the state of a majority. In a stalled cluster, a change is still worth a try.
-pub(super) fn is_current(status: &v1::ClusterStatusResponse) -> bool {
+pub(crate) fn is_current(status: &v1::ClusterStatusResponse) -> bool {
     status.has_quorum || status.problems.iter().any(|problem| problem.kind == "stalled")
 }
 

@@ -1,17 +1,24 @@
-//! Prints circuits and policies for people.
+//! Prints circuits and policies for people. Its modules format other messages, and print JSON.
+
+pub(crate) mod circuit_rows;
+pub(crate) mod event_line;
+pub(crate) mod format;
+pub(crate) mod incident_text;
+pub(crate) mod json;
+pub(crate) mod policy_notes;
+pub(crate) mod replicas;
 
 use std::collections::HashMap;
 use std::io::Write;
 
 use brama_proto::{convert, v1};
 
-use super::circuit_rows::{self, Cells, Row};
-use super::{format, policy_notes};
+use self::circuit_rows::{Cells, Row};
 use crate::exit::CommandResult;
 use crate::unicode;
 use crate::wrapping::terminal_width;
 
-pub(super) fn print_circuit(
+pub(crate) fn print_circuit(
     prefix: &str,
     circuit: &v1::Circuit,
     header: Option<&v1::ResponseHeader>,
@@ -27,13 +34,13 @@ pub(super) fn print_circuit(
 const LABEL_WIDTH: usize = 21;
 
 /// Prints each option, and where its value comes from, unless it is built in.
-pub(super) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -> CommandResult {
+pub(crate) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -> CommandResult {
     print_policy_with_origins(out, policy, &[])
 }
 
 /// As [`print_policy`], with the layer of each value and what it hides. Nodes before 0.8 send no
 /// `origins`.
-pub(super) fn print_policy_with_origins(
+pub(crate) fn print_policy_with_origins(
     out: &mut impl Write,
     policy: &v1::EffectivePolicy,
     origins: &[v1::OptionOrigin],
@@ -63,7 +70,7 @@ pub(super) fn print_policy_with_origins(
     Ok(())
 }
 
-pub(super) fn print_field(out: &mut impl Write, label: &str, value: &str) -> CommandResult {
+pub(crate) fn print_field(out: &mut impl Write, label: &str, value: &str) -> CommandResult {
     print_line(out, LABEL_WIDTH, label, value, "")
 }
 
@@ -72,7 +79,7 @@ fn print_line(out: &mut impl Write, width: usize, label: &str, value: &str, note
     Ok(writeln!(out, "{}", line.trim_end())?)
 }
 
-pub(super) fn print_table<const N: usize>(
+pub(crate) fn print_table<const N: usize>(
     header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> CommandResult {
@@ -85,7 +92,7 @@ pub(super) fn print_table<const N: usize>(
 /// A table of circuits. A terminal gets the [rows](circuit_rows) of `top`. Other readers get one
 /// line for each circuit, in which the columns of earlier releases keep their places.
 #[derive(Default)]
-pub(super) struct CircuitTable {
+pub(crate) struct CircuitTable {
     rows: Vec<[String; 9]>,
     terminal_rows: Vec<Cells>,
     /// Without any, the column is left out.
@@ -98,7 +105,7 @@ pub(super) struct CircuitTable {
 
 impl CircuitTable {
     /// An empty table that shows this traffic.
-    pub(super) fn with_traffic(response: v1::ListTrafficResponse) -> Self {
+    pub(crate) fn with_traffic(response: v1::ListTrafficResponse) -> Self {
         let has_all_traffic = !response.incomplete && response.total == response.circuits.len() as u64;
         let entries = response.circuits.into_iter();
         Self {
@@ -111,7 +118,7 @@ impl CircuitTable {
     }
 
     /// Adds the circuits of a response.
-    pub(super) fn add(&mut self, circuits: &[v1::Circuit], header: Option<&v1::ResponseHeader>) {
+    pub(crate) fn add(&mut self, circuits: &[v1::Circuit], header: Option<&v1::ResponseHeader>) {
         let now = format::cluster_time(header);
         if terminal_width().is_some() {
             let rows = circuits.iter().map(|circuit| Row {
@@ -149,7 +156,7 @@ impl CircuitTable {
         }));
     }
 
-    pub(super) fn print(self) -> CommandResult {
+    pub(crate) fn print(self) -> CommandResult {
         if let Some(width) = terminal_width() {
             let (columns, lines) = circuit_rows::lines(&self.terminal_rows, Some(width));
             let mut out = std::io::stdout().lock();
