@@ -8,6 +8,7 @@ mod messages;
 mod restore;
 mod settings;
 mod source;
+mod summary;
 mod trial;
 
 pub(crate) use self::create::{Create, create};

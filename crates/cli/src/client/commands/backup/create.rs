@@ -12,9 +12,9 @@ use brama_proto::v1::backups_client::BackupsClient;
 use clap::Args;
 use tonic::{Code, Status};
 
-use super::inspect::Summary;
 use super::messages::{failed, progress_bar, time_text};
 use super::source::{Choice, is_standard_input, warn_without_majority};
+use super::summary::Summary;
 use crate::client::args::{ConsistencyArg, parse_consistency};
 use crate::client::connection::{Connection, errors};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use brama_node::backup::{self, StoppedNode};
 use clap::Args;
 
-use super::inspect::Summary;
 use super::messages::failed;
+use super::summary::Summary;
 use crate::exit::{CommandError, CommandResult};
 
 /// `brama discard ..`

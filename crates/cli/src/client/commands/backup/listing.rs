@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use brama_node::backup::{Backup, StoppedNode, backups_in, is_data_dir};
 use serde_json::json;
 
-use super::inspect::Summary;
 use super::messages::{failed, progress_bar};
+use super::summary::Summary;
 use crate::client::output::print_table;
 use crate::exit::{CommandError, eprint_line, with_causes};
 use crate::unicode;

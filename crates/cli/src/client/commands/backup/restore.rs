@@ -10,10 +10,11 @@ use brama_node::config::{Config, Loaded, OriginConfig};
 use clap::Args;
 use serde_json::json;
 
-use super::inspect::{Summary, read_node};
+use super::inspect::read_node;
 use super::messages::{failed, progress_bar, time_text};
 use super::settings;
 use super::source::{Choice, warn_without_majority};
+use super::summary::Summary;
 use crate::config::ConfigArgs;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 

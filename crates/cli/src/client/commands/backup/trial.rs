@@ -15,9 +15,9 @@ use brama_node::{Node, backup};
 use clap::Args;
 use serde_json::json;
 
-use super::inspect::Summary;
 use super::messages::{failed, progress_bar};
 use super::source::{Choice, warn_without_majority};
+use super::summary::Summary;
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::serve::Signals;
 use crate::unicode;
