@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -45,6 +45,17 @@ fn words(code: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.is_empty())
 }
 
+/// The modules with files of their own that the code declares, in its order.
+fn declared_modules(code: &str) -> Vec<&str> {
+    let declarations = code
+        .lines()
+        .filter_map(|line| line.strip_suffix(';')?.split_once("mod "));
+    declarations
+        .filter(|(before, _)| before.is_empty() || before.starts_with("pub"))
+        .map(|(_, name)| name)
+        .collect()
+}
+
 /// The names at the root of the crate that a file uses. `depth`: the `super`s that lead there.
 fn imports(code: &str, depth: usize) -> Vec<&str> {
     // An indented `super` can be that of an inline module.
@@ -65,13 +76,7 @@ fn no_import_runs_upwards() {
     for name in LAYERED {
         let source = crates().join(name).join("src");
         let (_, root) = code_of(&source.join("lib")).remove(0);
-        let layers: Vec<_> = (root.lines())
-            .filter_map(|line| {
-                line.trim_start_matches("pub ")
-                    .strip_prefix("mod ")?
-                    .strip_suffix(';')
-            })
-            .collect();
+        let layers = declared_modules(&root);
         assert!(layers.len() > 5, "{layers:?}");
         // An item that the root exports belongs to its module. The root's own items have layer 0.
         let layer_of = |item: &str| {
@@ -104,6 +109,107 @@ fn no_import_runs_upwards() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// The paths in the code. `a::{b, c::d}` has `a::b` and `a::c::d`.
+fn paths(code: &str) -> Vec<String> {
+    let is_separator = |c: char| !c.is_alphanumeric() && !"_:*".contains(c);
+    let (mut paths, mut lists) = (Vec::new(), Vec::<String>::new());
+    for piece in code.split_inclusive(is_separator) {
+        let name = piece.trim_end_matches(is_separator);
+        let path = lists.last().cloned().unwrap_or_default() + name;
+        if piece.ends_with("::{") {
+            lists.push(path);
+        } else if !name.is_empty() && path.contains("::") {
+            paths.push(path);
+        }
+        if piece.ends_with('}') {
+            lists.pop();
+        }
+    }
+    paths
+}
+
+/// The code of each module of the command line, by its path below `src`. The root's path is empty.
+fn command_line() -> BTreeMap<PathBuf, String> {
+    let source = crates().join("cli/src");
+    let modules = code_of(&source).into_iter().map(|(file, code)| {
+        let mut module = file.strip_prefix(&source).unwrap().with_extension("");
+        if module == Path::new("main") || module.ends_with("mod") {
+            module.pop();
+        }
+        (module, code)
+    });
+    modules.collect()
+}
+
+/// Each module with each other one that it uses.
+fn uses(modules: &BTreeMap<PathBuf, String>) -> BTreeSet<(&Path, &Path)> {
+    let mut uses = BTreeSet::new();
+    for (module, code) in modules {
+        for path in paths(code) {
+            let mut item = module.clone();
+            for name in path.split("::") {
+                match name {
+                    "crate" => item.clear(),
+                    "super" => _ = item.pop(),
+                    "self" => {}
+                    name => item.push(name),
+                }
+            }
+            let (used, _) = item
+                .ancestors()
+                .find_map(|path| modules.get_key_value(path))
+                .unwrap();
+            if used != module {
+                uses.insert((module.as_path(), used.as_path()));
+            }
+        }
+    }
+    uses
+}
+
+#[test]
+fn no_import_of_the_command_line_runs_upwards() {
+    let modules = command_line();
+    for parent in ["", "client"].map(Path::new) {
+        let layers = declared_modules(&modules[parent]);
+        assert!(layers.len() > 3, "{layers:?}");
+        let layer_of = |module: &Path| {
+            layers
+                .iter()
+                .position(|layer| module.starts_with(parent.join(layer)))
+        };
+        let mut wrong = uses(&modules);
+        wrong.retain(|(user, used)| layer_of(user).is_some() && layer_of(user) < layer_of(used));
+        assert!(
+            wrong.is_empty(),
+            "the first of each pair imports the second: {wrong:#?}"
+        );
+    }
+}
+
+#[test]
+fn the_modules_of_the_command_line_form_no_circle() {
+    let modules = command_line();
+    // From outside, a folder counts as one module: `a/b/c` to `a/d/e` becomes `a/b` to `a/d`.
+    let between_folders = |(user, used): (&Path, &Path)| {
+        let shared = user.iter().zip(used).take_while(|(a, b)| a == b).count();
+        [user, used].map(|module| module.iter().take(shared + 1).collect::<PathBuf>())
+    };
+    let mut left: BTreeSet<_> = uses(&modules).into_iter().map(between_folders).collect();
+    assert!(left.len() > modules.len(), "{left:?}");
+    // In a circle, each import has one before it and one after it.
+    loop {
+        let all = left.clone();
+        left.retain(|[user, used]| {
+            all.iter().any(|[_, to]| to == user) && all.iter().any(|[from, _]| from == used)
+        });
+        if left == all {
+            break;
+        }
+    }
+    assert!(left.is_empty(), "these imports form a circle: {left:#?}");
 }
 
 #[test]
