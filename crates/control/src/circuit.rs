@@ -12,6 +12,12 @@ use crate::judge::Judge;
 use crate::table::Table;
 use crate::{Reason, Rule, Tuning};
 
+/// The rows of a table that the controller judges after each report, also during a stop.
+const FEW_ROWS: usize = 512;
+/// The pause between two such judgements for each further row, in microseconds. It is about 50
+/// times the cost of the row, and far shorter than the time in which views reach such a fleet.
+const PAUSE_PER_ROW_US: u64 = 30;
+
 #[derive(Debug, Default)]
 pub(crate) struct Circuit {
     pub(crate) table: Table,
@@ -19,6 +25,8 @@ pub(crate) struct Circuit {
     pub(crate) adaptive: Option<Box<Adaptive>>,
     /// Only with `adaptive`.
     meter: Option<Box<Meter>>,
+    /// The end of the pause after the last judgement: see [`PAUSE_PER_ROW_US`].
+    pub(crate) paused_until: ClusterTime,
 }
 
 impl Circuit {
@@ -75,6 +83,11 @@ impl Circuit {
             // It comes first, because another action can end the incident or the generation.
             actions.insert(0, (Action::Measure(effect), Rule::Measure.with([])));
         }
+        let rows = self.table.clients.len().saturating_sub(FEW_ROWS) as u64;
+        self.paused_until = match rows > 0 && self.adaptive.as_deref().is_some_and(Adaptive::is_stopped) {
+            true => ClusterTime::from_micros(now.as_micros() + rows * PAUSE_PER_ROW_US),
+            false => ClusterTime::ZERO,
+        };
         (actions, wake_at)
     }
 
@@ -83,6 +96,7 @@ impl Circuit {
         self.table.bytes()
             + size_of_val(&self.adaptive)
             + self.adaptive.as_deref().map_or(0, Adaptive::bytes)
+            + size_of_val(&self.paused_until)
             + size_of_val(&self.meter)
             + self.meter.as_deref().map_or(0, Meter::bytes)
     }

@@ -51,7 +51,7 @@ impl Controller {
                     .table
                     .due_at
                     .into_iter()
-                    .chain(is_due.then_some(seen.at))
+                    .chain(is_due.then_some(seen.at.max(known.paused_until)))
                     .min()
             });
             if self.bytes > self.tuning.max_bytes {

@@ -21,7 +21,7 @@ use crate::{Reason, Rule};
 const STEP_TIME: f64 = 0.15;
 /// The most views a second that the steps of one limit cause. Each step can send one to each
 /// client.
-const VIEWS_PER_SECOND: f64 = 10_000.0;
+pub(super) const VIEWS_PER_SECOND: f64 = 10_000.0;
 /// After a stop without a known capacity, the rate begins at `OF_DEMAND * demand`. The law of a
 /// queue begins at half of that, because it admits more while calls are quick.
 const OF_DEMAND: f64 = 0.4;

@@ -17,7 +17,7 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
 use super::numbers::{FEW, PAUSE, SETTLING};
 use super::tally::{Cancelled, Tally};
-use super::{Admitted, Fleet, IDLE_MS, after, seconds};
+use super::{Admitted, Fleet, IDLE_MS, after, limit, seconds};
 use crate::Rule;
 use crate::judge::Judge;
 use crate::table::client::Client;
@@ -289,8 +289,10 @@ impl Outage {
     ) -> f64 {
         let mut factor = f64::from(judge.has_come(after(self.ended_at, pause)));
         let mut at = after(self.steps_from, pause);
+        // A step shows nothing before its view has reached the fleet.
+        let shortest = (fleet.demand.clients / limit::VIEWS_PER_SECOND).max(REPORT_TIME / 2.0);
         while factor > 0.0 && factor < most {
-            at = after(at, step(factor).max(REPORT_TIME / 2.0) + self.time_to_fail(fleet));
+            at = after(at, step(factor).max(shortest) + self.time_to_fail(fleet));
             if !judge.has_come(at) || at > after(self.rejected_at, SETTLING) {
                 break;
             }

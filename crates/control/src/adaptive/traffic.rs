@@ -194,7 +194,8 @@ impl Calls {
 }
 
 impl Traffic {
-    /// Returns whether the calls can be a sign of too much load, at most once for each slice.
+    /// Returns whether the calls can be a sign of too much load. With few clients, it does so at
+    /// most once for each slice.
     pub(super) fn count(
         &mut self,
         calls: &ReportedCalls,
@@ -251,7 +252,7 @@ impl Traffic {
             slice.last_at = at;
             slice.calls.add(1.0, &new);
         }
-        is_new_slice
+        (is_new_slice || clients > FEW_CLIENTS)
             && (self.rise.is_some()
                 || new.slow.sum > 0.0
                 || self.last(0.0, LATENCY_SAMPLES, at).failures > 0.0)

@@ -29,6 +29,8 @@ pub(crate) struct Fleet {
     pub(crate) actions: Vec<Action>,
     /// The reason of each action.
     pub(crate) reasons: Vec<Reason>,
+    /// How often a circuit was due.
+    pub(crate) judgements: usize,
     /// Whether the controller is that of a follower, whose decisions nobody applies.
     pub(crate) follows: bool,
     /// The client of each call with a permit.
@@ -50,6 +52,7 @@ impl Fleet {
             clients: 1..clients + 1,
             actions: Vec::new(),
             reasons: Vec::new(),
+            judgements: 0,
             follows: false,
             class: None,
             probes: Vec::new(),
@@ -99,6 +102,7 @@ impl Fleet {
             if circuits.is_empty() && due.is_empty() {
                 return;
             }
+            self.judgements += circuits.len();
             for circuit in circuits {
                 let explained = self.controller.decide(&self.machine, circuit, self.now);
                 if self.follows {
@@ -210,6 +214,15 @@ impl Fleet {
             Summary::of(Outcome::Failure),
             Some(Box::new(details)),
         );
+    }
+
+    /// A call whose report the node has delayed.
+    pub(crate) fn report_delayed(&mut self, client: u128, outcome: Outcome) {
+        let details = ReportDetails {
+            shares_events: true,
+            ..Default::default()
+        };
+        self.report_with(client, None, Summary::of(outcome), Some(Box::new(details)));
     }
 
     /// A call of a client that states how long its last success took.

@@ -102,14 +102,11 @@ impl Machine {
         let (level, now) = (self.state.feature_level, self.state.time);
         while let Some((id, shared)) = self.shared_reports.pop_first() {
             // `Machine::change` would make the controller examine all clients after each entry.
-            // Only an adaptive limit gains from that, because it follows each report.
+            // Only a limit or a stop gains from that, because it follows each report.
             let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
             let recorded = self.circuits.change(id, |circuit| {
                 record_outcomes(&shared.item, &shared.counted, circuit, level, &mut events);
-                if circuit
-                    .controlled()
-                    .is_some_and(|fleet| fleet.adaptive_at.is_some())
-                {
+                if circuit.controlled().is_some_and(|fleet| fleet.shed.is_some()) {
                     self.observations.add(id, circuit, None, now);
                 }
             });
