@@ -1,8 +1,8 @@
 //! Notices when the process or its runtime does not run. Such time says nothing about a dependency.
 //!
 //! A stall is a gap between two ticks that is much longer than planned. One thread ticks for the
-//! whole process, so a function that blocks is no stall of the process. Each client also has a task
-//! that ticks for its runtime.
+//! whole process, so a function that blocks is no stall of the process. In each runtime, the task
+//! of one client also ticks for that runtime.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crossbeam_utils::CachePadded;
 use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::logic::{MIN_PAUSE, Stalled};
 
@@ -149,43 +149,78 @@ impl Ticker {
     }
 }
 
-/// The stalls that concern one client. There are none before [`Stalls::start`].
+/// The ticks of one runtime, which its clients share.
 #[derive(Debug)]
-pub(crate) struct Stalls {
-    started: OnceLock<(Option<Arc<Ticker>>, runtime::Id)>,
-    of_runtime: StallLog,
-    /// Notified after a pause of the process.
-    pub(crate) resumed: Notify,
+struct RuntimeTicks {
+    id: runtime::Id,
+    log: StallLog,
+    /// The client that ticks holds this. When it ends, the next one continues.
+    turn: tokio::sync::Mutex<()>,
+    /// Changes after a pause of the process.
+    pauses: watch::Sender<()>,
 }
 
-impl Default for Stalls {
-    fn default() -> Self {
-        Self {
-            started: OnceLock::new(),
-            of_runtime: StallLog::new(Duration::from_millis(200)),
-            resumed: Notify::new(),
+impl RuntimeTicks {
+    fn shared(id: runtime::Id) -> Arc<Self> {
+        static ALL: Mutex<Vec<Weak<RuntimeTicks>>> = Mutex::new(Vec::new());
+        let mut all = ALL.lock();
+        all.retain(|ticks| ticks.strong_count() > 0);
+        let mut running = all.iter().filter_map(Weak::upgrade);
+        // A closed client keeps its ticks, but the time since is no stall.
+        if let Some(ticks) = running.find(|ticks| ticks.id == id && ticks.turn.try_lock().is_err()) {
+            return ticks;
         }
+        let ticks = Arc::new(Self {
+            id,
+            log: StallLog::new(Duration::from_millis(200)),
+            turn: tokio::sync::Mutex::new(()),
+            pauses: watch::Sender::new(()),
+        });
+        ticks.log.tick(Instant::now());
+        all.push(Arc::downgrade(&ticks));
+        ticks
     }
+}
+
+/// The stalls that concern one client. There are none before [`Stalls::start`].
+#[derive(Debug, Default)]
+pub(crate) struct Stalls {
+    started: OnceLock<(Option<Arc<Ticker>>, Arc<RuntimeTicks>)>,
+    /// Notified after a pause of the process.
+    pub(crate) resumed: Notify,
 }
 
 impl Stalls {
     /// `runtime` must run [`Stalls::run`].
     pub(crate) fn start(&self, runtime: &Handle) {
-        self.started.get_or_init(|| (Ticker::shared(), runtime.id()));
-        self.of_runtime.tick(Instant::now());
+        self.started
+            .get_or_init(|| (Ticker::shared(), RuntimeTicks::shared(runtime.id())));
     }
 
-    /// Ticks for the runtime. Never ends.
+    /// Ticks for the runtime while no other client does, and notices pauses. Never ends.
     pub(crate) async fn run(&self) {
-        while self.started.get().is_some() {
-            let before = Instant::now();
-            self.of_runtime.tick(before);
-            tokio::time::sleep(self.of_runtime.interval).await;
-            if self.of_process(before, Instant::now()).longest >= MIN_PAUSE {
+        let Some((_, ticks)) = self.started.get() else {
+            return std::future::pending().await;
+        };
+        let mut pauses = ticks.pauses.subscribe();
+        let notify = async {
+            while pauses.changed().await.is_ok() {
                 self.resumed.notify_one();
             }
+        };
+        futures::future::join(self.tick(ticks), notify).await;
+    }
+
+    async fn tick(&self, ticks: &RuntimeTicks) {
+        let _turn = ticks.turn.lock().await;
+        loop {
+            let before = Instant::now();
+            ticks.log.tick(before);
+            tokio::time::sleep(ticks.log.interval).await;
+            if self.of_process(before, Instant::now()).longest >= MIN_PAUSE {
+                ticks.pauses.send_replace(());
+            }
         }
-        std::future::pending().await
     }
 
     /// How long the process has stalled between `start` and `now`.
@@ -203,9 +238,11 @@ impl Stalls {
     /// How long the current runtime has stalled since `start`. Zero unless it is that of the
     /// client.
     pub(crate) fn of_runtime(&self, start: Instant) -> Duration {
-        let stalled = self.of_runtime.between(start, Instant::now()).total;
-        let is_current = |(_, id): &(_, runtime::Id)| Handle::try_current().is_ok_and(|it| it.id() == *id);
-        if !stalled.is_zero() && self.started.get().is_some_and(is_current) {
+        let Some((_, ticks)) = self.started.get() else {
+            return Duration::ZERO;
+        };
+        let stalled = ticks.log.between(start, Instant::now()).total;
+        if !stalled.is_zero() && Handle::try_current().is_ok_and(|current| current.id() == ticks.id) {
             stalled
         } else {
             Duration::ZERO
@@ -216,6 +253,29 @@ impl Stalls {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn clients_share_the_ticks_of_their_runtime_while_any_of_them_runs() {
+        let [first, second, third] = [(); 3].map(|()| Stalls::default());
+        let ticks = |stalls: &Stalls| stalls.started.get().unwrap().1.clone();
+        let mut tasks = Vec::new();
+        for stalls in [&first, &second] {
+            stalls.start(&Handle::current());
+            let mut task = Box::pin(stalls.run());
+            assert!(futures::poll!(&mut task).is_pending());
+            tasks.push(task);
+        }
+        assert!(Arc::ptr_eq(&ticks(&first), &ticks(&second)));
+        ticks(&first).pauses.send_replace(());
+        ticks(&first).log.ticks.lock().due = None;
+        drop(tasks.remove(0));
+        assert!(futures::poll!(&mut tasks[0]).is_pending());
+        assert!(ticks(&second).log.ticks.lock().due.is_some());
+        assert!(futures::poll!(Box::pin(second.resumed.notified())).is_ready());
+        tasks.clear();
+        third.start(&Handle::current());
+        assert!(!Arc::ptr_eq(&ticks(&first), &ticks(&third)));
+    }
 
     #[test]
     fn a_late_tick_is_a_stall_also_before_it_comes() {
