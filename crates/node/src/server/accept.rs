@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
 use super::connection_limit::{ConnectionLimit, ConnectionSlot};
+use super::precedence::Precedence;
 use super::spare::Waiting;
 use crate::access::Peer;
 
@@ -61,6 +62,7 @@ pub(crate) fn connections(
         tls,
         handshakes: FuturesUnordered::new(),
         waiting: Waiting::default(),
+        precedence: Precedence::default(),
         last_warning: None,
     };
     futures::stream::unfold(acceptor, |mut acceptor| async move {
@@ -76,6 +78,7 @@ struct Acceptor {
     /// Connections that are not encrypted yet. Each has a slot, so their number is limited.
     handshakes: FuturesUnordered<BoxFuture<'static, Option<Connection>>>,
     waiting: Waiting,
+    precedence: Precedence,
     /// When the last warning about rejected connections was logged.
     last_warning: Option<Instant>,
 }
@@ -107,8 +110,7 @@ async fn encrypt(
 
 impl Acceptor {
     async fn next(&mut self) -> Connection {
-        // A busy node serves its clients and its peers before it takes on more.
-        tokio::task::yield_now().await;
+        self.precedence.give_way().await;
         loop {
             let accepted = tokio::select! {
                 // Handshakes that have ended free their slots.

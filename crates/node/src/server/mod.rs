@@ -17,6 +17,7 @@ mod large_response;
 mod load_limit;
 pub(crate) mod messages;
 pub(crate) mod overloaded;
+mod precedence;
 mod protocol;
 pub(crate) mod request_body;
 pub(crate) mod request_stats;
