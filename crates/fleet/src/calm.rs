@@ -5,6 +5,9 @@
 //! each failure at once, and pick nothing. These failures are no run, because the successes between
 //! them are unknown. The first failure ends the calm.
 //!
+//! An adaptive circuit also needs the times of healthy calls. So it keeps a part of its picks, and
+//! a [rise of the latency](crate::latency) ends its calm too.
+//!
 //! Sending a view to thousands of streams takes longer than an opening needs. So when a calm ends,
 //! a random part of the streams gets the view first, with a raised share. That part picks about as
 //! many failures as all streams would.
@@ -20,19 +23,26 @@ use brama_core::{CircuitName, Summary};
 use brama_proto::v1;
 use brama_proto::view::MIN_SHARE;
 
-use crate::LocalState;
 use crate::feed::Feed;
 use crate::feeds::{FeedMap, StreamId};
+use crate::shares::Shares;
 use crate::watcher::{Deliver, Watcher};
+use crate::{CHEAP_STREAMS, LocalState, SAVING_STREAMS};
 
 /// How long a circuit picks calls after a failure or a transition, before it can become calm.
 const PICKING_TIME: Duration = Duration::from_secs(10);
 /// The most streams of all calm circuits together. One sick client can end the calm of all
 /// circuits, and the resulting views must not delay an opening.
 const MAX_STREAMS: usize = 20_000;
-/// The most streams of a circuit that all learn at once that its calm has ended.
-const FEW_STREAMS: usize = 64;
-/// If a circuit has more than `FEW_STREAMS` streams, one stream in `FIRST_PART` learns first that
+/// The part of its picks that a calm adaptive circuit keeps.
+const ADAPTIVE_PART: f64 = 0.25;
+/// The most streams of a calm adaptive circuit. With more, the views that begin and end a short
+/// calm cost more than it saves, and they could delay a stop.
+const MAX_ADAPTIVE_STREAMS: usize = 400;
+/// The fewest calls a second on this node with which an adaptive circuit stays calm. It needs twice
+/// as many to become calm.
+const ADAPTIVE_CALLS: f64 = 16.0;
+/// If a circuit has more than `CHEAP_STREAMS` streams, one stream in `FIRST_PART` learns first that
 /// the calm has ended.
 const FIRST_PART: u64 = 8;
 /// The fast ticks after the end of a calm until the remaining streams learn of it. In an outage,
@@ -45,6 +55,8 @@ pub(crate) struct Calm {
     circuits: HashSet<CircuitName>,
     /// The number of streams of all calm circuits together, as of the last tick.
     streams: usize,
+    /// The number of adaptive ones among `circuits`, as of the last tick.
+    adaptive: usize,
     /// The circuits of which only some streams pick again, and the fast ticks until all do.
     ending: HashMap<CircuitName, u32>,
     /// Rotates the choice of the streams that learn first that a calm has ended.
@@ -56,8 +68,9 @@ impl Calm {
         self.circuits.contains(name)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.circuits.is_empty()
+    /// Whether any circuit picks nothing.
+    pub(crate) fn has_plain(&self) -> bool {
+        self.circuits.len() > self.adaptive
     }
 
     /// Whether only a part of the circuit's streams picks calls.
@@ -75,10 +88,13 @@ impl Calm {
         name: &CircuitName,
         feed: &mut Feed,
         streams: &mut HashMap<StreamId, Watcher>,
+        shares: &Shares,
         replica: &impl LocalState,
         now: Instant,
     ) {
-        if feed.can_be_calm
+        if is_allowed(name, feed, shares, now)
+            && (!feed.is_adaptive
+                || (shares.has_spare_picks(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS))
             && feed.picks_until.is_none_or(|until| until <= now)
             && self.streams + feed.streams.len() <= MAX_STREAMS
             && !self.has(name)
@@ -86,6 +102,7 @@ impl Calm {
         {
             self.circuits.insert(name.clone());
             self.streams += feed.streams.len();
+            self.adaptive += usize::from(feed.is_adaptive);
             feed.mark(streams, Deliver::WithHeartbeat);
         }
     }
@@ -102,7 +119,7 @@ impl Calm {
         if !self.circuits.remove(name) {
             return;
         }
-        if feed.streams.len() <= FEW_STREAMS {
+        if feed.streams.len() <= CHEAP_STREAMS {
             return feed.mark(streams, Deliver::Now);
         }
         self.ending.insert(name.clone(), HEAD_START);
@@ -121,16 +138,25 @@ impl Calm {
         self.ending.remove(name);
     }
 
-    /// Ends the calm of the circuits that have lost their large fleet, or have too many streams.
-    pub(crate) fn tick(&mut self, feeds: &mut FeedMap, streams: &mut HashMap<StreamId, Watcher>) {
-        self.streams = 0;
+    /// Ends the calm of the circuits that have lost their fleet or their calls, or that have too
+    /// many streams.
+    pub(crate) fn tick(
+        &mut self,
+        feeds: &mut FeedMap,
+        streams: &mut HashMap<StreamId, Watcher>,
+        shares: &Shares,
+        now: Instant,
+    ) {
+        (self.streams, self.adaptive) = (0, 0);
         self.circuits.retain(|name| {
             let Some(feed) = feeds.get_mut(name) else {
                 return false;
             };
-            let stays = feed.can_be_calm && self.streams + feed.streams.len() <= MAX_STREAMS;
+            let stays =
+                is_allowed(name, feed, shares, now) && self.streams + feed.streams.len() <= MAX_STREAMS;
             if stays {
                 self.streams += feed.streams.len();
+                self.adaptive += usize::from(feed.is_adaptive);
             } else {
                 feed.mark(streams, Deliver::Now);
             }
@@ -150,6 +176,17 @@ impl Calm {
     }
 }
 
+/// Whether the policy and the fleet let a circuit be calm. An adaptive one needs so many reports
+/// that they show a rise of the latency at once.
+fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) -> bool {
+    let shows_rise = || {
+        (SAVING_STREAMS..=MAX_ADAPTIVE_STREAMS).contains(&feed.streams.len())
+            && feed.latency.is_known()
+            && shares.calls(name, now) >= ADAPTIVE_CALLS
+    };
+    feed.can_be_calm && (!feed.is_adaptive || shows_rise())
+}
+
 /// Whether the replicated state has nothing that a success would end, and no recent failure.
 fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     let now = replica.now();
@@ -161,14 +198,17 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
             && machine.status(name).is_some_and(|status| {
                 status.underlying_state() == StateName::Closed
                     && status.failure_count == 0
+                    && status.shedding.is_none()
                     && status.last_failure_at.is_none_or(is_old)
             })
     })
 }
 
-/// Whether the rules of a view need picks, and can do without the first failure.
+/// Whether the rules of a view need picks, and can do without the first failure. With
+/// `slow_call_duration`, a limit can begin far below the timeout.
 pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
-    view.report.is_some_and(|report| report.share.is_some())
+    view.report
+        .is_some_and(|report| report.share.is_some() && !(report.load && view.slow_ms > 0))
         && view.hold_after != 1
         && view.classes.values().all(|class| class.hold_after != 1)
 }
@@ -185,7 +225,9 @@ pub(crate) fn unpick_burst(item: &mut ReportItem) {
 
 /// Turns the view of a circuit with picks into the view of a calm circuit. The share is not 0,
 /// which a client could take for no share: all its failures would then count.
-pub(crate) fn stop_picking(report: &mut v1::Reporting) {
-    (report.share, report.failure_factor, report.burst_ms) = (Some(MIN_SHARE), 1.0, 0);
+pub(crate) fn reduce_picks(report: &mut v1::Reporting) {
+    let part = if report.load { ADAPTIVE_PART } else { 0.0 };
+    report.share = report.share.map(|share| (part * share).max(MIN_SHARE));
+    (report.failure_factor, report.burst_ms) = (1.0, 0);
     report.failures = true;
 }

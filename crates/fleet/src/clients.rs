@@ -17,6 +17,9 @@ use crate::feeds::StreamId;
 const MAX_SYNCING: usize = 8192;
 /// The most streams of one client that a report concerns. Each stream has up to 1,000 circuits.
 const MAX_STREAMS_OF_CLIENT: usize = 32;
+/// For this long after its arrival from another node, a client still sends its backlog. It repeats
+/// a lost report at once, and then pauses for up to 3.2 s before it reconnects.
+const BACKLOG_TIME: Duration = Duration::from_secs(5);
 
 /// The hash of an `instance`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -59,6 +62,15 @@ pub(crate) struct Clients {
     watching: HashMap<ClientId, Vec<StreamId>>,
     /// The clients that watch no circuit, with the time of their last report.
     syncing: HashMap<ClientId, Instant>,
+    /// The clients that have arrived within [`BACKLOG_TIME`], at most [`MAX_SYNCING`].
+    arrivals: HashMap<ClientId, Arrival>,
+}
+
+#[derive(Debug)]
+struct Arrival {
+    at: Instant,
+    /// Whether its first report continued a session. `None`: it has not reported here.
+    has_moved: Option<bool>,
 }
 
 impl Clients {
@@ -71,7 +83,8 @@ impl Clients {
         }
     }
 
-    pub(crate) fn add_stream(&mut self, client: ClientId, id: StreamId) {
+    pub(crate) fn add_stream(&mut self, client: ClientId, id: StreamId, now: Instant) {
+        self.on_contact(client, now);
         self.syncing.remove(&client);
         self.watching.entry(client).or_default().push(id);
     }
@@ -91,15 +104,30 @@ impl Clients {
         &ids[ids.len().saturating_sub(MAX_STREAMS_OF_CLIENT)..]
     }
 
-    pub(crate) fn on_report(&mut self, client: ClientId, now: Instant) {
+    /// Returns whether the client has just come from another node. `is_regular`: the report is not
+    /// the first of its session.
+    pub(crate) fn on_report(&mut self, client: ClientId, is_regular: bool, now: Instant) -> bool {
+        self.on_contact(client, now);
         let has_room = self.syncing.len() < MAX_SYNCING || self.syncing.contains_key(&client);
-        if has_room && !self.watching.contains_key(&client) {
+        if is_regular && has_room && !self.watching.contains_key(&client) {
             self.syncing.insert(client, now);
+        }
+        (self.arrivals.get_mut(&client)).is_some_and(|arrival| *arrival.has_moved.get_or_insert(is_regular))
+    }
+
+    fn on_contact(&mut self, client: ClientId, at: Instant) {
+        let is_known = self.watching.contains_key(&client) || self.syncing.contains_key(&client);
+        // With a full table, a known client without a stream would seem new again and again.
+        if !is_known && self.arrivals.len().max(self.syncing.len()) < MAX_SYNCING {
+            self.arrivals
+                .entry(client)
+                .or_insert(Arrival { at, has_moved: None });
         }
     }
 
     /// Forgets the clients without a stream that have not reported for `keep`.
     pub(crate) fn expire(&mut self, keep: Duration, now: Instant) {
         self.syncing.retain(|_, at| now < *at + keep);
+        self.arrivals.retain(|_, arrival| now < arrival.at + BACKLOG_TIME);
     }
 }

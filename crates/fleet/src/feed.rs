@@ -8,11 +8,13 @@ use tokio::time::Instant;
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind, EventSubkind};
 
-use crate::SMALL_FLEET;
+use crate::admitted::Admitted;
 use crate::clients::ClientId;
 use crate::feeds::StreamId;
+use crate::latency::Latency;
 use crate::view::View;
 use crate::watcher::{Deliver, Watcher};
+use crate::{CHEAP_STREAMS, SMALL_FLEET};
 
 /// A circuit with more streams than this has a large fleet, even if few clients opened them.
 const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
@@ -37,6 +39,8 @@ pub(crate) struct Feed {
     pub(crate) can_be_calm: bool,
     /// The circuit is not [calm](crate::calm) before this time.
     pub(crate) picks_until: Option<Instant>,
+    /// Only for an adaptive circuit.
+    pub(crate) latency: Latency,
     /// Whether the circuit was closed, and had consecutive failures after its last event.
     pub(crate) has_run: bool,
     /// The epoch of the last event, if the circuit had no consecutive failures after it.
@@ -67,7 +71,7 @@ impl Feed {
 
     /// Marks the streams for a change of `report` that thousands of clients need not know at once.
     pub(crate) fn mark_reporting(&mut self, streams: &mut HashMap<StreamId, Watcher>) {
-        let is_few = self.streams.len() <= MAX_SMALL_STREAMS;
+        let is_few = self.streams.len() <= CHEAP_STREAMS;
         self.mark(
             streams,
             if is_few {
@@ -76,6 +80,25 @@ impl Feed {
                 Deliver::WithHeartbeat
             },
         );
+    }
+
+    /// Marks the streams for a change of what the circuit admits. If the change can wait, only the
+    /// clients whose exemption has changed learn of it at once. Views for all others would delay
+    /// the stop for the clients that still lack it.
+    pub(crate) fn mark_admitted(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        told: &Admitted,
+        admitted: &Admitted,
+    ) {
+        let can_wait = self.streams.len() > CHEAP_STREAMS && admitted.only_thins_trickle(told);
+        self.mark_each(streams, |_, watcher| {
+            let stays = || told.exempts(&watcher.sessions) == admitted.exempts(&watcher.sessions);
+            Some(match can_wait && stays() {
+                true => Deliver::WithHeartbeat,
+                false => Deliver::Now,
+            })
+        });
     }
 
     /// Marks the streams for which `when` returns a time.

@@ -12,9 +12,9 @@ use std::time::Duration;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use brama_core::CircuitName;
 use brama_core::command::ReportBatch;
 use brama_core::machine::CircuitHealth;
+use brama_core::{CircuitName, Summary};
 use brama_proto::v1;
 use brama_proto::view::{RAISE_SHARE_AFTER_MS, SHEDDING_LEASE_MS, calls_per_pick};
 
@@ -26,7 +26,7 @@ use crate::memory::{MemoryFull, MemoryLimit, Reservation};
 use crate::shares::{Reported, Shares};
 use crate::view::{self, Context, Known, View, Wanted};
 use crate::watcher::{Deliver, Marks, Watched, Watcher};
-use crate::{LocalState, call_window, sampling};
+use crate::{CHEAP_STREAMS, LocalState, call_window, sampling};
 
 /// The most events that are read at once. The state is locked while they are read.
 const EVENT_PAGE: usize = 256;
@@ -171,7 +171,7 @@ impl Feeds {
         let names: Vec<_> = circuits.iter().map(|watched| watched.name.clone()).collect();
         self.watched += circuits.len();
         if !circuits.is_empty() {
-            self.clients.add_stream(client, id);
+            self.clients.add_stream(client, id, now);
         }
         self.streams.insert(
             id,
@@ -227,8 +227,14 @@ impl Feeds {
         self.shares.flood_share
     }
 
+    /// Whether a circuit is calm and not adaptive.
     pub(crate) fn has_calm(&self) -> bool {
-        !self.calm.is_empty()
+        self.calm.has_plain()
+    }
+
+    /// Whether all circuits of a batch are calm.
+    pub(crate) fn is_calm(&self, batch: &ReportBatch) -> bool {
+        batch.items.iter().all(|item| self.calm.has(&item.name))
     }
 
     /// Marks the circuits of new events.
@@ -276,14 +282,14 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(&name) else {
                 continue;
             };
-            let told = self.shedding.get(&name).copied().unwrap_or(Admitted::ALL);
+            let told = self.shedding.get(&name).cloned().unwrap_or(Admitted::ALL);
             let admitted = if feed.is_adaptive {
                 Admitted::read(replica, &name)
             } else {
-                told
+                told.clone()
             };
             if admitted != told {
-                set_admitted(&mut self.shedding, &name, admitted);
+                set_admitted(&mut self.shedding, &name, admitted.clone());
             }
             self.has_trouble |=
                 news.changes_view || news.has_run || admitted != told || !news.suspended.is_empty();
@@ -292,8 +298,12 @@ impl Feeds {
             }
             if news.changes_view || admitted != told {
                 self.calm.end(&name);
-                feed.mark(&mut self.streams, Deliver::Now);
-            } else if !news.suspended.is_empty() {
+                match news.changes_view {
+                    true => feed.mark(&mut self.streams, Deliver::Now),
+                    false => feed.mark_admitted(&mut self.streams, &told, &admitted),
+                }
+            }
+            if !news.suspended.is_empty() {
                 feed.mark_suspended(&mut self.streams, &news.suspended);
             }
             if feed.has_call_window
@@ -477,14 +487,16 @@ impl Feeds {
         // A process that ends after one batch sends no regular reports, and needs no pace.
         let is_regular = batch.is_deciding && batch.session.is_none_or(|session| session.sequence > 1);
         let regular = client.filter(|_| is_regular);
-        regular.inspect(|client| self.clients.on_report(*client, now));
+        let has_moved = client.is_some_and(|client| self.clients.on_report(client, is_regular, now));
         let ids = client.map_or(&[][..], |client| self.clients.streams_of(client));
         for item in &mut batch.items {
             let name = &item.name;
             let mut feed = self.circuits.get_mut(name);
-            // A failure ends the calm before the commit: in an outage, each millisecond costs
-            // calls.
-            if let Some(feed) = feed.as_mut().filter(|_| item.summary.failures > 0) {
+            // Trouble ends the calm before the commit: in an outage, each millisecond costs calls.
+            if let Some(feed) = &mut feed
+                && ((feed.is_adaptive && feed.latency.count(item)) || item.summary.failures > 0)
+            {
+                self.has_trouble |= feed.is_adaptive && self.calm.has(name);
                 self.calm.on_trouble(name, feed, &mut self.streams, now);
             }
             let is_calm = self.calm.has(name);
@@ -515,19 +527,30 @@ impl Feeds {
                 .zip(picks)
                 .map(|((watcher, _), (share, factor))| (share.min(watcher.max_share), factor));
             let share = of_stream.map_or(current_share(&self.shares).min(max_share), |(share, _)| share);
+            let streams = feed.as_ref().map_or(0, |feed| feed.streams.len());
+            // The picks of a client that has lost its node are seconds old. Successes from before
+            // an outage would keep ending its run, so the picks of the other clients decide.
+            let is_outdated = has_moved
+                && item.permit.is_none()
+                && streams > CHEAP_STREAMS
+                && self.shares.has_spare_picks(name, now);
+            if is_outdated {
+                item.details.get_or_insert_default().consecutive = Some(Summary::default());
+            }
             let reported = Reported {
                 calls: match of_stream {
+                    _ if is_outdated => 0.0,
                     _ if is_calm || admitted.is_some_and(|admitted| admitted < 1.0) => {
                         self.shares.wanted_calls(item, now)
                     }
                     // The client had the view of a calm circuit, so its failure brings the calls of
                     // a long time.
-                    _ if was_told_calm => 0.0,
+                    _ if was_told_calm && admitted.is_none() => 0.0,
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
                 },
                 has_picks: sampling::has_picks(item),
-                streams: feed.as_ref().map_or(0, |feed| feed.streams.len()),
+                streams,
                 syncing: regular.filter(|_| stream.is_none()),
             };
             let has_changed = self.shares.count(name, &reported, now);
@@ -547,7 +570,7 @@ impl Feeds {
             {
                 details.calls_per_pick = calls_per_pick(share);
             }
-            if was_told_calm {
+            if was_told_calm && admitted.is_none() {
                 calm::unpick_burst(item);
             }
         }
@@ -600,10 +623,12 @@ impl Feeds {
                 on_new_load(feed, &name, &self.shares, &mut self.streams);
             }
         }
-        self.calm.tick(&mut self.circuits, &mut self.streams);
+        self.calm
+            .tick(&mut self.circuits, &mut self.streams, &self.shares, now);
         for name in self.shares.in_use(now) {
             if let Some(feed) = self.circuits.get_mut(name) {
-                self.calm.try_begin(name, feed, &mut self.streams, replica, now);
+                self.calm
+                    .try_begin(name, feed, &mut self.streams, &self.shares, replica, now);
             }
         }
     }

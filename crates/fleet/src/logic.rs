@@ -107,9 +107,10 @@ impl<S: LocalState> FleetLogic<S> {
         now: Instant,
     ) -> Report {
         let max_share = self.pace(now).max_share;
-        let is_quiet = self.change_feeds(|feeds| {
+        let (is_quiet, is_calm) = self.change_feeds(|feeds| {
             feeds.count_calls(&self.replica, instance, &mut batch, max_share, now);
-            options.can_wait && feeds.is_quiet(instance, &batch)
+            let is_quiet = options.can_wait && feeds.is_quiet(instance, &batch);
+            (is_quiet, is_quiet && feeds.is_calm(&batch))
         });
         if !self.replica.read(Machine::feature_level).has_fleet_rules() {
             self.replica
@@ -117,7 +118,7 @@ impl<S: LocalState> FleetLogic<S> {
         }
         let priority = Priority::of(&batch, options.can_wait);
         let delay = if options.can_wait {
-            self.pace.lock().count_report(&batch, is_quiet, now)
+            self.pace.lock().count_report(&batch, is_quiet, is_calm, now)
         } else {
             Duration::ZERO
         };

@@ -87,7 +87,7 @@ pub(crate) struct Pace {
     pub(crate) crowd: Crowd,
     /// The `max_share` during a flood of picks.
     pub(crate) flood_share: f64,
-    /// Whether any circuit is [calm](crate::calm).
+    /// Whether any circuit is [calm](crate::calm) and not adaptive.
     pub(crate) has_calm: bool,
     /// The moving average of the reports a second that can wait.
     reports: Rate,
@@ -113,17 +113,24 @@ impl Pace {
     }
 
     /// Counts a report that can wait, and returns its delay. `is_quiet`: nothing waits for the
-    /// report.
-    pub(crate) fn count_report(&mut self, batch: &ReportBatch, is_quiet: bool, now: Instant) -> Duration {
+    /// report. `is_calm`: that is so, and all its circuits are calm.
+    pub(crate) fn count_report(
+        &mut self,
+        batch: &ReportBatch,
+        is_quiet: bool,
+        is_calm: bool,
+        now: Instant,
+    ) -> Duration {
         self.reports.add(1.0, now);
-        if batch.items.iter().any(sampling::has_picks) {
+        let has_picks = batch.items.iter().any(sampling::has_picks);
+        if has_picks {
             self.picks.add(1.0, now);
             if self.picks.at(now) > BUSY_PICKS + QUIET_PICKS {
                 self.flood_until = now + FLOOD_TIME;
             }
-        } else if is_quiet && self.has_calm {
-            // Without picks, reports are too few for the delay below, and each would need a log
-            // entry.
+        }
+        if is_calm || (is_quiet && self.has_calm && !has_picks) {
+            // Such reports are too few for the delay below, and each would need a log entry.
             return MAX_QUIET_DELAY;
         }
         // `delay = min(DELAY_STEP * (reports a second + clients), MAX_DELAY)`: the busier the node

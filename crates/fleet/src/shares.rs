@@ -14,16 +14,17 @@ use brama_core::CircuitName;
 use brama_core::command::ReportItem;
 use brama_proto::view::{Sampling, wanted_picks};
 
+use crate::call_rate::{CallRate, MEMORY};
 use crate::clients::ClientId;
 use crate::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
-use crate::{SMALL_FLEET, TICK};
+use crate::{SAVING_STREAMS, SMALL_FLEET, TICK};
 
-/// The time constant of the moving average of a circuit's calls a second.
-const MEMORY: Duration = Duration::from_millis(1500);
 /// The calls a second below which a circuit is forgotten, unless it has clients without a stream.
 const MIN_RATE: f64 = 0.01;
 /// The calls a second below which the picks of a circuit cost next to nothing.
 const IN_USE_RATE: f64 = 1.0;
+/// The picks a second from which a circuit can do without some.
+const SPARE_PICKS: f64 = 6.0;
 /// The number of a circuit's reports with picks in one tick from which its share can fall without
 /// waiting for the tick.
 const FLOOD_REPORTS: u32 = 32;
@@ -42,7 +43,9 @@ pub(crate) struct Shares {
 /// What clients report of one circuit to this node.
 #[derive(Debug)]
 struct Load {
-    calls: Rate,
+    calls: CallRate,
+    /// The items with picks a second.
+    picks: Rate,
     since: Instant,
     sampling: Sampling,
     /// The number of streams that watched the circuit at its last report.
@@ -107,9 +110,20 @@ impl Shares {
             .map_or(Sampling::ALL, |load| load.sampling)
     }
 
+    /// Whether a circuit gets so many picks that it can do without some.
+    pub(crate) fn has_spare_picks(&self, name: &CircuitName, now: Instant) -> bool {
+        (self.circuits.get(name)).is_some_and(|load| load.picks.at(now) >= SPARE_PICKS)
+    }
+
+    /// The calls a second of a circuit.
+    pub(crate) fn calls(&self, name: &CircuitName, now: Instant) -> f64 {
+        (self.circuits.get(name)).map_or(0.0, |load| load.calls.recent.at(now))
+    }
+
     /// The circuits whose rate is known, and high enough for their picks to matter.
     pub(crate) fn in_use(&self, now: Instant) -> impl Iterator<Item = &CircuitName> {
-        let is_in_use = move |load: &Load| load.since + MEMORY <= now && load.calls.at(now) >= IN_USE_RATE;
+        let is_in_use =
+            move |load: &Load| load.since + MEMORY <= now && load.calls.recent.at(now) >= IN_USE_RATE;
         let used = self.circuits.iter().filter(move |(_, load)| is_in_use(load));
         used.map(|(name, _)| name)
     }
@@ -117,10 +131,7 @@ impl Shares {
     /// The calls that the client of an item wanted to make, including rejected ones. These calls
     /// count while a circuit is calm or sheds calls, so that its sampling rate is right afterwards.
     pub(crate) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
-        let rate = self
-            .circuits
-            .get(&item.name)
-            .map_or(0.0, |load| load.calls.at(now));
+        let rate = self.calls(&item.name, now);
         // `calls <= 2 * rate + 100`, so that an item with the calls of a long time does little.
         (item.summary.calls().saturating_add(item.summary.rejected) as f64).min(2.0 * rate + 100.0)
     }
@@ -134,7 +145,8 @@ impl Shares {
     /// Counts an item of a registered circuit. Returns whether its share or its clients changed.
     pub(crate) fn count(&mut self, name: &CircuitName, item: &Reported, now: Instant) -> bool {
         let load = self.circuits.entry(name.clone()).or_insert_with(|| Load {
-            calls: Rate::new(MEMORY, now),
+            calls: CallRate::new(now),
+            picks: Rate::new(MEMORY, now),
             since: now,
             sampling: Sampling::ALL,
             streams: 0,
@@ -143,7 +155,8 @@ impl Shares {
             picks_in_tick: 0,
         });
         load.streams = item.streams;
-        load.calls.add(item.calls, now);
+        load.calls.recent.add(item.calls, now);
+        load.picks.add(item.has_picks.into(), now);
         load.calls_in_tick += item.calls;
         load.picks_in_tick += u32::from(item.has_picks);
         let has_new_client = item.syncing.is_some_and(|client| load.on_client(client, now));
@@ -155,9 +168,9 @@ impl Shares {
         let picks = load.wanted_picks(0).min(self.busy_limit);
         let is_flood = calls * load.sampling.share > 4.0 * picks;
         if is_flood {
-            load.calls.raise_to(calls, now);
+            load.calls.recent.raise_to(calls, now);
         }
-        (is_flood && load.sampling.update(load.calls.at(now), picks)) || has_new_client
+        (is_flood && load.sampling.update(load.calls.recent.at(now), picks)) || has_new_client
     }
 
     /// Adapts the shares to the rates of calls. Returns the circuits whose shares or clients have
@@ -175,7 +188,7 @@ impl Shares {
     ) -> Vec<CircuitName> {
         let (mut quiet, mut busy) = (Vec::new(), Vec::new());
         for load in self.circuits.values() {
-            match (load.calls.at(now), load.wanted_picks(syncing)) {
+            match (load.calls.recent.at(now), load.wanted_picks(syncing)) {
                 (calls, wanted) if calls <= wanted => quiet.push(calls),
                 (_, wanted) => busy.push(wanted),
             }
@@ -185,14 +198,20 @@ impl Shares {
         let (mut changed, mut rates) = (Vec::new(), Vec::new());
         self.circuits.retain(|name, load| {
             let wanted = load.wanted_picks(syncing);
-            let is_quiet = load.calls.at(now) <= wanted;
+            let is_quiet = load.calls.recent.at(now) <= wanted;
             let picks = wanted.min(if is_quiet { quiet_limit } else { busy_limit });
             if is_stalled && load.sampling.share < 1.0 {
-                load.calls.raise_to(picks / load.sampling.share, now);
+                load.calls.recent.raise_to(picks / load.sampling.share, now);
             }
-            let (calls, clients) = (load.calls.at(now), load.syncing.len());
+            let (calls, clients) = (load.calls.recent.at(now), load.syncing.len());
             load.syncing.retain(|(_, at)| now < *at + keep);
-            if load.sampling.update(calls, picks) || load.syncing.len() != clients {
+            let steady = load.calls.tick(load.sampling.share, now);
+            let estimate = if load.streams >= SAVING_STREAMS {
+                steady
+            } else {
+                calls
+            };
+            if load.sampling.update(estimate, picks) || load.syncing.len() != clients {
                 changed.push(name.clone());
             }
             (load.calls_in_tick, load.picks_in_tick) = (0.0, 0);

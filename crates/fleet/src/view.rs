@@ -249,11 +249,10 @@ pub(crate) fn build(
             call_window::relax(&mut message, machine, name);
         }
         let only_picks = context.is_large && has_only_picks(&message);
-        // The limit of an adaptive circuit also needs the picks of a healthy dependency.
-        let can_be_calm = context.is_large && !is_adaptive && calm::is_possible(&message);
+        let can_be_calm = context.is_large && calm::is_possible(&message);
         let is_calm = context.is_calm && can_be_calm;
         if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
-            calm::stop_picking(report);
+            calm::reduce_picks(report);
         }
         let stopped = message.limit.and_then(|_| machine.health(name));
         let built = View {

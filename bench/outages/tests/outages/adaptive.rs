@@ -204,3 +204,28 @@ fn a_large_fleet_stops_within_a_third_of_a_second() {
     let (score, _) = run(&scenario, &adaptive());
     assert!(score.stop.unwrap() <= 0.35, "{score:?}");
 }
+
+/// With stray failures, the same fleet is never calm.
+#[test]
+fn a_calm_fleet_sends_fewer_reports_and_is_stopped_and_limited_as_soon() {
+    for name in ["down", "hang", "overload"] {
+        let [(calm, few), (picking, many)] = [0.0, 0.005].map(|noise| {
+            let parameters = Parameters {
+                noise,
+                from: 12.0,
+                lasts: 4.0,
+                length: 17.0,
+                ..fleet_of(120, 3.0)
+            };
+            let scenario = Scenario::named(name, &parameters).unwrap();
+            let (score, decisions) = run_seeds(size(2, 12), &scenario, &adaptive());
+            (
+                score,
+                decisions.iter().map(|decided| decided.requests).sum::<u32>(),
+            )
+        });
+        assert!(few < many, "{name}: {few} and {many} requests");
+        let is_as_good = calm.wasted <= 1.15 * picking.wasted && calm.good >= picking.good - 5.0;
+        assert!(is_as_good, "{name}: {calm:?} and {picking:?}");
+    }
+}

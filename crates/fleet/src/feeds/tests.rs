@@ -1,5 +1,7 @@
 //! What the streams of adaptive and of calm circuits are told, and what reports stand for.
 
+mod crowds;
+
 use brama_core::command::{Register, SessionStamp};
 use brama_core::controller::decision::{Action, Decision, Shed};
 use brama_core::policy::Policy;
@@ -52,6 +54,10 @@ impl Node {
     }
 
     fn limit_to(&mut self, running: f64) {
+        self.shed(running, 1.0, false);
+    }
+
+    fn shed(&mut self, running: f64, share: f64, is_stopped: bool) {
         let shed = Shed {
             shedding: Shedding {
                 share_ppm: 500_000,
@@ -61,18 +67,22 @@ impl Node {
             },
             limit: Some(RunningLimit {
                 running,
-                share: 1.0,
+                share,
                 ..RunningLimit::default()
             }),
             rate: 10.0,
-            is_stopped: false,
+            is_stopped,
             client_rate: 0.0,
             wait: None,
         };
+        self.decide(Action::Shed { shed, lease_ms: 1000 });
+    }
+
+    fn decide(&mut self, action: Action) {
         let decisions = vec![Decision {
             circuit: self.0.circuit_id(&name()).unwrap(),
-            generation: 1,
-            action: Action::Shed { shed, lease_ms: 1000 },
+            generation: self.0.status(&name()).unwrap().generation,
+            action,
         }];
         self.apply(Command::Decide {
             term: TERM,

@@ -1,0 +1,259 @@
+//! What a node saves with many clients of an adaptive circuit, and what it must not save.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::task::Wake;
+
+use brama_core::controller::decision::ProbeOrder;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+#[derive(Default)]
+struct Wakes(AtomicUsize);
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Relaxed);
+    }
+}
+
+/// Streams of one circuit. The first client makes all calls, and picks them as its view says.
+struct Callers {
+    node: Node,
+    feeds: Feeds,
+    now: Instant,
+    random: StdRng,
+    wakes: Arc<Wakes>,
+    report: v1::Reporting,
+    /// The views that the first client has got.
+    views: usize,
+    unreported: u64,
+}
+
+impl Callers {
+    fn new(node: Node, streams: u128) -> Self {
+        let (mut feeds, now, wakes) = (feeds(), Instant::now(), Arc::<Wakes>::default());
+        feeds.set_quorum(true);
+        for number in 0..streams {
+            let (client, wanted) = (
+                ClientId::of_stream(&number.to_string()),
+                Wanted::new(name(), "", 0),
+            );
+            feeds
+                .add(
+                    &node,
+                    client,
+                    vec![number + 1],
+                    vec![wanted],
+                    wakes.clone().into(),
+                    now,
+                )
+                .unwrap();
+        }
+        let (random, report) = (StdRng::seed_from_u64(1), v1::Reporting::default());
+        let mut callers = Self {
+            node,
+            feeds,
+            now,
+            random,
+            wakes,
+            report,
+            views: 0,
+            unreported: 0,
+        };
+        callers.read_view();
+        callers
+    }
+
+    fn read_view(&mut self) {
+        for view in self.feeds.take_changes(0, &self.node, false, self.now).views {
+            (self.report, self.views) = (view.report.unwrap(), self.views + 1);
+        }
+    }
+
+    /// Returns the picks that go into the log.
+    fn send(&mut self, instance: &str, mut batch: ReportBatch) -> u64 {
+        self.feeds
+            .count_calls(&self.node, instance, &mut batch, 1.0, self.now);
+        self.read_view();
+        batch.items[0].picked().unwrap().calls()
+    }
+
+    /// Returns the picks.
+    fn call(&mut self, seconds: u32, rate: u32, load: Option<v1::Load>) -> u64 {
+        let mut picks = 0;
+        for _ in 0..4 * seconds {
+            for _ in 0..rate / 4 {
+                self.now += Duration::from_secs(1) / rate;
+                self.unreported += 1;
+                if self.random.random_bool(self.report.share.unwrap()) {
+                    let (mut batch, calls) = (success(1, load), std::mem::take(&mut self.unreported));
+                    let summary = &mut batch.items[0].summary;
+                    (summary.successes, summary.leading_successes) = (calls, calls);
+                    picks += self.send("0", batch);
+                }
+            }
+            self.feeds
+                .tick(&self.node, Duration::from_secs(20), false, self.now);
+            self.read_view();
+        }
+        picks
+    }
+
+    /// The streams that a decision wakes.
+    fn woken_by(&mut self, decide: impl FnOnce(&mut Node)) -> usize {
+        self.wakes.0.store(0, Relaxed);
+        decide(&mut self.node);
+        self.feeds.read_events(&self.node, self.now);
+        self.wakes.0.load(Relaxed)
+    }
+}
+
+fn adaptive(streams: u128) -> Callers {
+    Callers::new(Node::with_adaptive_circuit(), streams)
+}
+
+fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
+    v1::Load {
+        success_us: 1000 * ms,
+        timeout_ms,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_calm_adaptive_circuit_keeps_a_part_of_its_picks_until_a_call_fails() {
+    let (mut callers, load) = (adaptive(40), Some(taking(20, 1000)));
+    callers.call(10, 200, load);
+    assert!(callers.report.failures && !callers.feeds.has_calm());
+    let calm = callers.call(9, 200, load);
+    let mut picked = failure();
+    picked.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
+    assert_eq!(callers.send("0", picked), 1);
+    assert!(!callers.report.failures && callers.feeds.take_trouble());
+    let all = callers.call(9, 200, load);
+    assert!((all / 8..all / 2).contains(&calm), "{calm} of {all}");
+}
+
+#[test]
+fn slower_calls_end_the_calm_long_before_they_need_a_limit() {
+    for (usual, later, timeout, stays) in [
+        (20, 25, 0, true),
+        (20, 60, 0, false),
+        (20, 100, 1000, true),
+        (20, 300, 1000, false),
+        (240, 270, 1000, false),
+    ] {
+        let mut callers = adaptive(40);
+        callers.call(10, 200, Some(taking(usual, timeout)));
+        assert!(callers.report.failures, "{usual}");
+        for _ in 0..3 {
+            callers.send("1", success(2, Some(taking(later, timeout))));
+        }
+        assert_eq!(callers.report.failures, stays, "{usual} ms, then {later}");
+    }
+}
+
+#[test]
+fn an_adaptive_circuit_keeps_all_picks_if_its_reports_could_hide_an_overload() {
+    let with_slow_calls = Policy::new()
+        .adaptive(true)
+        .slow_call_duration(Duration::from_millis(30));
+    let (mut limited, load) = (adaptive(40), Some(taking(20, 1000)));
+    limited.woken_by(|node| node.limit_to(4.0));
+    for (why, mut callers, rate, load) in [
+        ("few clients", adaptive(20), 200, load),
+        ("a slow end of the calm", adaptive(401), 200, load),
+        ("few calls", adaptive(40), 12, load),
+        ("no times", adaptive(40), 200, None),
+        ("near the timeout", adaptive(40), 200, Some(taking(300, 1000))),
+        (
+            "slow calls",
+            Callers::new(Node::with_circuit(FeatureLevel::NEWEST, with_slow_calls), 40),
+            200,
+            load,
+        ),
+        ("a limit", limited, 200, load),
+    ] {
+        callers.call(20, rate, load);
+        assert!(!callers.report.failures, "{why}");
+    }
+}
+
+#[test]
+fn the_share_of_a_crowd_follows_a_change_of_the_calls_but_no_noise() {
+    let mut callers = adaptive(40);
+    callers.call(30, 200, None);
+    callers.views = 0;
+    callers.call(300, 200, None);
+    assert!(callers.views <= 6, "{}", callers.views);
+    for rate in [2000, 400] {
+        callers.call(5, rate, None);
+        let picks = f64::from(rate) * callers.report.share.unwrap();
+        assert!((10.0..30.0).contains(&picks), "{picks}");
+    }
+}
+
+#[test]
+fn the_backlog_of_a_client_from_another_node_is_not_picked_if_others_pick_enough() {
+    let batch = |sequence| ReportBatch {
+        session: Some(SessionStamp { id: 999, sequence }),
+        ..success(999, None)
+    };
+    for (streams, rate, first, picks) in [
+        (100, 200, 7, 0),
+        (100, 200, 1, 1),
+        (100, 4, 7, 1),
+        (20, 200, 7, 1),
+    ] {
+        let mut callers = adaptive(streams);
+        callers.call(5, rate, None);
+        assert_eq!(callers.send("1", batch(7)), 1, "it has had a stream for long");
+        for sequence in [first, first + 1] {
+            assert_eq!(
+                callers.send("new", batch(sequence)),
+                picks,
+                "{streams}, {rate}, {sequence}"
+            );
+        }
+        callers.call(4, rate, None);
+        assert_eq!(callers.send("new", batch(first + 2)), picks);
+        callers.call(1, rate, None);
+        assert_eq!(callers.send("new", batch(first + 3)), 1);
+    }
+}
+
+#[test]
+fn only_a_thinner_trickle_waits_for_the_heartbeats_of_a_crowd() {
+    let mut callers = adaptive(100);
+    for (share, is_stopped, woken) in [
+        (0.5, true, 100),
+        (0.3, true, 100),
+        (0.01, true, 100),
+        (0.007, true, 0),
+        (0.001, true, 100),
+        (0.002, true, 100),
+        (0.0015, false, 100),
+        (0.001, true, 100),
+    ] {
+        assert_eq!(
+            callers.woken_by(|node| node.shed(1.0, share, is_stopped)),
+            woken,
+            "{share}"
+        );
+        let views = callers
+            .feeds
+            .take_changes(0, &callers.node, false, callers.now)
+            .views;
+        assert_eq!(views[0].limit.unwrap().share, share);
+    }
+    for (exempt, woken) in [(&[3, 4, 5][..], 3), (&[3, 5], 1)] {
+        let delays_ms = exempt.iter().map(|id| (*id, 0)).collect();
+        let order = Action::OrderProbes(ProbeOrder {
+            delays_ms,
+            ..ProbeOrder::default()
+        });
+        assert_eq!(callers.woken_by(|node| node.decide(order)), woken);
+    }
+}
