@@ -144,6 +144,8 @@ class Cluster:
         self.isolated.append(follower)
         for port in self.ports if 2 * len(self.isolated) >= len(self.ports) else [follower]:
             until(partial(self._sync, port), {"has_quorum": False})
+            # Streams learn of it only at the node's next health check.
+            until(partial(self._watch, port), {"has_quorum": False})
 
     def reconnect(self) -> None:
         while self.isolated:
@@ -151,6 +153,12 @@ class Cluster:
 
     def _sync(self, port: int) -> Json:
         return self._attempt(port, "POST", "/v1/client/sync", {})
+
+    def _watch(self, port: int) -> Json:
+        """The first message of a new stream."""
+        with closing(self.send(port, "POST", "/v1/client/watch", {})) as connection:
+            message: Json = json.loads(connection.getresponse().readline().removeprefix(b"data:"))
+        return message
 
     def _attempt(self, port: int, method: str, path: str, body: Json | None) -> Json:
         try:
