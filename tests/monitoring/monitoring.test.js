@@ -4,6 +4,7 @@
 // Alerts fire after a second here, and not after the minute or more in the file.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { copyFile, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
@@ -16,7 +17,7 @@ import { Prometheus, until } from "./prometheus.js";
 
 const CONFIG = new URL("../../config/", import.meta.url);
 const MAX_CIRCUITS = 20;
-const MAX_FILES = 200;
+const MAX_FILES = 400;
 
 /** @type {Cluster} */
 let cluster;
@@ -111,12 +112,15 @@ test("each alert fires when its cause is there", { skip: !process.env.FAULTS }, 
   await expect("BramaNearLimit");
 
   const [limited] = cluster.nodes;
-  // Not all descriptors: the node needs some to answer Prometheus.
+  // Clients cannot take a node's reserve of descriptors, so its limit shrinks while it runs.
+  const limitFiles = (/** @type {number} */ soft) => execFileSync("prlimit", [`--pid=${limited.process?.pid}`, `--nofile=${soft}:`]);
   const [{ value }] = await query(`process_open_fds{instance="${new URL(limited.url).host}"}`);
-  const count = Math.ceil(0.94 * MAX_FILES) - Number(value[1]);
-  const sockets = Array.from({ length: count }, () => connect(Number(new URL(limited.url).port), "127.0.0.1"));
+  const sockets = Array.from({ length: MAX_FILES / 2 }, () => connect(Number(new URL(limited.url).port), "127.0.0.1"));
   for (const socket of sockets) socket.on("error", () => {});
+  // Some descriptors stay free: the node needs them to answer Prometheus.
+  limitFiles(Math.ceil((Number(value[1]) + sockets.length) / 0.94));
   await expect("BramaDescriptors");
+  limitFiles(MAX_FILES);
   for (const socket of sockets) socket.destroy();
 
   // The leader pauses for less than an election timeout while circuits end their open periods.
