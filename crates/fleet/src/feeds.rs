@@ -26,7 +26,7 @@ use crate::memory::{MemoryFull, MemoryLimit, Reservation};
 use crate::shares::{Reported, Shares};
 use crate::view::{self, Context, Known, View, Wanted};
 use crate::watcher::{Deliver, Marks, Watched, Watcher};
-use crate::{CHEAP_STREAMS, LocalState, call_window, sampling};
+use crate::{LocalState, call_window, sampling};
 
 /// The most events that are read at once. The state is locked while they are read.
 const EVENT_PAGE: usize = 256;
@@ -49,6 +49,9 @@ const STRAIN_TIME: Duration = Duration::from_secs(2);
 const WATCHED_BYTES: usize = 100;
 /// The memory of a feed without the text of its name, in bytes.
 const FEED_BYTES: usize = 400;
+/// With up to this many streams on a node, the clients of a lost node report their backlog too soon
+/// to delay a stop.
+const PROMPT_STREAMS: usize = 1000;
 
 pub(crate) type StreamId = u64;
 pub(crate) type FeedMap = HashMap<Arc<CircuitName>, Feed>;
@@ -530,9 +533,11 @@ impl Feeds {
             let streams = feed.as_ref().map_or(0, |feed| feed.streams.len());
             // The picks of a client that has lost its node are seconds old. Successes from before
             // an outage would keep ending its run, so the picks of the other clients decide.
+            // Those can all be sick, and only an adaptive circuit ends a wrong stop at once.
             let is_outdated = has_moved
+                && admitted.is_some()
                 && item.permit.is_none()
-                && streams > CHEAP_STREAMS
+                && streams > PROMPT_STREAMS
                 && self.shares.has_spare_picks(name, now);
             if is_outdated {
                 item.details.get_or_insert_default().consecutive = Some(Summary::default());

@@ -201,13 +201,15 @@ fn the_backlog_of_a_client_from_another_node_is_not_picked_if_others_pick_enough
         session: Some(SessionStamp { id: 999, sequence }),
         ..success(999, None)
     };
-    for (streams, rate, first, picks) in [
-        (100, 200, 7, 0),
-        (100, 200, 1, 1),
-        (100, 4, 7, 1),
-        (20, 200, 7, 1),
+    for (is_adaptive, streams, rate, first, picks) in [
+        (true, 1100, 200, 7, 0),
+        (true, 1100, 200, 1, 1),
+        (true, 1100, 4, 7, 1),
+        (true, 900, 200, 7, 1),
+        (false, 1100, 200, 7, 1),
     ] {
-        let mut callers = adaptive(streams);
+        let node = Node::with_circuit(FeatureLevel::NEWEST, Policy::new().adaptive(is_adaptive));
+        let mut callers = Callers::new(node, streams);
         callers.call(5, rate, None);
         assert_eq!(callers.send("1", batch(7)), 1, "it has had a stream for long");
         for sequence in [first, first + 1] {
