@@ -1,4 +1,4 @@
-//! What calls and the watch tell the [search for a node](crate::session::node_search).
+//! What calls and the watch tell the search for a node (`session::node_search`).
 
 use std::time::Duration;
 
