@@ -105,6 +105,25 @@ impl TestCluster {
         });
     }
 
+    /// A request can wait for seconds in a slow node. Its circuit still opens after each write that
+    /// precedes it in the log was sent.
+    fn earliest_start(&self, period: &OpenPeriod) -> Micros {
+        if period.acknowledged - period.sent < MaxDelay::ON_TIME.each {
+            return period.sent;
+        }
+        let writes = self
+            .history
+            .ops()
+            .into_iter()
+            .filter(|op| op.is_acknowledged_write());
+        writes
+            .filter(|op| {
+                op.answer()
+                    .is_some_and(|answer| (1..period.circuit.revision).contains(&answer.newest()))
+            })
+            .fold(period.sent, |start, op| start.max(op.started))
+    }
+
     /// Waits for the ends of these periods. None may end early, or later than allowed.
     pub(crate) async fn check_periods(
         &self,
@@ -118,8 +137,14 @@ impl TestCluster {
             while period.ended(&self.ledger).is_none() && self.clock.now() < deadline {
                 sleep(POLL_INTERVAL).await;
             }
+            let began = self.earliest_start(period);
             // The period may end before it is acknowledged; then the shortest duration is 0.
-            let durations = |ended: Micros| (ended.saturating_sub(period.acknowledged), ended - period.sent);
+            let durations = |ended: Micros| {
+                (
+                    ended.saturating_sub(period.acknowledged),
+                    ended.saturating_sub(began),
+                )
+            };
             measured.push(MeasuredPeriod {
                 expected: period.duration,
                 actual: period.ended(&self.ledger).map(durations),
