@@ -40,6 +40,9 @@ const SESSION: u64 = 300;
 /// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
+/// The position of the node that each command tries first. Clients that move to another node for
+/// good would fill its tables late in the soak, which looks like a leak.
+const FIRST_NODE: usize = 1;
 /// A command without an answer after this time has failed.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -118,7 +121,6 @@ impl Traffic {
             let client = Client {
                 shared: shared.clone(),
                 rng: SmallRng::seed_from_u64(n.into()),
-                node: n as usize % shared.nodes.len(),
                 session: (rand::random(), 0),
             };
             tasks.spawn(stop.clone().run_until_cancelled_owned(client.run(n, begin)));
@@ -169,7 +171,6 @@ impl Traffic {
 struct Client {
     shared: Arc<Shared>,
     rng: SmallRng,
-    node: usize,
     /// The session id and the newest sequence number.
     session: (u128, u64),
 }
@@ -289,10 +290,11 @@ impl Client {
 
     /// Sends the command to one node after the other until it is answered. Returns whether the
     /// answer contains a permit.
-    async fn send_until_answered(&mut self, intended: Instant, command: &Command) -> bool {
+    async fn send_until_answered(&self, intended: Instant, command: &Command) -> bool {
         let shared = self.shared.clone();
+        let mut node = FIRST_NODE;
         let permit = loop {
-            let client = shared.nodes.circuits(self.node);
+            let client = shared.nodes.circuits(node);
             let failure = match answer(ATTEMPT, command.ask(client)).await {
                 Ok(permit) => break permit,
                 // These refusals are answers, too: the circuit was unregistered or is already
@@ -306,7 +308,7 @@ impl Client {
                 shared.failure.lock().get_or_insert_with(|| failure.to_string());
                 return false;
             }
-            self.node = (self.node + 1) % shared.nodes.len();
+            node = (node + 1) % shared.nodes.len();
             tokio::time::sleep(PAUSE).await;
         };
         shared.done.fetch_add(1, Ordering::Relaxed);
