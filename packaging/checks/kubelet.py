@@ -40,11 +40,16 @@ class Kubelet:
 
     def _run(self) -> None:
         while True:
-            for manifest in self.api.items(f"{CORE}/pods"):
+            manifests = self.api.items(f"{CORE}/pods")
+            # A pod that is deleted while it is being bound disappears without a grace period.
+            wanted = {it["metadata"]["uid"] for it in manifests if "deletionTimestamp" not in it["metadata"]}
+            for pod in self.pods.values():
+                pod.is_deleted = pod.uid not in wanted
+            for manifest in manifests:
                 name, uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
-                if name in self.pods and self.pods[name].uid == uid:
-                    self.pods[name].is_deleted = "deletionTimestamp" in manifest["metadata"]
-                elif (claims := self._claims(manifest)) is not None and self._bind(name, uid):
+                if (last := self.pods.get(name)) and (last.uid == uid or not last.has_ended):
+                    continue
+                if (claims := self._claims(manifest)) is not None and self._bind(name, uid):
                     self.pods[name] = Pod(self, manifest, claims)
                     in_background(self.pods[name].run)
             self.network.publish(self._names())
@@ -85,6 +90,7 @@ class Pod:
         self.ids: Json = ASSIGNED | self.spec["securityContext"]
         self.group: int = self.ids["fsGroup"]
         self.is_deleted = False
+        self.has_ended = False
         self.is_ready: bool | None = None
         self.process: subprocess.Popen[bytes] | None = None
         self.folders: dict[str, Path] = {}
@@ -133,6 +139,7 @@ class Pod:
             code = self.process.wait(self.spec["terminationGracePeriodSeconds"])
             self.kubelet.exits.append((self.name, code))
         self.container.host.unplug()
+        self.has_ended = True
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}
         self.api.call("DELETE", f"{CORE}/pods/{self.name}", options)
 
