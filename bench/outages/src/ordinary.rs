@@ -378,6 +378,11 @@ impl Load for Run<'_> {
         None
     }
 
+    /// The calls of a page have one deadline. So up to 17 reach it, as in a Go program.
+    fn cancels_late(&self, request: &Request) -> bool {
+        !request.id.is_multiple_of(17)
+    }
+
     fn time_limit(&self, request: &Request) -> Option<f64> {
         self.scenario
             .states_timeouts

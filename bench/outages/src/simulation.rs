@@ -144,6 +144,10 @@ pub trait Load {
     fn has_classes(&self) -> bool {
         true
     }
+    /// Whether the next call of the page times out too, before the timeout of this one cancels it.
+    fn cancels_late(&self, _request: &Request) -> bool {
+        false
+    }
 }
 
 /// Decides about the calls of all processes.
@@ -334,7 +338,8 @@ pub fn run<G: Guard>(load: &mut dyn Load, seed: u64, start: impl FnOnce(&mut Clo
             Step::End(request, ticket, ending) => {
                 guard.end(request.replica, ticket, ending, &mut clock);
                 clock.end_outer_call(&mut guard, &request, ending);
-                if ending.is_failure() {
+                let is_racing = ending == Ending::TimedOut && clock.load.cancels_late(&request);
+                if ending.is_failure() && !is_racing {
                     clock.fail_page(&request);
                 }
                 if let Some(retry) = clock.load.end(request, ending, clock.now) {

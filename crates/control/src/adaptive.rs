@@ -305,7 +305,7 @@ impl Adaptive {
         let cancelled = match (&self.phase, baseline) {
             (_, Some(calls)) => Cancelled::new(calls.counted_share()),
             (Phase::Limited(_, last), None) => last.cancelled,
-            _ => Cancelled::new(self.traffic.counted_share()),
+            _ => self.waits.cancelled(self.traffic.counted_share(), limit.since),
         };
         let baseline = baseline.map(|calls| self.waits.baseline(rule, calls, limit.since));
         let trial = Trial::new(rule, baseline, cancelled, limit.since);
@@ -316,8 +316,8 @@ impl Adaptive {
     fn stopped(&mut self, hangs: bool, usual_failure_rate: f64, now: ClusterTime) -> Phase {
         (self.streaks, self.refused) = Default::default();
         self.traffic.rise.take_if(|_| self.capacity.is_none());
-        let counted_share = self.traffic.counted_share();
-        Phase::Stopped(Outage::new(hangs, counted_share, usual_failure_rate, now))
+        let cancelled = self.waits.cancelled(self.traffic.counted_share(), now);
+        Phase::Stopped(Outage::new(hangs, cancelled, usual_failure_rate, now))
     }
 
     /// Returns the transition that is due. Without one, it moves the rate of a limit.
@@ -358,7 +358,7 @@ impl Adaptive {
             return Some((Phase::Free, limit.reason(Rule::Unused, fleet)));
         }
         let (objection, least) = trial.objection(limit.claim(fleet), fleet)?;
-        self.waits.propose(trial.rule, least, now);
+        self.waits.propose(trial, least, now);
         // The next limit needs a new measurement.
         self.streaks = Streaks::default();
         if objection.rule == Rule::NoEvidence {

@@ -62,6 +62,14 @@ fn fan_outs_and_slow_paths_fare_as_well_as_with_local_breakers() {
 }
 
 #[test]
+fn an_overload_of_fan_outs_serves_about_as_many_pages_as_without_a_guard() {
+    let scenario = named("overload-fan-out");
+    let brama = good_of(20, |seed| scenario.run(seed));
+    let unguarded = good_of(20, |seed| scenario.run_local(Local::None, seed));
+    assert!(brama >= unguarded - 2.0, "{brama}, without a guard {unguarded}");
+}
+
+#[test]
 fn no_single_client_disables_the_limit() {
     for replicas in [2, 10] {
         let with = |change: &dyn Fn(&mut Ordinary)| {

@@ -50,6 +50,8 @@ pub(super) struct Waits {
     applied: Vec<(LimitWait, ClusterTime)>,
     /// The wait for the next decision. It begins when that is applied, so all nodes have the same.
     pub(super) proposed: Option<LimitWait>,
+    /// The calls that the last such limit has cancelled, if they were many, and when it ended.
+    cancelled: Option<Box<(Cancelled, ClusterTime)>>,
 }
 
 /// What a limit states about itself at each judgement.
@@ -66,7 +68,7 @@ pub(super) struct Claim {
 /// The calls since a limit began.
 #[derive(Debug)]
 pub(super) struct Trial {
-    pub(super) rule: Rule,
+    rule: Rule,
     since: ClusterTime,
     /// What the dependency served without a limit, if that was measured and steady.
     baseline: Option<Yield>,
@@ -121,7 +123,9 @@ impl Waits {
     }
 
     /// Follows an objection. `least`: see [`Waits::least`]. `None`: the next limit need not wait.
-    pub(super) fn propose(&mut self, rule: Rule, least: Option<Yield>, now: ClusterTime) {
+    pub(super) fn propose(&mut self, trial: &Trial, least: Option<Yield>, now: ClusterTime) {
+        let Trial { rule, cancelled, .. } = *trial;
+        self.cancelled = cancelled.are_many().then(|| Box::new((cancelled, now)));
         let last = self.find(rule, LONGEST_WAIT, now);
         let sign = SIGNS.iter().position(|sign| *sign == rule);
         self.proposed = sign.zip(least).map(|(sign, least)| LimitWait {
@@ -132,6 +136,13 @@ impl Waits {
         });
     }
 
+    /// The count with which a limit or a stop begins. It continues a recent one, because a trickle
+    /// cancels only one call of each request, and would need many requests to find that out again.
+    pub(super) fn cancelled(&self, counted_share: f64, now: ClusterTime) -> Cancelled {
+        let recent = (self.cancelled.as_deref()).filter(|(_, at)| seconds(*at, now) < FIRST_WAIT);
+        recent.map_or(Cancelled::new(counted_share), |(cancelled, _)| *cancelled)
+    }
+
     pub(super) fn insert(&mut self, wait: LimitWait, now: ClusterTime) {
         self.applied.retain(|(last, _)| last.sign != wait.sign);
         self.applied.push((wait, now));
@@ -139,6 +150,7 @@ impl Waits {
 
     pub(super) fn heap_bytes(&self) -> usize {
         self.applied.capacity() * size_of::<(LimitWait, ClusterTime)>()
+            + self.cancelled.as_deref().map_or(0, size_of_val)
     }
 }
 

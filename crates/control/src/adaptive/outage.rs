@@ -93,7 +93,7 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    pub(super) fn new(hangs: bool, counted_share: f64, usual_failure_rate: f64, now: ClusterTime) -> Self {
+    pub(super) fn new(hangs: bool, cancelled: Cancelled, usual_failure_rate: f64, now: ClusterTime) -> Self {
         Self {
             since: now,
             pace: 1.0 - DOUBT * usual_failure_rate,
@@ -102,7 +102,8 @@ impl Outage {
             seen_at: now,
             rejected_at: now,
             steps_from: now,
-            cancelled: Cancelled::new(counted_share),
+            cancelled,
+            takes_turns: cancelled.are_many(),
             ..Self::default()
         }
     }

@@ -190,7 +190,7 @@ impl Bench {
         };
         let trial = self.trial.as_mut()?;
         let (reason, least) = trial.objection(claim, &fleet)?;
-        self.waits.propose(trial.rule, least, self.now);
+        self.waits.propose(trial, least, self.now);
         if let Some(wait) = self.waits.proposed.take() {
             self.waits.insert(wait, self.now);
         }
@@ -433,6 +433,19 @@ fn ignored_calls_end_a_limit_only_if_the_others_fall_below_three_tenths_of_their
             ends,
             "{before}, {failures}"
         );
+    }
+}
+
+#[test]
+fn only_a_limit_that_cancels_its_calls_is_remembered_and_only_for_two_minutes() {
+    for (admitted, cancels) in [(Ignored, true), (Took(0.1), false)] {
+        let mut bench = Bench::after(Took(0.1));
+        let began_at = bench.now;
+        bench.begin_queue(1.0);
+        bench.play(21.0, 40.0, &[admitted, Rejected]);
+        assert_eq!(bench.objection(20.0, began_at), Some(Rule::NoEvidence));
+        let is_remembered = |time| bench.waits.cancelled(0.1, after(bench.now, time)).are_many();
+        assert_eq!([119.0, 121.0].map(is_remembered), [cancels, false]);
     }
 }
 
