@@ -116,7 +116,10 @@ impl TestCluster {
 
     /// A client that sends the timeout of a request, but waits for the response beyond it.
     pub async fn patient_circuits(&self, i: usize) -> CircuitsClient<PatientChannel> {
-        let stream = TokioIo::new(TcpStream::connect(self.address(i)).await.unwrap());
+        let stream = TcpStream::connect(self.address(i)).await.unwrap();
+        // With Nagle's algorithm, the body of a request waits 40 ms for a delayed ACK.
+        stream.set_nodelay(true).unwrap();
+        let stream = TokioIo::new(stream);
         let (sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
         tokio::spawn(connection);
         let origin = format!("http://{}", self.address(i)).parse().unwrap();
