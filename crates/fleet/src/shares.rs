@@ -23,6 +23,9 @@ use crate::{SAVING_STREAMS, SMALL_FLEET, TICK};
 const MIN_RATE: f64 = 0.01;
 /// The calls a second below which the picks of a circuit cost next to nothing.
 const IN_USE_RATE: f64 = 1.0;
+/// `share = picks / (long average - RATE_MARGIN)`, in calls a second. Without the margin, a quiet
+/// circuit gets up to a tenth fewer picks than with the noisy short average, and stops later.
+const RATE_MARGIN: f64 = 0.5;
 /// The picks a second from which a circuit can do without some.
 const SPARE_PICKS: f64 = 6.0;
 /// The number of a circuit's reports with picks in one tick from which its share can fall without
@@ -207,7 +210,7 @@ impl Shares {
             load.syncing.retain(|(_, at)| now < *at + keep);
             let steady = load.calls.tick(load.sampling.share, now);
             let estimate = if load.streams >= SAVING_STREAMS {
-                steady
+                (steady - RATE_MARGIN).max(0.0)
             } else {
                 calls
             };
@@ -225,6 +228,8 @@ impl Shares {
 
 #[cfg(test)]
 mod tests {
+    use rand::prelude::*;
+
     use super::*;
 
     fn name(number: usize) -> CircuitName {
@@ -255,6 +260,38 @@ mod tests {
         assert!(shares.sampling(&name(1)).share < 0.001);
         shares.tick(0, TICK, false, now + Duration::from_secs(60));
         assert!(shares.circuits.is_empty());
+    }
+
+    /// The picks of 200 circuits in 30 s, after a warm-up. `rate`: the calls a second of each.
+    fn picks_of_many_circuits(rate: f64, streams: usize) -> f64 {
+        let (mut shares, mut now) = (Shares::new(), Instant::now());
+        let (mut random, mut picks) = (StdRng::seed_from_u64(1), 0.0);
+        for tick in 0..240 {
+            now += TICK;
+            for name in (0..200).map(name) {
+                let share = shares.sampling(&name).share;
+                let item = Reported {
+                    streams,
+                    ..picked(share.recip())
+                };
+                let chance = rate * share * TICK.as_secs_f64() / 16.0;
+                for _ in (0..16).filter(|_| random.random_bool(chance)) {
+                    shares.count(&name, &item, now);
+                    picks += f64::from(tick >= 120);
+                }
+            }
+            shares.tick(0, TICK, false, now);
+        }
+        picks
+    }
+
+    #[test]
+    fn the_long_average_costs_quiet_circuits_no_picks() {
+        let ratios = [3.0, 4.0, 6.0, 9.0].map(|rate| {
+            picks_of_many_circuits(rate, SAVING_STREAMS) / picks_of_many_circuits(rate, SAVING_STREAMS - 1)
+        });
+        let is_near = |ratio| (0.95..1.5).contains(ratio);
+        assert!(ratios.iter().all(is_near), "{ratios:?}");
     }
 
     #[test]
