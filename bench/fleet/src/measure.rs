@@ -14,6 +14,8 @@ use crate::worker::{Counts, Order, Workers};
 
 /// The time for a fleet to reach its usual traffic.
 const SETTLE: Duration = Duration::from_secs(6);
+/// The longest warm-up. A replica with 10 calls a second needs 80 s to meet 98 % of 200 circuits.
+const MAX_SETTLE: Duration = Duration::from_secs(90);
 /// All workers know of the outage before it begins.
 const NOTICE: Duration = Duration::from_millis(300);
 
@@ -46,7 +48,7 @@ pub(crate) fn run(kind: Kind, load: &Load) -> anyhow::Result<Figures> {
     };
     let mut workers = Workers::start(kind, &servers.endpoints(), load)?;
     // Until then, a replica still meets dependencies for the first time.
-    sleep(Duration::from_secs_f64(4.0 * f64::from(load.circuits) / load.rate).clamp(SETTLE, 3 * SETTLE));
+    sleep(Duration::from_secs_f64(4.0 * f64::from(load.circuits) / load.rate).clamp(SETTLE, MAX_SETTLE));
 
     workers.order(&Order::Count)?;
     let (began, of_servers, of_replicas) = (
