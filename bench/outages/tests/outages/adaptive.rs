@@ -218,7 +218,7 @@ fn a_calm_fleet_sends_fewer_reports_and_is_stopped_and_limited_as_soon() {
                 ..fleet_of(120, 3.0)
             };
             let scenario = Scenario::named(name, &parameters).unwrap();
-            let (score, decisions) = run_seeds(size(2, 12), &scenario, &adaptive());
+            let (score, decisions) = run_seeds(12, &scenario, &adaptive());
             (
                 score,
                 decisions.iter().map(|decided| decided.requests).sum::<u32>(),
