@@ -25,7 +25,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=3, help="the fleets that run side by side")
     parser.add_argument("--print", action="store_true", help="print the observed rows, and compare nothing")
     parser.add_argument("--built", action="store_true", help="do not build the drivers")
-    parser.add_argument("--table", type=Path, default=_FOLDER / "expected.txt")
+    parser.add_argument("--table", type=Path, help="the expected rows, in place of LANGUAGE/expected.txt")
     options = parser.parse_args()
     if unknown := set(options.languages) - set(known):
         parser.error(f"no driver for {', '.join(sorted(unknown))}")
@@ -85,7 +85,8 @@ def main() -> bool:
         if options.print:
             print(table.show(observed))
             return True
-        rows = table.read(options.table)
+        own_tables = [_FOLDER / language / "expected.txt" for language in options.languages]
+        rows = [row for path in ([options.table] if options.table else own_tables) for row in table.read(path)]
         expected = [row for row in rows if row.language in options.languages and options.only in row.library]
         return _compare(observed, expected) and (not options.fleets or _check_fleets(found, options.jobs))
 
