@@ -59,7 +59,7 @@ def items_of(circuit: Circuit) -> list[Json]:
 
 
 def facts_after(work: Callable[[], object], **settings: Any) -> str:
-    circuit = unreported(**settings)
+    circuit = unreported(False, **settings)
     with suppress(Exception):
         circuit.call(work)
     [item] = items_of(circuit)
@@ -174,10 +174,30 @@ def test_equal_facts_share_an_entry_also_on_the_fast_paths(load: bool) -> None:
     for code, wait in [*3 * [("a", 1)], (None, 0), *2 * [("b", 0)], *2 * [("a", 2)]]:
         with suppress(ApiError):
             guarded(ApiError(code=code, retry_after=wait))
+    duration = {"duration_ms": 0} if load else {}
     assert items_of(circuit)[0]["facts"] == [
-        {"class": "ApiError", "failures": 2, "codes": ("b",)},
-        {"class": "ApiError", "failures": 5, "codes": ("a",), "retry_after_ms": 2000},
+        {"class": "ApiError", "failures": 2, "codes": ("b",), **duration},
+        {"class": "ApiError", "failures": 5, "codes": ("a",), "retry_after_ms": 2000, **duration},
     ]
+
+
+@pytest.mark.parametrize("load", [False, True])
+@pytest.mark.parametrize("calls", [1, 3])
+@pytest.mark.parametrize("settings", [{}, {"classify": lambda _: "timeout"}])
+def test_a_timeout_has_the_duration_of_the_last_call(load: bool, calls: int, settings: Json) -> None:
+    shared = (circuit := unreported(load, **settings))._gate().shared
+
+    @circuit
+    def time_out(seconds: float) -> None:
+        end = shared.now() + seconds
+        shared.now = lambda: end
+        raise TimeoutError
+
+    for seconds in [0.3, 0.2, 0.1][-calls:]:
+        with suppress(TimeoutError):
+            time_out(seconds)
+    entry = {"class": "timeout", "failures": calls, "timeout": True, "duration_ms": 100}
+    assert items_of(circuit)[0].get("facts") == ([entry] if load else None)
 
 
 def test_many_different_facts_are_bounded() -> None:
@@ -215,5 +235,5 @@ def test_a_403_with_a_time_fails_an_adaptive_circuit(
     [item] = items_of(circuit)
     assert (item["summary"]["failures"], item.get("retry_after_ms")) == (fails, None)
     assert item.get("facts", []) == fails * [
-        {"class": "403", "failures": 1, "status": 403, "retry_after_ms": 2000}
+        {"class": "403", "failures": 1, "status": 403, "retry_after_ms": 2000, "duration_ms": 0}
     ]

@@ -22,7 +22,7 @@ from ._failure import (
     retried_status,
     traits_of,
 )
-from ._reason import MAX_RETRY_SECONDS, Facts
+from ._reason import MAX_RETRY_SECONDS, TIMED_OUT, Facts
 
 _MAX_ERRORS, _MAX_PARTS, _MAX_LISTED, _MAX_HEADERS, _MAX_CODES = 16, 16, 4, 128, 4
 _CODE = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
@@ -56,11 +56,13 @@ def can_have_facts(error: BaseException) -> bool:
 
 
 def facts_of(error: BaseException, error_class: str, with_codes: bool) -> Facts | None:
-    """The facts, if they say more than the class. Raises nothing, whatever the error does."""
-    if error_class != TIMEOUT:
-        with suppress(Exception):
-            facts = _facts_of_chain(_chain(error))
-            return _beyond(error_class, facts if with_codes else facts._replace(codes=()))
+    """The facts, if the error has any. Raises nothing, whatever the error does."""
+    if error_class == TIMEOUT:
+        return TIMED_OUT
+    with suppress(Exception):
+        facts = _facts_of_chain(_chain(error))
+        facts = facts if with_codes else facts._replace(codes=())
+        return None if facts._replace(network=False) == Facts() else facts
     return None
 
 
@@ -107,12 +109,6 @@ def _facts_of_chain(chain: list[_Reading]) -> Facts:
         network=any(is_of_the_network(cause.error) and not is_timeout(cause.error) for cause in inner),
         retry_after_ms=next((ms for ms in _retry_times(responses, parts) if ms is not None), None),
     )
-
-
-def _beyond(error_class: str, facts: Facts) -> Facts | None:
-    said = {*facts.codes, str(facts.status)} - {"0"}
-    says_more = said - {error_class} or (said and facts.network)
-    return facts if says_more or facts.timeout or facts.retry_after_ms is not None else None
 
 
 def _chain(error: BaseException) -> list[_Reading]:

@@ -229,7 +229,7 @@ class Gate:
                 and now < ticker.trusted_until
                 and not (failure.error_class == TIMEOUT and ticker.stalled(began, now, None, 0))
                 and not (failure.types and self.recorder.class_of(failure) != failure.error_class)
-                and streak.add_failure(failure, draw, now)
+                and streak.add_failure(failure, draw, began, now)
             )
 
     def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:

@@ -30,8 +30,8 @@ def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
 
 def _fail(attempt: Attempt, status: int, headers: Mapping[str, str], retry_after: float | None) -> None:
     failure = attempt.rules.failure(f"HTTP status {status}", str(status), retry_after)
-    if 100 <= status < 600 and (ms := retry_ms_of(headers)) is not None:
-        failure.facts = Facts(status, retry_after_ms=ms)
+    if 100 <= status < 600:
+        failure.facts = Facts(status, retry_after_ms=retry_ms_of(headers))
     attempt.end("failures", failure)
 
 

@@ -7,7 +7,7 @@ from math import inf
 from typing import Literal
 
 from ._json import Json
-from ._reason import Facts, Failure
+from ._reason import TIMED_OUT, Facts, Failure
 from ._view import Reporting
 
 Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
@@ -98,7 +98,7 @@ class FactList:
 
     def __init__(self, room: int = _MAX_FACTS) -> None:
         self._room = room
-        self._groups: dict[object, tuple[str, Facts, int]] = {}
+        self._groups: dict[object, tuple[str, Facts, int, float]] = {}
 
     def __len__(self) -> int:
         return len(self._groups)
@@ -111,18 +111,27 @@ class FactList:
     def add(self, failure: Failure, count: int) -> None:
         if (facts := failure.facts) and count and self.has_room_for(failure):
             earlier = self._groups.pop(key := self._key(failure.error_class, facts), None)
-            self._groups[key] = failure.error_class, facts, count + (earlier[2] if earlier else 0)
+            count += earlier[2] if earlier else 0
+            self._groups[key] = failure.error_class, facts, count, failure.duration
 
-    def to_json(self) -> list[Json]:
+    def to_json(self, with_load: bool) -> list[Json]:
         return [
             {"class": error_class, "failures": min(count, _MAX_COUNT)}
             | {name: value for name, value in facts._asdict().items() if value != facts._field_defaults[name]}
-            for error_class, facts, count in self._groups.values()
+            | ({"duration_ms": min(round(duration * 1000), _MAX_COUNT)} if with_load else {})
+            for error_class, facts, count, duration in self._groups.values()
+            if with_load or not _repeats(error_class, facts)
         ]
 
     @staticmethod
     def _key(error_class: str, facts: Facts) -> object:
         return error_class, facts[:-1], facts.retry_after_ms is None
+
+
+def _repeats(error_class: str, facts: Facts) -> bool:
+    if error_class == str(facts.status):
+        return facts == Facts(facts.status)
+    return facts == (TIMED_OUT if error_class == "timeout" else Facts(codes=(error_class,)))
 
 
 class Item:
@@ -155,8 +164,8 @@ class Item:
             item["generation"] = self.generation
         if self.permit:
             item["permit_id"] = self.permit
-        if self.facts:
-            item["facts"] = self.facts.to_json()
+        if facts := self.facts.to_json(report.load):
+            item["facts"] = facts
         if self.failure:
             item |= {"reason": self.failure.reason, "retry_after_ms": self.failure.retry_after_ms}
         return item

@@ -42,6 +42,9 @@ class Facts(NamedTuple):
     retry_after_ms: int | None = None
 
 
+TIMED_OUT = Facts(timeout=True)
+
+
 class Failure:
     """A failed call, as the fleet sees it.
 
@@ -49,7 +52,7 @@ class Failure:
     It is a short copy: an exception can change, and its traceback keeps frames alive.
     """
 
-    __slots__ = ("error_class", "facts", "retry_after_ms", "text", "types")
+    __slots__ = ("duration", "error_class", "facts", "retry_after_ms", "text", "types")
 
     def __init__(
         self, text: str, error_class: str, retry_after_ms: int | None, types: tuple[str, ...] = ()
@@ -57,7 +60,9 @@ class Failure:
         self.text, self.error_class, self.retry_after_ms = text, error_class, retry_after_ms
         # The names of types that replace the class, if the circuit has a rule for them.
         self.types = types
-        self.facts: Facts | None = None
+        self.facts = TIMED_OUT if error_class == "timeout" else None
+        # The seconds for which the call ran. They are set when it is counted.
+        self.duration = 0.0
 
     @property
     def reason(self) -> str:

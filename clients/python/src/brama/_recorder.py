@@ -146,7 +146,7 @@ class Recorder:
                 call.ticket = UNCOUNTED
         if failure:
             excused = failure.error_class == TIMEOUT and call.lost_its_time(ticker, now)
-            failure.error_class = self.class_of(failure)
+            failure.error_class, failure.duration = self.class_of(failure), now - call.began
             if excused or standing.view.rule_of(failure.error_class) in standing.view.ignored:
                 kind = "ignored"
         elif kind == "successes":

@@ -55,7 +55,7 @@ class Streak:
         self._runs.clear()
         return True
 
-    def add_failure(self, failure: Failure, draw: float, now: float) -> bool:
+    def add_failure(self, failure: Failure, draw: float, began: float, now: float) -> bool:
         """Returns false if the call must take the general path."""
         run = self._runs.get(self._rule)
         if (
@@ -72,5 +72,6 @@ class Streak:
         run.failures += 1
         run.unpicked += self.report.share is not None
         self.calls.append(FAILED)
+        failure.duration = now - began
         self.failure, self.failed_at = failure, now
         return True
