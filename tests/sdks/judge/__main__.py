@@ -10,6 +10,7 @@ from pathlib import Path
 from conformance.cluster import Cluster
 
 from . import calls, fleets, table
+from .databases import Databases
 from .library import Library, libraries, start_driver
 from .table import Row
 
@@ -32,12 +33,12 @@ def _options() -> argparse.Namespace:
     return options
 
 
-def _observe(language: str, only: str, cluster: Cluster) -> list[tuple[Library, list[Row]]]:
+def _observe(language: str, only: str, cluster: Cluster, databases: Databases) -> list[tuple[Library, list[Row]]]:
     with ExitStack() as owner:
         driver = start_driver(owner, language, cluster)
         try:
             return [
-                (library, [calls.observe(library, driver, answer) for answer in library.answers])
+                (library, calls.observe(library, driver, databases))
                 for library in libraries(language, driver, cluster)
                 if only in library.name
             ]
@@ -54,6 +55,9 @@ def _compare(observed: list[Row], expected: list[Row]) -> bool:
 
 
 def _check_fleets(found: list[tuple[Library, list[Row]]], jobs: int) -> bool:
+    found = [(library, rows) for library, rows in found if not library.is_database]
+    if not found:
+        sys.exit("--fleets needs a library for HTTP")
     by_status = (library for library, rows in found if any(row.error_class == "429" for row in rows))
     plain = fleets.plain_refusals(next(by_status, found[0][0]))
 
@@ -78,8 +82,9 @@ def main() -> bool:
             return False
     with ExitStack() as owner:
         cluster = Cluster(owner, nodes=3 if options.fleets else 1)
+        databases = Databases(owner)
         found = [
-            entry for language in options.languages for entry in _observe(language, options.only, cluster)
+            entry for language in options.languages for entry in _observe(language, options.only, cluster, databases)
         ]
         observed = [row for _, rows in found for row in rows]
         if options.print:

@@ -20,8 +20,19 @@ _ISOLATION = {"AWS_EC2_METADATA_DISABLED": "true", "NO_PROXY": "*", "no_proxy": 
 class Library:
     language: str
     name: str
-    answers: dict[str, Answer]
+    api: str
+    streams: bool
     cluster: Cluster
+
+    @property
+    def is_database(self) -> bool:
+        return self.api not in APIS
+
+    @property
+    def answers(self) -> dict[str, Answer]:
+        """The HTTP responses that the library can read."""
+        known = APIS[self.api].items()
+        return {name: answer for name, answer in known if self.streams or not name.startswith("stream")}
 
     def start_driver(self, owner: ExitStack) -> Driver:
         return start_driver(owner, self.language, self.cluster)
@@ -32,11 +43,11 @@ class Library:
             assert (reply := driver.ask("register", circuit=circuit)) == {}, reply
         return circuit
 
-    def call(self, driver: Driver, circuit: str, url: str, answer: str) -> str:
+    def call(self, driver: Driver, circuit: str, url: str, answer: str, **more: object) -> str:
         """Makes a call that suits this answer. Returns `ok`, `error` or `rejected`."""
         timeout_ms, stream = _HANG_MS if answer == "hang" else _PATIENT_MS, answer.startswith("stream")
         reply = driver.ask(
-            "call", circuit=circuit, library=self.name, url=url, timeout_ms=timeout_ms, stream=stream
+            "call", circuit=circuit, library=self.name, url=url, timeout_ms=timeout_ms, stream=stream, **more
         )
         assert "result" in reply, reply
         return str(reply["result"])
@@ -54,11 +65,5 @@ def start_driver(owner: ExitStack, language: str, cluster: Cluster) -> Driver:
 
 def libraries(language: str, driver: Driver, cluster: Cluster) -> list[Library]:
     listed = driver.ask("libraries")
-
-    def answers(name: str, api: str) -> dict[str, Answer]:
-        streams = name in (listed["streams"] or ())
-        return {key: answer for key, answer in APIS[api].items() if streams or not key.startswith("stream")}
-
-    return [
-        Library(language, name, answers(name, api), cluster) for name, api in sorted(listed["apis"].items())
-    ]
+    streams = listed["streams"] or ()
+    return [Library(language, name, api, name in streams, cluster) for name, api in sorted(listed["apis"].items())]
