@@ -22,7 +22,7 @@ type ticket struct {
 	cohort *cohort    // nil unless the call counts as running, or sharedPlace.
 	outer  *outerCall // nil unless the calls inside this one share its place or its permit.
 	lender *outerCall // nil unless this call shares the place of another.
-	// Between these, the call has waited for the client.
+	// Between these, the call has waited for the client. A rejection takes the place of the admission.
 	askedAt, admittedAt instant
 	// The sum of the stalls of the process at admittedAt.
 	stalled time.Duration
@@ -111,17 +111,24 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 		g.start(ctx, t, g.quiet, outer, timeout)
 		return nil
 	}
-	for {
+	for hasAwaitedProbe := false; ; {
 		if g.client.nodes.unreachable.Load() {
 			call.waitLimits = waitLimits{}
 		}
 		granted, waitUntil := g.decide(now, &call)
 		if granted != nil {
+			if granted.period != nil {
+				g.startProbe(ctx, granted, hasAwaitedProbe)
+			}
 			g.start(ctx, t, granted, outer, timeout)
 			return nil
 		} else if waitUntil == 0 {
+			if hasAwaitedProbe {
+				t.admittedAt = t.askedAt // Its wait has timed this rejection, so that time shows no cause.
+			}
 			return g.countRejection(now)
 		}
+		hasAwaitedProbe = hasAwaitedProbe || call.awaitsProbe
 		changed := g.changes.channel()
 		g.mu.Unlock()
 		sleep(ctx, waitUntil.since(now), changed)
@@ -129,7 +136,7 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 		g.mu.Lock()
 		if now = clock(); call.awaitsProbe && now >= call.giveUpAt && g.state != StateClosed {
 			// The circuit has used up its time, so it gets its fallback, and no error of ctx.
-			g.rejectBesideProbe()
+			g.rejectBesideProbe(now)
 			return g.countRejection(now)
 		} else if err != nil {
 			return err

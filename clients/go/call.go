@@ -27,8 +27,13 @@ func ExecuteWithFallback[T any](
 ) (result T, err error) {
 	var call Call
 	if err := call.begin(ctx, circuit); err != nil {
-		if rejection, ok := err.(*RejectedError); ok && fallback != nil {
-			return fallback(ctx, rejection)
+		if rejection, ok := err.(*RejectedError); ok {
+			if fallback != nil {
+				result, err = fallback(ctx, rejection)
+			}
+			if err != nil {
+				circuit.gate.noteUnanswered(rejection, &call.ticket)
+			}
 		}
 		return result, err
 	}
@@ -38,8 +43,10 @@ func ExecuteWithFallback[T any](
 	}
 	result, err = work(call.ctx)
 	call.Done(err)
-	if t := reflect.TypeOf(result); t != nil && streamKinds>>t.Kind()&1 != 0 && err == nil && !circuit.gate.results.has(t) {
-		circuit.gate.checkResult(t)
+	if t := reflect.TypeOf(result); t != nil && unseenKinds>>t.Kind()&1 != 0 && err == nil {
+		if known := circuit.gate.results.find(t); known == nil || known.canWarn.Load() {
+			circuit.gate.checkResult(known, result)
+		}
 	}
 	return result, err
 }
@@ -61,6 +68,9 @@ func (c *Circuit) Do(ctx context.Context, work func(context.Context) error) erro
 // their whole time, or for 2 minutes without a limit.
 func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
 	err = call.begin(ctx, c)
+	if rejection, ok := err.(*RejectedError); ok {
+		c.gate.noteUnanswered(rejection, &call.ticket)
+	}
 	return call, err
 }
 
@@ -159,7 +169,9 @@ func (c *Call) judge(err error, response *http.Response) outcome {
 	switch {
 	case err != nil && !found.deadline && (isCancelled(c.ctx) || (found.cancelled && c.ctx.Err() == nil)):
 		if limit := circuit.dropLimit; limit > 0 && clock().since(c.ticket.admittedAt) >= limit {
-			return circuit.timedOut("cancelled after at least", limit)
+			o := circuit.timedOut("cancelled after at least", limit)
+			o.cancelled = true
+			return o
 		}
 		return outcome{kind: ignored, cancelled: true}
 	case found.rejection:

@@ -76,7 +76,8 @@ type Config struct {
 	OnConnectivity func(online bool)
 
 	// WarnUnseen can be Off (BRAMA_WARN_UNSEEN=false). Otherwise the log has one warning for each
-	// type of a stream that [Execute] returns, because the errors of that stream do not count.
+	// type of a stream, a lazy query or a response with a status from 500 that [Execute] returns,
+	// because such a call counts as a success.
 	WarnUnseen Switch
 }
 

@@ -99,7 +99,7 @@ func (e *RejectedError) Is(target error) bool {
 
 // RetryAfter is the time from now until a call can be admitted again. ok is false if only an
 // operator ends the rejections. Under a limit, each rejection has its own time, so that jobs
-// return one after the other.
+// return one after the other. After the open period, the time grows while the probe runs.
 func (e *RejectedError) RetryAfter() (wait time.Duration, ok bool) {
 	if e.retry.at == never {
 		return 0, false

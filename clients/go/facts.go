@@ -2,32 +2,55 @@ package brama
 
 import (
 	"cmp"
-	"errors"
-	"io"
-	"net"
-	"net/url"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 )
 
 const (
-	maxCodes = 4
-	// The errors and their parts that one search reads. A tree of errors can have a cycle.
-	maxSearched = 256
+	maxCodes   = 4
+	maxMembers = 8
 )
 
 var codeForm = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_.-]{0,63}$`)
 
 // facts are what the dependency has said with a failure: "Facts" in docs/internals/protocol.md.
+// They never change, so failures can share them.
 type facts struct {
-	status           int
+	// It is empty for a group.
+	chainFacts
+	members []chainFacts
+}
+
+var timeoutFacts = &facts{chainFacts: chainFacts{timeout: true}}
+
+// chainFacts are the facts of an error with its causes.
+type chainFacts struct {
+	status, number   int
 	codes            codeList
+	sqlstate         string
+	types            typeList
 	timeout, network bool
 	retry            retryTime
+}
+
+// equals ignores the length of the time to retry.
+func (f chainFacts) equals(other chainFacts) bool {
+	f.retry.after = other.retry.after
+	return f == other
+}
+
+// repeats reports whether the facts say no more than the class.
+func (f chainFacts) repeats(class string) bool {
+	if statusClasses[f.status] == class {
+		f.status = 0
+	}
+	if f.codes == (codeList{class}) {
+		f.codes = codeList{}
+	}
+	return f == chainFacts{}
 }
 
 // A retryTime can be 0 and still be stated.
@@ -49,23 +72,31 @@ func (l *codeList) add(codes ...string) {
 
 // A statement is what one error says, or an error together with its causes.
 type statement struct {
-	status int
-	codes  codeList
-	retry  retryTime
+	chainFacts
 	// The plain name of the type that has the status.
 	typeName string
 	// It has a code of gRPC or Connect, which takes the place of a status.
 	isRPC bool
+	// It is a cancellation or a rejection, and so says nothing about the dependency.
+	isAborted bool
 }
 
-func (s *statement) isAnswer() bool { return s.status != 0 || s.isRPC }
+func (s *statement) hasStatus() bool { return s.status != 0 || s.isRPC }
+
+func (s *statement) isAnswer() bool { return s.hasStatus() || s.sqlstate != "" }
 
 // around combines the statement of an error with that of its cause. The innermost answer is that of
 // the dependency. But SDKs spread one answer over several errors, with the same status or none.
 func (s *statement) around(inner statement) statement {
+	inner.timeout, inner.network = inner.timeout || s.timeout, inner.network || s.network
+	inner.number = cmp.Or(inner.number, s.number)
+	if !inner.hasStatus() {
+		inner.types = inner.types.with(s.types)
+	}
 	if !inner.isAnswer() || (s.status != 0 && s.status == inner.status) {
 		inner.codes.add(s.codes[:]...)
 		inner.status, inner.typeName, inner.isRPC = s.status, cmp.Or(inner.typeName, s.typeName), s.isRPC
+		inner.sqlstate = cmp.Or(inner.sqlstate, s.sqlstate)
 	} else if s.isAnswer() {
 		return inner
 	}
@@ -73,116 +104,77 @@ func (s *statement) around(inner statement) statement {
 	return inner
 }
 
-// A search reads a tree of errors. Unlike findings, it decides no class.
-type search struct {
-	timeout, network bool
-	// A connection or a body has ended. An empty body causes that, too.
-	eof   bool
-	steps int
-}
-
-// factsOf returns nil if the facts say no more than the class, which the client has derived.
-func factsOf(err error, found *findings, class string, reasons Reasons) *facts {
-	if err = withoutWrappers(err); class == classTimeout || found.frozen != nil || reflect.TypeOf(err) == plainType {
-		return nil
+// reported is the part of a whole chain's statement that the cluster gets.
+func (s *statement) reported(reasons Reasons) chainFacts {
+	f := s.chainFacts
+	if s.hasStatus() {
+		f.types, f.number = "", 0
 	}
-	var s search
-	var said statement
-	if response := found.ofTransport; response == nil {
-		said = s.visit(err)
-	} else if isStatus(response.StatusCode) {
-		said = statement{status: response.StatusCode, retry: retryOfHeader(response.Header)}
-	}
-	if !said.isAnswer() && found.grpcClass != "" {
-		said.codes = codeList{found.grpcClass} // A wrapper has kept only its text.
-	}
-	if said.typeName != "" {
-		said.codes[maxCodes-1] = ""
-		said.codes.add(said.typeName)
+	if s.typeName != "" {
+		f.codes[maxCodes-1] = ""
+		f.codes.add(s.typeName)
 	}
 	if reasons == ReasonsType {
-		said.codes = codeList{}
+		f.codes = codeList{}
 	}
-	network := s.network && (said.status != 0 || said.codes[0] != "")
-	repeatsClass := (said.status == 0 || statusClasses[said.status] == class) && (said.codes[0] == "" || said.codes == codeList{class})
-	if repeatsClass && !s.timeout && !network && !said.retry.isStated {
+	return f
+}
+
+// factsOf returns nil if the class, which the client has derived, is enough for the cluster.
+// With report.load, facts that repeat the class still carry the duration of the call.
+func factsOf(err error, found *findings, class string, reasons Reasons, reportsLoad bool) *facts {
+	if class == classTimeout || found.frozen != nil {
 		return nil
 	}
-	return &facts{said.status, said.codes, s.timeout, s.network, said.retry}
+	if err = withoutWrappers(err); reflect.TypeOf(err) == plainType {
+		return sentinelFacts(err.Error())
+	}
+	var f facts
+	if response := found.ofTransport; response == nil {
+		f = searchFacts(err, found.grpcClass, reasons)
+	} else if isStatus(response.StatusCode) {
+		f.status, f.retry = response.StatusCode, retryOfHeader(response.Header)
+	}
+	if f.members == nil && (f.chainFacts == chainFacts{network: f.network} || (!reportsLoad && f.repeats(class))) {
+		return nil
+	}
+	return &facts{f.chainFacts, f.members}
 }
 
-// involvesDependency reports whether an error has an answer, a timeout or an error of the network.
-func involvesDependency(err error) bool {
+// searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that text.
+func searchFacts(err error, grpcClass string, reasons Reasons) facts {
 	var s search
-	said := s.visit(err)
-	return said.isAnswer() || s.timeout || s.network || s.eof
-}
-
-// withoutWrappers skips the errors of fmt.Errorf, which alone can form no cycle.
-func withoutWrappers(err error) error {
-	for reflect.TypeOf(err) == wrapperType {
-		err = errors.Unwrap(err)
+	chains := s.visit(err)
+	if !s.hasGroup {
+		if said := &chains[0]; !said.isAnswer() && grpcClass != "" {
+			said.codes, said.isRPC = codeList{grpcClass}, true
+		}
+		return facts{chainFacts: chains[0].reported(reasons)}
 	}
-	return err
-}
-
-func (s *search) step() bool {
-	s.steps++
-	return s.steps <= maxSearched
-}
-
-func (s *search) visit(err error) statement {
-	if err = withoutWrappers(err); err == nil || reflect.TypeOf(err) == plainType || !s.step() {
-		s.eof = s.eof || err == io.EOF || err == io.ErrUnexpectedEOF
-		return statement{}
+	members := distinctMembers(chains, s.isExhausted(), reasons)
+	if len(members) == 1 {
+		return facts{chainFacts: members[0]}
 	}
-	return s.visitForeign(err)
+	return facts{members: members}
 }
 
-func (s *search) visitForeign(err error) (said statement) {
-	defer func() { _ = recover() }() // A method of err has panicked. The facts so far still count.
-	said, cause := s.readError(err)
-	var inner statement
-	switch wrapper := err.(type) {
-	case interface{ Unwrap() []error }:
-		inner = s.visitGroup(wrapper.Unwrap(), reflect.TypeOf(err) == sentenceType)
-	case interface{ WrappedErrors() []error }:
-		inner = s.visitGroup(wrapper.WrappedErrors(), false)
-	case interface{ Unwrap() error }:
-		inner = s.visit(wrapper.Unwrap())
-	default:
-		inner = s.visit(cause)
-	}
-	said = said.around(inner)
-	if timed, ok := err.(interface{ Timeout() bool }); ok && timed.Timeout() {
-		s.timeout = true
-	} else if isOfNetwork(err) && !inner.isAnswer() {
-		s.network = true
-	}
-	return said
-}
-
-// visitGroup takes the highest status of independent errors, so that a 404 hides no 503. In a
-// sentence, each error is the cause of the one before it.
-func (s *search) visitGroup(members []error, isSentence bool) (said statement) {
-	for _, member := range members[:min(len(members), maxSearched)] {
-		if next := s.visit(member); isSentence || !said.isAnswer() {
-			said = said.around(next)
-		} else if next.status > said.status {
-			said = next
+// distinctMembers ends with an empty member, which means a failure, if any member is missing.
+func distinctMembers(chains []statement, isPartial bool, reasons Reasons) (members []chainFacts) {
+	for _, said := range chains {
+		next := said.reported(reasons)
+		switch index := slices.IndexFunc(members, next.equals); {
+		case said.isAborted:
+		case index >= 0:
+			members[index].retry.after = max(members[index].retry.after, next.retry.after)
+		case len(members) < maxMembers:
+			members = append(members, next)
+		default:
+			isPartial = true
 		}
 	}
-	return said
-}
-
-func isOfNetwork(err error) bool {
-	switch known := err.(type) {
-	case *net.OpError, *net.DNSError:
-		return true
-	case *url.Error:
-		return known.Op != "parse"
-	case syscall.Errno:
-		return known == syscall.ECONNREFUSED || known == syscall.ECONNRESET
+	if isPartial {
+		members = slices.DeleteFunc(members, chainFacts{}.equals)
+		members = append(members[:min(len(members), maxMembers-1)], chainFacts{})
 	}
-	return false
+	return members
 }

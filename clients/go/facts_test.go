@@ -12,6 +12,7 @@ import (
 	"net/textproto"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,9 +62,9 @@ func (connectCode) String() string     { return "resource_exhausted" }
 func (connectError) Code() connectCode { return 8 }
 func (panicError) ErrorCode() string   { panic("bang") }
 
-// reportedFacts are those of the items after a call for each error.
-func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]failureFacts) {
-	// The reporter of a standalone client does not run, so the test takes the items.
+// unreported is a circuit whose items the test takes, because the reporter of a standalone client
+// does not run.
+func unreported(t *testing.T, config Config) (_ *Circuit, restore func()) {
 	config.Standalone, config.Logger = true, silent
 	client := newClient(t, config)
 	circuit := client.MustCircuit(Settings{Name: "pay", Policy: Policy{MaxAttempts: Off, Window: time.Hour}})
@@ -73,7 +74,13 @@ func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]failur
 		client.alone.Store(alone)
 	}
 	setAlone(false)
-	defer setAlone(true)
+	return circuit, func() { setAlone(true) }
+}
+
+// reportedFacts are those of the items after a call for each error.
+func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]failureFacts) {
+	circuit, restore := unreported(t, config)
+	defer restore()
 	for _, err := range errs {
 		circuit.Do(background, func(context.Context) error { return err })
 	}
@@ -84,6 +91,7 @@ func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]failur
 	return found
 }
 
+// factsText leaves out the facts of databases and groups.
 func factsText(t *testing.T, config Config, err error) (text string) {
 	for _, f := range reportedFacts(t, config, err)[0] {
 		text = fmt.Sprint(f.Status, f.Codes) + map[bool]string{true: " timeout"}[f.Timeout] + map[bool]string{true: " network"}[f.Network]
@@ -91,7 +99,7 @@ func factsText(t *testing.T, config Config, err error) (text string) {
 			text += fmt.Sprint(" ", *f.RetryAfterMs)
 		}
 	}
-	return text
+	return strings.TrimPrefix(text, "0 []")
 }
 
 func TestFactsAreFoundByShapeAndThroughCauses(t *testing.T) {
@@ -122,7 +130,8 @@ func TestFactsAreFoundByShapeAndThroughCauses(t *testing.T) {
 		{LedgerError{404, refused}, "404 [LedgerError] network"},
 		{bodyError{statusCode: 404, Cause: os.ErrDeadlineExceeded}, "404 [bodyError] timeout"},
 		{&url.Error{Op: "Get", Err: twilioError{Status: 429}}, "429 [twilioError]"},
-		{errors.Join(twilioError{Status: 404}, twilioError{Status: 503}, twilioError{Status: 400}), "503 [twilioError]"},
+		{fmt.Errorf("%w: %w", errBoom, twilioError{Status: 404}), "404 [twilioError]"},
+		{fmt.Errorf("%w: %w", twilioError{Status: 404}, errBoom), "404 [twilioError]"},
 		{fmt.Errorf("%w: %w", twilioError{Status: 502}, twilioError{Status: 404}), "404 [twilioError]"},
 
 		{errBoom, ""}, {refused, ""}, {LedgerError{404, context.DeadlineExceeded}, ""},
@@ -194,4 +203,65 @@ func TestOnlyAnAdaptiveCircuitCountsA403WithRetryAfter(t *testing.T) {
 		equal(t, found.State, StateClosed)
 		equal(t, found.Meaning, c.meaning)
 	}
+}
+
+// A lazyError notes the calls of its getters.
+type lazyError struct {
+	anError
+	code   string
+	called []string
+}
+
+func (e *lazyError) get(name string) string {
+	e.called = append(e.called, name)
+	return name
+}
+
+func (e *lazyError) Code() string     { return e.get("Code") }
+func (e *lazyError) Reason() string   { return e.get("Reason") }
+func (e *lazyError) Type() string     { return e.get("Type") }
+func (e *lazyError) Meta() string     { return e.get("Meta") }
+func (e *lazyError) Response() string { return e.get("Response") }
+func (e *lazyError) RawJSON() string  { return e.get("RawJSON") }
+
+func TestOnlyAnAllowedGetterWithoutAStoredValueRuns(t *testing.T) {
+	stored, lazy := &lazyError{code: "stored"}, &lazyError{}
+	equal(t, factsText(t, Config{}, stored), "0 [stored]")
+	equal(t, factsText(t, Config{}, lazy), "0 [Code]")
+	equal(t, fmt.Sprint(stored.called, lazy.called), "[] [Code]")
+}
+
+func TestAnAdaptiveCircuitReportsHowLongItsFailuresRan(t *testing.T) {
+	circuit, restore := unreported(t, Config{Reasons: ReasonsType})
+	defer restore()
+	circuit.gate.update(func(now instant) { circuit.gate.load.follow(true, nil, now) })
+	for index, err := range []error{
+		context.DeadlineExceeded, &Failure{Class: classTimeout}, &StatusError{504}, errBoom, &Failure{Class: "own"},
+	} {
+		call, rejection := circuit.Allow(background)
+		must(t, rejection)
+		call.ticket.admittedAt = call.ticket.admittedAt.add(-time.Duration(index+1) * time.Hour)
+		call.ticket.askedAt = call.ticket.admittedAt
+		call.Done(err)
+	}
+	items, _ := circuit.gate.take(true)
+	var found []string
+	for _, f := range items[0].Facts {
+		found = append(found, fmt.Sprint(f.Failures, f.Timeout, f.Status, millis(f.DurationMs).duration().Round(time.Hour)))
+	}
+	equal(t, strings.Join(found, ", "), "2 true 0 2h0m0s, 1 false 504 3h0m0s")
+}
+
+func TestTheFactsOfLargeGroupsFitIntoARequest(t *testing.T) {
+	circuit, restore := unreported(t, Config{})
+	defer restore()
+	large := chainFacts{types: typeList(strings.Repeat(strings.Repeat("a", maxTypeBytes)+" ", maxTypes))}
+	for large.number = range 100 {
+		call, err := circuit.Allow(background)
+		must(t, err)
+		call.end(outcome{kind: failed, failure: failure{facts: &facts{members: slices.Repeat([]chainFacts{large}, maxMembers)}}})
+	}
+	b, _ := circuit.gate.client.reporter.take([]*gate{circuit.gate}, nil)
+	equal(t, len(encode(b.request)) < 1<<20, true)
+	equal(t, len(b.request.Items[0].Facts), maxFactEntries)
 }

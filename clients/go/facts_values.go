@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"reflect"
 	"slices"
@@ -35,31 +36,41 @@ type reading struct {
 	retryOfField retryTime
 	// The least specific code: Google has INVALID_ARGUMENT there for an invalid key.
 	state string
-	cause error
+	// The errors that it has in fields or getters.
+	cause       error
+	writeErrors []error
 }
 
-// readError also returns the cause that err has in a field or a getter.
-func (s *search) readError(err error) (statement, error) {
-	r, value := reading{search: s}, reflect.ValueOf(err)
-	r.readMembers(value, 0)
+func (r *reading) readError(err error) {
+	value := reflect.ValueOf(err)
+	shape := shapeOf(value.Type())
+	r.types = shape.types
+	if r.readMembers(value, shape, 0); shape.readDriver != nil {
+		r.statement = shape.readDriver(err, r.statement)
+	}
 	r.codes.add(r.state)
 	if r.retry = cmp.Or(r.retry, r.retryOfField); r.status != 0 {
 		r.typeName = plainTypeName(value.Type())
-	} else if shapeOf(value.Type()).isGRPC {
+	} else if shape.isGRPC {
 		if text := textOf(err); strings.HasPrefix(text, grpcPrefix) {
 			var found findings
 			found.readStatus(text)
 			r.codes.add(found.grpcClass)
-			r.isRPC, s.timeout = true, s.timeout || found.grpcClass == classTimeout
+			r.isRPC, r.timeout = true, found.grpcClass == classTimeout
 		}
 	}
-	return r.statement, r.cause
 }
 
-func (r *reading) readMembers(owner reflect.Value, depth int) {
-	shape := shapeOf(owner.Type())
+func (r *reading) readMembers(owner reflect.Value, shape *shape, depth int) {
 	for _, member := range shape.members {
-		r.read(member.role, member.of(owner), shape.isAboutHTTP, depth)
+		if member.field == nil && shape.isStored(&member, owner) {
+			continue
+		}
+		role, value := member.role, member.of(owner)
+		if role == roleCode && shape.hasSeverity && value.IsValid() && sqlstateOf(value) != "" {
+			role = roleSQLState
+		}
+		r.read(role, value, shape.isAboutHTTP, depth)
 	}
 }
 
@@ -82,6 +93,14 @@ func (r *reading) read(role role, member reflect.Value, isAboutHTTP bool, depth 
 		if status := int(numberOf(value)); status >= 400 || http.StatusText(status) != "" {
 			r.setStatus(status)
 		}
+	case role == roleSQLState:
+		r.sqlstate = cmp.Or(r.sqlstate, sqlstateOf(value))
+	case role == roleNumber:
+		r.setNumber(value, depth)
+	case role == roleWriteErrors:
+		r.readWriteErrors(value)
+	case role == roleCancellationReasons:
+		r.readCancellationReasons(value)
 	case role == roleHeader:
 		r.retry = cmp.Or(r.retry, retryOfHeader(headerOf(value)))
 	case role == roleRetryMillis:
@@ -100,6 +119,17 @@ func (r *reading) read(role role, member reflect.Value, isAboutHTTP bool, depth 
 		if name := nameOfNumber(value); rpcNames[plainName(name)] {
 			r.codes.add(name)
 			r.isRPC = true
+		} else {
+			r.setNumber(value, depth)
+		}
+	}
+}
+
+// setNumber takes only a member of the error itself. A number in a body can be the user's data.
+func (r *reading) setNumber(value reflect.Value, depth int) {
+	if r.number == 0 && depth == 0 && (value.CanInt() || value.CanUint()) {
+		if number := numberOf(value); number >= 1 && number <= math.MaxInt32 {
+			r.number = int(number)
 		}
 	}
 }
@@ -130,7 +160,7 @@ func (r *reading) readPart(part reflect.Value, depth int) {
 		r.setStatus(int(part.FieldByName("StatusCode").Int()))
 		r.read(roleHeader, part.FieldByName("Header"), false, depth)
 	case kind == reflect.Struct:
-		r.readMembers(part, depth)
+		r.readMembers(part, shapeOf(part.Type()), depth)
 	case kind == reflect.Map:
 		keys := textKeys(part)
 		roleOf := func(key reflect.Value) role { return roles[plainName(key.String())] }
@@ -186,6 +216,10 @@ func numberOf(value reflect.Value) (number float64) {
 // nameOfNumber is the name of a constant such as connect.CodeNotFound, or "".
 func nameOfNumber(value reflect.Value) (name string) {
 	defer func() { _ = recover() }()
+	if value.CanInt() && !value.CanInterface() {
+		// Only a copy of a private field has methods.
+		value = reflect.ValueOf(value.Int()).Convert(value.Type())
+	}
 	if (value.CanInt() || value.CanUint()) && value.CanInterface() {
 		if named, ok := value.Interface().(fmt.Stringer); ok {
 			return named.String()

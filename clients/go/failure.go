@@ -78,7 +78,7 @@ func (c *Circuit) describe(ctx context.Context, err error, found *findings) fail
 	if f.class == "" {
 		f.class, f.typeClass = found.derivedClass(ctx)
 		if !client.config.Standalone {
-			f.facts = factsOf(err, found, f.class, client.config.Reasons)
+			f.facts = factsOf(err, found, f.class, client.config.Reasons, c.gate.load.isCounted())
 		}
 	}
 	if f.class != "" {

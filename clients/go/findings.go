@@ -280,9 +280,9 @@ func statusField(err error) int {
 // statusPaths has the statusPath of each type so far.
 var statusPaths sync.Map
 
-func statusPath(errorType reflect.Type) []int {
-	_, hasBody := errorType.FieldByName("Body")
-	for _, field := range reflect.VisibleFields(errorType) {
+func statusPath(t reflect.Type) []int {
+	_, hasBody := t.FieldByName("Body")
+	for _, field := range reflect.VisibleFields(t) {
 		if field.Type == reflect.TypeFor[*http.Response]() {
 			status, _ := field.Type.Elem().FieldByName("StatusCode")
 			return append(field.Index, status.Index...)

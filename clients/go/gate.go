@@ -24,7 +24,7 @@ type gate struct {
 	// rejections counts the calls that were rejected this way, and are in no item yet.
 	fastRejection atomic.Pointer[RejectedError]
 	rejections    atomic.Uint64
-	// From this instant on, a rejection takes the lock, because it counts for own.
+	// From this instant on, a rejection takes the lock, because it counts for own or advice.
 	fastRejectionUntil atomic.Int64
 	// The last pause of the process that the fast paths have taken into account.
 	lastPause  atomic.Pointer[pause]
@@ -63,6 +63,7 @@ type gate struct {
 	timed        timedCalls
 	load         load
 	backlog      backlog
+	advice       probeAdvice
 	runs         []run
 	// With report.Rates: the calls of this generation, and when their rate causes the next report.
 	recent       window
@@ -90,6 +91,8 @@ type gate struct {
 	unansweredAt instant
 	// The probes with a permit of the current generation.
 	probes *ownProbes
+	// The rounds of probes that were cancelled after a rejection, but not clearly because of it.
+	lateRounds int
 
 	registration   registration
 	seen           uint64
@@ -121,7 +124,8 @@ type grant struct {
 	// It belongs to a probe that has not ended.
 	probing atomic.Bool
 	// It is set when a probe begins.
-	period *ownProbes
+	period       *ownProbes
+	cancellation cancellation
 }
 
 func newProbe(generation int64, epoch uint64, permit string) *grant {
@@ -168,8 +172,11 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 		if v.modeUntil != 0 {
 			cause, fastUntil = CauseForced, never
 		}
+		if now >= v.retryAt {
+			return g.reject(cause, v.reason, retryHint{pause: g.advice.next(now)})
+		}
 		if g.reject(cause, v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
-			g.fastRejectionUntil.Store(int64(fastUntil))
+			g.fastRejectionUntil.Store(int64(min(fastUntil, v.retryAt)))
 			g.fastRejection.Store(g.rejection)
 		}
 		return nil, 0
@@ -215,14 +222,15 @@ func (g *gate) decideBesideProbe(probes *ownProbes, now instant, call *caller, c
 	if call.awaitsProbe = probes.detains(call.askedAt, canWait && now < until); call.awaitsProbe {
 		return nil, until
 	}
-	return g.rejectBesideProbe()
+	return g.rejectBesideProbe(now)
 }
 
-func (g *gate) rejectBesideProbe() (*grant, instant) {
+func (g *gate) rejectBesideProbe(now instant) (*grant, instant) {
+	pause := g.advice.next(now)
 	if b := g.breaker; b != nil {
-		return g.reject(g.localCause(), b.reason, retryHint{pause: retrySoon})
+		return g.reject(g.localCause(), b.reason, retryHint{pause: pause})
 	}
-	return g.reject(causeState, g.view.reason, retryHint{g.askAt, retrySoon})
+	return g.reject(causeState, g.view.reason, retryHint{g.askAt, pause})
 }
 
 // ask begins a request for a permit, unless one runs or a pause lasts.
@@ -346,7 +354,12 @@ func (g *gate) refresh(now instant) {
 	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
 	if state != g.state && (!v.missing() || v.modeUntil != 0 || g.decidesWithoutView(now) || b.state != StateClosed) {
 		g.client.announce(g, g.state, state, reason)
-		g.state = state
+		if g.state = state; state != StateHalfOpen {
+			g.advice = probeAdvice{}
+		}
+		if state == StateClosed {
+			g.lateRounds = 0
+		}
 	}
 	if g.lastPause.Load() != g.settledPause {
 		g.lastPause.Store(g.settledPause)

@@ -25,7 +25,9 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		stalled = g.client.stalls.before(now)
 	}
 	if o.class == classTimeout && t.hasLostTime(now, stalled) {
-		o = outcome{kind: ignored}
+		o = outcome{kind: ignored, cancelled: o.cancelled}
+	} else if o.kind == failed && g.load.isCounted() {
+		o.addDuration(t.admittedAt)
 	}
 	if t.probing.Load() {
 		t.probing.Store(false)
@@ -48,8 +50,7 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		o.wasSlow = becomesSlow || !running
 	}
 	if t.period != nil {
-		t.period.end(t.grant, &o)
-		g.changes.send()
+		g.endProbe(t.grant, &o)
 	}
 	if o.typeClass != "" {
 		if _, hasRule := g.view.classes[o.typeClass]; hasRule && !g.view.ignores(o.class) {
@@ -350,7 +351,7 @@ func (g *gate) keepFailure(i *item, o *outcome) {
 		i.lastFailure = o.failure
 	}
 	if w := &g.outcomes; o.facts != nil && i != &w.old && len(w.items) <= maxItemsWithFacts {
-		i.facts.add(&o.failure)
+		i.facts.add(&o.failure, o.durationMs)
 	}
 }
 

@@ -184,6 +184,8 @@ func (g *gate) replaceView(v view, now instant) {
 		g.recent, g.probes = window{}, &ownProbes{}
 		if v.admit == admitAll {
 			g.own = ownBreaker{}
+		} else if v.admit == admitNone {
+			g.advice = probeAdvice{}
 		}
 	}
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {

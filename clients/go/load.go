@@ -124,6 +124,16 @@ func (l *load) end(t *ticket, o *outcome) {
 	}
 }
 
+// addDuration lets the cluster find the timeout at which calls really fail.
+func (o *outcome) addDuration(admittedAt instant) {
+	if o.class == classTimeout {
+		o.facts = timeoutFacts
+	}
+	if o.facts != nil {
+		o.durationMs = uint32(min(max(clock().since(admittedAt).Milliseconds(), 1), math.MaxUint32))
+	}
+}
+
 func (l *load) state(items []takenItem, share float64, now instant) {
 	running, timeout := l.running(now), cmp.Or(l.timeoutMs.Load(), l.timedOut.Milliseconds())
 	for _, item := range items {

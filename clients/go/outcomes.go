@@ -14,7 +14,7 @@ const (
 )
 
 // A kind is that of an outcome. The first three are the codes of ReportItem.order.
-type kind uint32
+type kind uint8
 
 const (
 	succeeded kind = iota
@@ -120,8 +120,10 @@ type outcome struct {
 	failure
 	kind    kind
 	wasSlow bool
-	// Of an ignored call: its caller has cancelled it, or its error is a rejection by its own circuit.
+	// Its caller has cancelled the call, or its error is a rejection by its own circuit.
 	cancelled, rejectedInside bool
+	// How long a failure with facts has run. It is 0 without report.load.
+	durationMs uint32
 }
 
 // An item has outcomes that wait for their report: "Items" in docs/internals/protocol.md.

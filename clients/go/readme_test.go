@@ -44,7 +44,7 @@ func TestTheReadmeWorksAfterAnInstallation(t *testing.T) {
 	blocks := func(language string) (texts []string) {
 		for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(readme, -1) {
 			// The module in integration/ runs the examples that need other libraries.
-			if text := string(match[1]); !strings.Contains(text, "grpc.") && !strings.Contains(text, "attribute.") {
+			if text := string(match[1]); !regexp.MustCompile(`(grpc|attribute|sql)\.`).MatchString(text) {
 				texts = append(texts, text)
 			}
 		}

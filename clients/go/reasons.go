@@ -32,7 +32,7 @@ var (
 	labels = sync.OnceValue(func() []*regexp.Regexp {
 		return []*regexp.Regexp{
 			regexp.MustCompile(`(Command )'(?:.*'( (?:returned|timed out|died) )|.*)`),
-			regexp.MustCompile(`(Command failed: |\[SQL: |\[parameters: |input_value=).+`),
+			regexp.MustCompile(`(Command failed: |\[SQL: |\[parameters: |input_value=|with args beginning with: ).+`),
 			regexp.MustCompile(`(?i)((?:` + secretKey + `|` + secretHeader + `|` + secretField + `)(?:` + assignment +
 				`|["'], *)|:bearer, *|header value:? |Headers\.\w+: )` + closedValue),
 			regexp.MustCompile(`(?i)(` + secretHeader + assignment + `)(?:\*\*\*|[^ ].*)`),

@@ -16,6 +16,8 @@ const (
 	// These leave room in a request for all items of one more circuit.
 	batchItems = 1000 - maxItems - maxOldItems - 1
 	batchBytes = 128 << 10
+	// Items that would end beyond this size lose their facts, because groups make those large.
+	batchBytesWithFacts = 512 << 10
 )
 
 // An urgency says why a circuit is reported before its time.
@@ -226,7 +228,12 @@ func (r *reporter) take(gates []*gate, due map[*gate]urgency) (b batch, every ti
 		for _, taken := range items {
 			taken.Reason = publicReason(taken.Reason)
 			b.request.Items = append(b.request.Items, taken.reportItem)
-			size += len(encode(taken.reportItem))
+			length := len(encode(taken.reportItem))
+			if size+length > batchBytesWithFacts {
+				taken.Facts = nil
+				length = len(encode(taken.reportItem))
+			}
+			size += length
 		}
 		if len(items) > 0 {
 			size += len(encode(g.wanted()))

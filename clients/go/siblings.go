@@ -26,7 +26,7 @@ var overdueGrant = &grant{epoch: math.MaxUint64}
 type ownProbes struct {
 	// The probes that run, or whose report has no answer yet.
 	pending []ownProbe
-	// A probe was cancelled after the rejection of a sibling, and so would be the next one.
+	// The rejection of a sibling would cancel the next probe.
 	siblingsWait bool
 	// A probe has ended with a rejection by its own circuit, so its inner calls lack its context.
 	hidesInnerCalls bool
@@ -38,6 +38,14 @@ type ownProbe struct {
 	began, endedAt instant
 	// Its overdue siblings that have passed.
 	passed int
+	// The last rejection of a sibling that has reached its caller as an error, or 0.
+	rejectedAt instant
+	// Its siblings wait, because it follows the last late round.
+	isTrial bool
+	// It has waited for another probe, so its caller can be about to give up anyway.
+	hasAwaitedProbe bool
+	// A probe that ran at the same time has counted their round.
+	isRoundCounted bool
 	// sent says that its outcome is in the batch in flight.
 	hasRejectedSibling, sent bool
 }
@@ -62,21 +70,25 @@ func (p *ownProbes) coversCall(now instant) bool {
 
 // detains reports whether a call that cannot be a probe waits for one. If not, it is rejected.
 func (p *ownProbes) detains(askedAt instant, canWait bool) bool {
+	if canWait && slices.ContainsFunc(p.pending, func(probe ownProbe) bool { return p.isAwaited(&probe, askedAt) }) {
+		return true
+	}
 	for index := range p.pending {
 		if probe := &p.pending[index]; probe.hasSibling(askedAt) {
-			if p.siblingsWait && canWait {
-				return true
-			}
 			probe.hasRejectedSibling = true
 		}
 	}
 	return false
 }
 
+func (p *ownProbes) isAwaited(probe *ownProbe, askedAt instant) bool {
+	return (p.siblingsWait || probe.isTrial) && probe.hasSibling(askedAt)
+}
+
 // passesOverdue reports whether an overdue call passes as the sibling of a probe, and counts it.
 func (p *ownProbes) passesOverdue(askedAt instant) bool {
 	for index := range p.pending {
-		if probe := &p.pending[index]; p.siblingsWait && probe.isRunning() && probe.hasSibling(askedAt) && probe.passed < maxOverdue {
+		if probe := &p.pending[index]; probe.isRunning() && p.isAwaited(probe, askedAt) && probe.passed < maxOverdue {
 			probe.passed++
 			return true
 		}
@@ -94,12 +106,18 @@ func (p *ownProbes) awaitedUntil(askedAt instant, answer time.Duration) (until i
 	return until
 }
 
+// find returns nil for a probe that is forgotten.
+func (p *ownProbes) find(granted *grant) *ownProbe {
+	if index := slices.IndexFunc(p.pending, func(probe ownProbe) bool { return probe.grant == granted }); index >= 0 {
+		return &p.pending[index]
+	}
+	return nil
+}
+
 func (p *ownProbes) end(granted *grant, o *outcome) {
 	p.hidesInnerCalls = p.hidesInnerCalls || o.rejectedInside
-	for index := range p.pending {
-		if probe := &p.pending[index]; probe.grant == granted {
-			probe.endedAt, p.siblingsWait = clock(), p.siblingsWait || (o.cancelled && probe.hasRejectedSibling)
-		}
+	if probe := p.find(granted); probe != nil {
+		probe.endedAt = clock()
 	}
 	// No report follows the end of a local probe, or of a slow one.
 	if granted.permit == "" || o.wasSlow {

@@ -49,13 +49,28 @@ func TestCallsThatCancelEachOtherRecover(t *testing.T) {
 	})
 }
 
-func TestOnlySiblingsWaitAndOnlyAfterACancellation(t *testing.T) {
-	var probes ownProbes
-	for _, cancelled := range []bool{false, true} {
-		probe := probes.begin(&grant{}, 0)
-		equal(t, probes.detains(0, true), false)
-		probes.end(probe, &outcome{kind: ignored, cancelled: cancelled})
-	}
+func TestProbesThatRunTogetherAreOneLateRoundUntilAClosing(t *testing.T) {
+	circuit := standalone(t, Settings{})
+	halfOpen(t, circuit)
+	g, probes, rounds := circuit.gate, ownProbes{}, 0
+	g.update(func(now instant) {
+		running := []*grant{{}, {}, {}}
+		for _, probe := range running {
+			g.startProbe(background, probes.begin(probe, now), false)
+		}
+		probes.detains(now, true)
+		for _, probe := range running {
+			g.endProbe(probe, &outcome{kind: ignored, cancelled: true})
+		}
+		rounds = g.lateRounds
+	})
+	equal(t, rounds, 1)
+	must(t, circuit.Reset(background, "test"))
+	equal(t, g.lateRounds, 0)
+}
+
+func TestOnlySiblingsWaitAndOnlyUntilTheAnswer(t *testing.T) {
+	probes := ownProbes{siblingsWait: true}
 	probe := probes.begin(&grant{permit: "a"}, 0)
 	equal(t, probes.detains(instant(siblingAge), true), false)
 	probes.onSent()

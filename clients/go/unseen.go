@@ -3,15 +3,14 @@ package brama
 import (
 	"log/slog"
 	"reflect"
-	"strings"
 	"sync"
 	"sync/atomic"
 )
 
 const (
 	maxUnseenWarnings = 64
-	// The kinds that a stream can have, as bits.
-	streamKinds = 1<<reflect.Pointer | 1<<reflect.Func | 1<<reflect.Chan
+	// The kinds that a stream, a query or a response can have, as bits.
+	unseenKinds = 1<<reflect.Pointer | 1<<reflect.Func | 1<<reflect.Chan
 )
 
 // resultTypes are the types that guarded calls have returned, and so at most those of the program.
@@ -20,55 +19,56 @@ type resultTypes struct {
 	warnings atomic.Int64
 }
 
-// checkedTypes are the first result types of one circuit. They save the look-up in the map.
-type checkedTypes [4]atomic.Pointer[reflect.Type]
-
-func (c *checkedTypes) has(t reflect.Type) bool {
-	for index := range c {
-		if known := c[index].Load(); known != nil && *known == t {
-			return true
-		}
-	}
-	return false
+// A resultType says whether its values can hide a failure from the client.
+type resultType struct {
+	of      reflect.Type
+	warning string
+	applies func(result any) bool
+	// It is false for a harmless type, and after the warning.
+	canWarn atomic.Bool
 }
 
-func (c *checkedTypes) add(t reflect.Type) {
+func (r *resultTypes) get(t reflect.Type, warns bool) *resultType {
+	known, ok := r.all.Load(t)
+	if !ok {
+		added := &resultType{of: t}
+		added.warning, added.applies = unseenWorkOf(t)
+		added.canWarn.Store(warns && added.applies != nil)
+		known, _ = r.all.LoadOrStore(t, added)
+	}
+	return known.(*resultType)
+}
+
+// checkedTypes are the first result types of one circuit. They save the look-up in the map.
+type checkedTypes [4]atomic.Pointer[resultType]
+
+func (c *checkedTypes) find(t reflect.Type) *resultType {
+	for index := range c {
+		if known := c[index].Load(); known != nil && known.of == t {
+			return known
+		}
+	}
+	return nil
+}
+
+func (c *checkedTypes) add(t *resultType) {
 	for index := range c {
 		if c[index].Load() == nil {
-			known := t
-			c[index].Store(&known)
+			c[index].Store(t)
 			return
 		}
 	}
 }
 
-// checkResult warns once for each type of a stream, because the client cannot see how that ends.
-func (g *gate) checkResult(t reflect.Type) {
+// checkResult warns once for each type that hides work. t is nil if the circuit does not know it.
+func (g *gate) checkResult(t *resultType, result any) {
 	c := g.client
-	if g.results.add(t); c.config.WarnUnseen == Off {
-		return
+	if t == nil {
+		t = c.results.get(reflect.TypeOf(result), c.config.WarnUnseen != Off)
+		g.results.add(t)
 	}
-	if _, isKnown := c.results.all.LoadOrStore(t, nil); !isKnown && isStream(t) && c.results.warnings.Add(1) <= maxUnseenWarnings {
-		c.log(slog.LevelWarn, "a guarded call returns a stream and counts as a success, however the stream ends. "+
-			"Read it inside the call, or use Allow and call Done at its end. BRAMA_WARN_UNSEEN=false turns this warning off",
-			"circuit", g.name.String(), "type", t.String())
+	if t.canWarn.Load() && t.applies(result) && t.canWarn.Swap(false) && c.results.warnings.Add(1) <= maxUnseenWarnings {
+		c.log(slog.LevelWarn, t.warning+" BRAMA_WARN_UNSEEN=false turns this warning off",
+			"circuit", g.name.String(), "type", t.of.String())
 	}
-}
-
-// isStream gives MethodByName only constants, for the reason that addGetters states.
-func isStream(t reflect.Type) bool {
-	switch t.Kind() {
-	case reflect.Chan:
-		return t.ChanDir() == reflect.RecvDir
-	case reflect.Func:
-		// An iterator that yields no errors has none to hide.
-		return t.CanSeq2() && t.In(0).In(1) == reflect.TypeFor[error]()
-	}
-	has := func(_ reflect.Method, exists bool) bool { return exists }
-	if getter, ok := t.MethodByName("GetStream"); ok && getter.Type.NumOut() == 1 {
-		return has(getter.Type.Out(0).MethodByName("Events")) // The event streams of AWS.
-	}
-	receives := has(t.MethodByName("Recv")) || has(t.MethodByName("Receive")) ||
-		(has(t.MethodByName("Next")) && has(t.MethodByName("Close")))
-	return (receives && strings.Contains(plainTypeName(t), "Stream")) || has(t.MethodByName("CloseSend"))
 }

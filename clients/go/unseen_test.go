@@ -25,7 +25,7 @@ func warningsFor(t *testing.T, warn Switch, results ...any) int {
 		must(t, err)
 	}
 	equal(t, status(t, circuit).Totals, Totals{Successes: 2 * uint64(len(results))})
-	return strings.Count(log.String(), "Read it inside the call")
+	return strings.Count(log.String(), "counts as a success")
 }
 
 func TestEachTypeOfAStreamCausesOneWarning(t *testing.T) {
@@ -35,4 +35,24 @@ func TestEachTypeOfAStreamCausesOneWarning(t *testing.T) {
 	t.Setenv("BRAMA_WARN_UNSEEN", "0")
 	equal(t, warningsFor(t, 0, &chatStream{}), 0)
 	equal(t, warningsFor(t, On, &chatStream{}), 1)
+}
+
+type (
+	restyResponse struct{ RawResponse *http.Response }
+	delivery      struct{ StatusCode int }
+	selectQuery   struct{}
+)
+
+func (*selectQuery) Scan(context.Context, ...any) error { return nil }
+
+func TestOnlyAResponseWithAServerErrorCausesAWarning(t *testing.T) {
+	missing, down := &http.Response{StatusCode: 404}, &http.Response{StatusCode: 503}
+	equal(t, warningsFor(t, 0, missing, down, &restyResponse{missing}, &restyResponse{down}), 2)
+	equal(t, warningsFor(t, 0, missing, (*http.Response)(nil), &restyResponse{}, (*restyResponse)(nil), &delivery{503}), 0)
+	equal(t, warningsFor(t, Off, down), 0)
+}
+
+func TestALazyQueryCausesAWarning(t *testing.T) {
+	equal(t, warningsFor(t, 0, &sql.Row{}, &selectQuery{}), 2)
+	equal(t, warningsFor(t, 0, &sql.DB{}, &sql.Tx{}, &sql.NullString{}), 0)
 }

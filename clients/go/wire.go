@@ -114,13 +114,22 @@ type offlineAges struct {
 }
 
 type failureFacts struct {
-	Class        string   `json:"class,omitempty"`
-	Failures     uint64   `json:"failures"`
-	Status       int      `json:"status,omitempty"`
-	Codes        []string `json:"codes,omitempty"`
-	Timeout      bool     `json:"timeout,omitempty"`
-	Network      bool     `json:"network,omitempty"`
-	RetryAfterMs *int64   `json:"retry_after_ms,omitempty"`
+	Class    string `json:"class,omitempty"`
+	Failures uint64 `json:"failures"`
+	errorFacts
+	DurationMs uint32 `json:"duration_ms,omitempty"`
+}
+
+type errorFacts struct {
+	Status       int          `json:"status,omitempty"`
+	Codes        []string     `json:"codes,omitempty"`
+	SQLState     string       `json:"sqlstate,omitempty"`
+	Types        []string     `json:"types,omitempty"`
+	Number       int          `json:"number,omitempty"`
+	Timeout      bool         `json:"timeout,omitempty"`
+	Network      bool         `json:"network,omitempty"`
+	RetryAfterMs *int64       `json:"retry_after_ms,omitempty"`
+	Members      []errorFacts `json:"members,omitempty"`
 }
 
 type statedLoad struct {

@@ -4,10 +4,12 @@ package integration
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"math"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	brama "brama.example/brama.git/clients/go"
@@ -54,4 +56,23 @@ func withMetrics(config brama.Config, meter metric.Meter) (brama.Config, error) 
 		connected.Record(context.Background(), map[bool]int64{true: 1}[online])
 	}
 	return config, errors.Join(err1, err2)
+}
+
+func isExpected(err error) bool { // for Settings.IsExcluded. For a cache, add redis.Nil.
+	var answer interface{ SQLState() string } // pgx and lib/pq
+	return errors.Is(err, sql.ErrNoRows) || (errors.As(err, &answer) && strings.HasPrefix(answer.SQLState(), "23"))
+}
+
+func inTransaction(ctx context.Context, circuit *brama.Circuit, db *sql.DB, work func(context.Context, *sql.Tx) error) error {
+	return circuit.Do(ctx, func(ctx context.Context) error {
+		tx, err := db.BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		if err := work(ctx, tx); err != nil {
+			return err
+		}
+		return tx.Commit()
+	})
 }

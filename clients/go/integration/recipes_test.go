@@ -52,7 +52,7 @@ func TestTheReadmeHasTheseRecipes(t *testing.T) {
 			t.Errorf("the README lacks:\n%s", recipe)
 		}
 	}
-	if len(recipes) != 3 {
+	if len(recipes) != 5 {
 		t.Fatal(recipes)
 	}
 }

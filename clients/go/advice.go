@@ -1,0 +1,24 @@
+package brama
+
+import "time"
+
+const (
+	firstAdvice, longestAdvice = 500 * time.Millisecond, 20 * time.Second
+	// If no call returns within this time after the last advised one, the advice begins again.
+	adviceGrace = time.Second
+)
+
+// A probeAdvice is a time to retry that grows while a probe runs: "Advice after the open period" in
+// docs/internals/protocol.md. It needs the gate's lock.
+type probeAdvice struct{ since, until instant }
+
+// next returns the advice for one more rejected call.
+func (a *probeAdvice) next(now instant) time.Duration {
+	if now > a.until.add(adviceGrace) {
+		a.since = now
+	}
+	// Calls read the clock before they take the lock, so now can be before since.
+	pause := jitter(min(firstAdvice+2*max(0, now.since(a.since)), longestAdvice), 1, 1.5)
+	a.until = max(a.until, now.add(pause))
+	return pause
+}

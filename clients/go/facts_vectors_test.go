@@ -1,0 +1,91 @@
+package brama
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+)
+
+// An errorTree is an error of facts.json. In Go, an error that is being handled leaves no trace.
+type errorTree struct {
+	Kind, Code, SQLState string
+	Status               int
+	RetryAfterMs         int `json:"retry_after_ms"`
+	Cause                *errorTree
+	Members              []*errorTree
+}
+
+type vectorError struct {
+	anError
+	StatusCode, RetryAfterMs int
+	Code                     any
+	SQLState                 string
+	Cause                    error
+}
+
+type rpcCode int
+
+var rpcCodes = []string{"OK", "NOT_FOUND", "UNAVAILABLE"}
+
+func (c rpcCode) String() string { return rpcCodes[c] }
+
+func (e *errorTree) build() error {
+	if e == nil {
+		return nil
+	}
+	switch cause := e.Cause.build(); e.Kind {
+	case "plain":
+		return fmt.Errorf("plain: %w", cause)
+	case "http", "sql":
+		return &vectorError{StatusCode: e.Status, RetryAfterMs: e.RetryAfterMs, Code: e.Code, SQLState: e.SQLState, Cause: cause}
+	case "grpc":
+		return &vectorError{Code: rpcCode(slices.Index(rpcCodes, e.Code)), Cause: cause}
+	case "timeout":
+		return os.ErrDeadlineExceeded
+	case "network":
+		return &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	case "cancelled":
+		return context.Canceled
+	case "rejected":
+		return &RejectedError{}
+	case "group":
+		var members []error
+		for _, member := range e.Members {
+			members = append(members, member.build())
+		}
+		return errors.Join(members...)
+	}
+	panic("there is no kind " + e.Kind)
+}
+
+func removeTypes(f *errorFacts) {
+	f.Types, f.Codes = nil, slices.DeleteFunc(f.Codes, func(code string) bool { return code == "vectorError" })
+	for index := range f.Members {
+		removeTypes(&f.Members[index])
+	}
+}
+
+func TestFactsFollowTheSharedVectors(t *testing.T) {
+	text, err := os.ReadFile("../../tests/conformance/facts.json")
+	must(t, err)
+	var vectors []struct {
+		Name  string
+		Error errorTree
+		Facts errorFacts
+	}
+	must(t, json.Unmarshal(text, &vectors))
+	for _, vector := range vectors {
+		t.Run(vector.Name, func(t *testing.T) {
+			found := searchFacts(vector.Error.build(), "", ReasonsText)
+			encoded := found.encode()
+			removeTypes(&encoded)
+			equal(t, string(encode(encoded)), string(encode(vector.Facts)))
+		})
+	}
+}

@@ -1,0 +1,78 @@
+package brama
+
+import (
+	"cmp"
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// This file decides whether the rejections of siblings cancel probes, so that siblings must wait:
+// "Siblings" in docs/internals/protocol.md.
+
+const (
+	// A cancellation within this time after the rejection of a sibling is blamed on that rejection.
+	blameWindow = 250 * time.Millisecond
+	// After so many rounds of other cancellations, the siblings of one probe wait.
+	maxLateRounds = 3
+)
+
+// A cancellation is the moment at which the context of a probe ends. The work can return much later.
+type cancellation struct {
+	at   atomic.Int64 // 0 before that moment.
+	stop func() bool
+}
+
+// noteUnanswered follows a rejection that no fallback has answered with a value. Only such a one
+// can make its caller cancel a probe. It takes the lock.
+func (g *gate) noteUnanswered(rejection *RejectedError, t *ticket) {
+	if rejection.State != StateHalfOpen {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	probes := g.probes
+	if g.breaker != nil && g.breaker.probes != nil {
+		probes = g.breaker.probes
+	}
+	for index := range probes.pending {
+		if probe := &probes.pending[index]; probe.hasSibling(t.askedAt) && probe.grant.cancellation.at.Load() == 0 {
+			probe.rejectedAt = max(probe.rejectedAt, t.admittedAt)
+		}
+	}
+}
+
+// startProbe needs the lock.
+func (g *gate) startProbe(ctx context.Context, granted *grant, hasAwaitedProbe bool) {
+	c := &granted.cancellation
+	c.stop = context.AfterFunc(ctx, func() { c.at.Store(int64(clock())) })
+	probe := granted.period.find(granted)
+	if probe.hasAwaitedProbe = hasAwaitedProbe; g.lateRounds >= maxLateRounds {
+		g.lateRounds, probe.isTrial = 0, true
+	}
+}
+
+// endProbe needs the lock.
+func (g *gate) endProbe(granted *grant, o *outcome) {
+	granted.cancellation.stop()
+	probes := granted.period
+	probe := probes.find(granted)
+	if o.kind <= failed && !o.cancelled {
+		g.lateRounds = 0
+	}
+	switch cancelledAt := cmp.Or(instant(granted.cancellation.at.Load()), clock()); {
+	case probe == nil:
+	case probe.isTrial && o.kind == succeeded:
+		probes.siblingsWait = true
+	case !o.cancelled || !probe.hasRejectedSibling || probe.hasAwaitedProbe:
+	case cancelledAt.since(probe.rejectedAt) <= blameWindow:
+		probes.siblingsWait = true
+	case !probe.isRoundCounted && g.state != StateClosed:
+		g.lateRounds++
+		for index := range probes.pending {
+			probes.pending[index].isRoundCounted = true
+		}
+	}
+	probes.end(granted, o)
+	g.changes.send()
+}
