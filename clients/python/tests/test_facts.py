@@ -1,13 +1,16 @@
 """The facts of failures, in the items of a report. tests/sdks has more SDKs, and a real node."""
 
 import asyncio
+import sqlite3
 import sys
 import urllib.request
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
 from enum import Enum
+from functools import partial
 from http import HTTPStatus
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -58,13 +61,22 @@ def items_of(circuit: Circuit) -> list[Json]:
         return [item for _, item in gate.recorder.take(True, gate.shared.now())]
 
 
-def facts_after(work: Callable[[], object], **settings: Any) -> str:
+def entry_after(work: Callable[[], object], **settings: Any) -> Json:
     circuit = unreported(False, **settings)
     with suppress(Exception):
         circuit.call(work)
     [item] = items_of(circuit)
     assert item["summary"]["failures"] == 1
-    [facts] = item.get("facts", [{}])
+    [entry] = item.get("facts", [{}])
+    return {"reason": item["reason"], **entry}
+
+
+def facts_after(work: Callable[[], object], **settings: Any) -> str:
+    entry = entry_after(work, **settings)
+    return " | ".join(map(words_of, entry.get("members", [entry])))
+
+
+def words_of(facts: Json) -> str:
     flags = [flag for flag in ("timeout", "network") if facts.get(flag)]
     words = [facts.get("status"), *facts.get("codes", ()), *flags, facts.get("retry_after_ms")]
     return " ".join(str(word) for word in words if word is not None)
@@ -72,6 +84,8 @@ def facts_after(work: Callable[[], object], **settings: Any) -> str:
 
 DECLINED = "402 expired_card card_error ApiError"
 AWS = {"Error": {"Code": "Throttling"}, "ResponseMetadata": {"HTTPStatusCode": 400}}
+REASONS = [*9 * [{"Code": "None"}], {"Code": "ThrottlingError"}]
+CANCELLED = AWS | {"Error": {"Code": "Canceled"}, "CancellationReasons": REASONS}
 RPC = grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, None, None)
 SHAPES = [
     (declined(), DECLINED),
@@ -91,8 +105,11 @@ SHAPES = [
     (caused(HTTPException(404), RPC), "UNAVAILABLE"),
     (caused(HTTPException(404), ConnectionRefusedError()), "404 HTTPException network"),
     (caused(ApiError(), TimeoutError()), "timeout"),
+    (caused(ConnectionRefusedError(), HTTPException(404)), "404 HTTPException network"),
+    (type("ConnectionLimit", (ApiError,), {})(status=429), "429 ConnectionLimit"),
+    (botocore.exceptions.ClientError(CANCELLED, "Transact"), "400 ThrottlingError Canceled ClientError"),
     # These say no more than their classes, or have numbers that are no status.
-    (caused(ApiError(), ConnectionRefusedError()), ""),
+    (caused(RuntimeError(), ConnectionRefusedError()), ""),
     (TimeoutError(), ""),
     (RPC, ""),
     (ApiError(status=128), ""),
@@ -107,11 +124,12 @@ def test_facts_are_found_by_shape(error: Exception, facts: str) -> None:
 
 
 @pytest.mark.skipif(sys.version_info < (3, 11), reason="needs ExceptionGroup")
-def test_a_group_has_the_facts_of_its_first_failure() -> None:
+def test_a_group_has_the_facts_of_all_its_failures() -> None:
     if sys.version_info >= (3, 11):
         group = ExceptionGroup("", [declined(), HTTPException(404)])  # noqa: F821
-        assert facts_after(lambda: throw(group)) == DECLINED
-        assert facts_after(lambda: throw(caused(ApiError(), group))) == DECLINED
+        assert facts_after(lambda: throw(group)) == f"{DECLINED} | 404 HTTPException"
+        assert facts_after(lambda: throw(group), classify=lambda _: "own") == ""
+        assert facts_after(lambda: throw(caused(ApiError(), group))) == f"{DECLINED} | 404 HTTPException"
 
 
 def test_the_errors_of_http_libraries_have_facts(url: str, recwarn: pytest.WarningsRecorder) -> None:
@@ -147,6 +165,92 @@ def test_only_a_handler_that_replaces_an_error_passes_its_facts_on(url: str) -> 
         assert facts_after(lambda: int("input")) == ""
 
 
+@pytest.mark.parametrize(
+    ("handler", "facts"),
+    [
+        ("connect()", ""),
+        ("fall_back(error)", ""),
+        ("give_up()", ""),
+        ("try: connect()\n  except sqlite3.Error: raise RuntimeError", ""),
+        ("try: connect()\n  except sqlite3.Error as second: raise RuntimeError from second", ""),
+        ("raise RuntimeError from None", ""),
+        ("raise ConnectionRefusedError", "404 HTTPError network"),
+        ("raise sqlite3.OperationalError", " | 404 HTTPError"),
+        ("raise ApiError(status=503)", "503 ApiError | 404 HTTPError"),
+        # These translate the 404.
+        ("raise ApiError(status=503) from error", "404 HTTPError"),
+        ("raise ApiError(status=503, detail=str(error))", "404 HTTPError"),
+        ("raise KeyError", "404 HTTPError"),
+        ("give_up(error)", "404 HTTPError"),
+        ("give_up(error.response)", "404 HTTPError"),
+    ],
+)
+def test_a_second_failure_is_not_the_handled_404(handler: str, facts: str, url: str, tmp_path: Path) -> None:
+    program = f"""
+def give_up(error=None): raise RuntimeError
+def fall_back(error): connect()
+def read():
+ try: requests.get("{url}/404").raise_for_status()
+ except requests.HTTPError as error:
+  {handler}
+"""
+    exec(program, names := globals() | {"connect": partial(sqlite3.connect, tmp_path / "no/such.db")})
+    assert facts_after(names["read"]).removeprefix("SQLITE_CANTOPEN") == facts
+
+
+@pytest.mark.parametrize(
+    "name", ["details", "error", "errors", "type", "data", "resp", "exceptions", "errno"]
+)
+def test_only_the_getters_of_the_protocol_run_and_only_once(name: str) -> None:
+    calls: list[str] = []
+
+    def get(name: str, _: object) -> str:
+        calls.append(name)
+        return "busy"
+
+    async def later(_: object) -> None:
+        pass
+
+    getters = {name: property(partial(get, name)) for name in (name, "code")}
+    error = type("Lazy", (Exception,), getters | {"retry_after": property(later)})()
+    assert (facts_after(lambda: throw(error)), calls) == ("busy", ["code"])
+
+
+def test_the_value_behind_a_getter_is_found() -> None:
+    class Stored(ApiError):
+        errors = property(lambda _: pytest.fail("the getter has run"))
+
+    assert facts_after(lambda: throw(Stored(_errors=[{"reason": "quota"}]))) == "quota"
+
+
+@pytest.mark.parametrize(("status", "reason"), [(200, "token_revoked"), (401, "HTTP status 401")])
+def test_a_refusal_with_the_status_200_has_its_code_as_the_reason(status: int, reason: str) -> None:
+    error = ApiError(response=SimpleNamespace(status_code=status, data={"error": "token_revoked"}))
+    entry = entry_after(lambda: throw(error))
+    assert (entry["class"], entry["reason"]) == (str(status), f"ApiError: {reason}")
+
+
+def test_a_search_that_ends_at_a_limit_adds_a_member_without_facts() -> None:
+    deep: Exception = HTTPException(404)
+    for _ in range(20):
+        deep = caused(HTTPException(404), deep)
+    wide = ApiError(exceptions=[HTTPException(404) for _ in range(300)])
+    assert facts_after(lambda: throw(deep)) == facts_after(lambda: throw(wide)) == "404 HTTPException | "
+
+
+def test_large_groups_fit_into_a_request() -> None:
+    kind: type = ApiError
+    for number in range(20):
+        kind = type(f"E{number:0110}", (kind,), {})
+    guarded = (circuit := unreported())(throw)
+    for number in range(80):
+        with suppress(ApiError):
+            guarded(ApiError(exceptions=[kind(code=10 * number + member) for member in range(8)]))
+    items = items_of(circuit)
+    assert items[0]["facts"][0]["members"][-1] == {}
+    assert len(encode(items)) < 500_000
+
+
 def test_no_body_is_read_and_no_getter_breaks_the_search() -> None:
     class Endless:
         def __getattr__(self, name: str) -> object:
@@ -174,10 +278,12 @@ def test_equal_facts_share_an_entry_also_on_the_fast_paths(load: bool) -> None:
     for code, wait in [*3 * [("a", 1)], (None, 0), *2 * [("b", 0)], *2 * [("a", 2)]]:
         with suppress(ApiError):
             guarded(ApiError(code=code, retry_after=wait))
-    duration = {"duration_ms": 0} if load else {}
+    common: Json = {"class": "ApiError", "types": ("test_facts.ApiError",)}
+    common |= {"duration_ms": 0} if load else {}
     assert items_of(circuit)[0]["facts"] == [
-        {"class": "ApiError", "failures": 2, "codes": ("b",), **duration},
-        {"class": "ApiError", "failures": 5, "codes": ("a",), "retry_after_ms": 2000, **duration},
+        common | {"failures": 1},
+        common | {"failures": 2, "codes": ("b",)},
+        common | {"failures": 5, "codes": ("a",), "retry_after_ms": 2000},
     ]
 
 

@@ -13,7 +13,15 @@ from traceback import walk_stack, walk_tb
 from typing import Any, NamedTuple
 
 from ._errors import Rejected
-from ._reason import READ_CHARACTERS, Failure, class_name
+from ._reason import (
+    MAX_TYPE_NAMES,
+    READ_CHARACTERS,
+    TIMED_OUT,
+    Facts,
+    Failure,
+    class_name,
+    without_redis_command,
+)
 
 TIMEOUT = "timeout"
 _MAX_CAUSES = 8
@@ -77,7 +85,8 @@ _WRAPPING_PACKAGES = ("requests", "urllib", "urllib3", "aiohttp", "botocore")
 _RETRIED_STATUS = re.compile(r"too many (\d{3}) error responses")
 # An exception with one of these can wrap another one, or have a response.
 _TELLING = frozenset({"reason", "response", "status", "status_code", "http_status", "body"})
-_MAX_TYPES = 512
+_GENERAL_PACKAGES = ("builtins", "abc", "typing", "exceptiongroup")
+_MAX_TYPES, _MAX_TYPE_BYTES = 512, 128
 
 
 class _Traits(NamedTuple):
@@ -87,11 +96,15 @@ class _Traits(NamedTuple):
     kind: type
     # The names of the type and its bases.
     names: frozenset[str]
+    # Their names with modules, in order, without the general types.
+    qualified: tuple[str, ...]
     # The names of its public attributes.
     attributes: frozenset[str]
     is_timeout: bool
     # The class of an exception that wraps no other. Empty if the type leaves that open.
     plain_class: str
+    # The facts of an exception that has only a text.
+    facts: Facts
 
 
 _traits: dict[int, _Traits] = {}
@@ -119,7 +132,7 @@ def is_interruption(error: BaseException) -> bool:
     if isinstance(error, Exception):
         return False
     return not any(
-        kind.__name__ == "Timeout" and _package(kind) in ("gevent", "eventlet")
+        kind.__name__ == "Timeout" and package_of(kind) in ("gevent", "eventlet")
         for kind in type(error).__mro__
     )
 
@@ -128,7 +141,7 @@ def is_the_callers(error: BaseException, works: bool) -> bool:
     """Whether the error, or one that it wraps, proves that the dependency has no part in it."""
     return any(
         isinstance(cause, Rejected)
-        or (type(cause).__name__ in _MISTAKES.get(_package(type(cause)), ()) and not _is_answer(error))
+        or (type(cause).__name__ in _MISTAKES.get(package_of(type(cause)), ()) and not _is_answer(error))
         or (_is_pool_timeout(cause) and (works or _had_no_time(cause)))
         or (type(cause) is ValueError and _INVALID_HEADER.match(str(cause)))
         or (grpc_code(cause) == "CANCELLED" and _details(cause).startswith(("Locally", "Channel closed")))
@@ -147,7 +160,7 @@ def _is_answer(error: BaseException) -> bool:
 
 
 def _is_pool_timeout(error: BaseException) -> bool:
-    of_redis = (package := _package(type(error))) == "redis" and str(error) == "No connection available."
+    of_redis = (package := package_of(type(error))) == "redis" and str(error) == "No connection available."
     return of_redis or _POOL_TIMEOUTS.get(package) == type(error).__name__
 
 
@@ -174,7 +187,7 @@ def is_the_dependencys(error: BaseException) -> bool:
 
 def _is_lost_database(error: BaseException) -> bool:
     """Drivers also raise `OperationalError` for a lock or a violated check, so its code decides."""
-    package = _package(type(error)).lower()
+    package = package_of(type(error)).lower()
     # SQLite is in the process, and Tortoise derives `DoesNotExist` from this type.
     if not _is_a(error, "OperationalError") or package in ("sqlite3", "tortoise"):
         return False
@@ -193,7 +206,7 @@ def is_timeout(error: BaseException) -> bool:
 def is_of_the_network(error: BaseException) -> bool:
     """Whether it is a timeout, or says that a connection has failed. `OSError` alone does not."""
     traits = traits_of(type(error))
-    if traits.is_timeout or any(map(_BROKEN_NAME.search, traits.names)):
+    if traits.is_timeout or traits.facts.network:
         return True
     return isinstance(error, OSError) and (
         (error.errno in _NETWORK_ERRNOS and not error.filename)
@@ -216,7 +229,7 @@ def members(error: BaseException) -> list[BaseException]:
     return [leaf for member in group.exceptions for leaf in members(member) or [member]]
 
 
-def text_of(error: BaseException) -> str:
+def text_of(error: BaseException, facts: Facts) -> str:
     """SDKs copy the body of a response into their messages, and wrappers copy those messages.
 
     So an error with a status keeps its message only if the network has failed before an answer,
@@ -225,12 +238,16 @@ def text_of(error: BaseException) -> str:
     name = type(error).__name__
     for cause in _causes(error):
         if (status := _any_status(cause)) and (_can_have_a_body(cause) or not str(error)):
-            return f"{name}: HTTP status {status}"
+            # Slack refuses with the status 200. The last code is only the name of a type.
+            has_code = status < 300 and len(facts.codes) > 1
+            return f"{name}: {facts.codes[0]}" if has_code else f"{name}: HTTP status {status}"
         if getattr(cause, "body", None):  # Such as an error event in a stream.
             return name
     code = grpc_code(error)
-    text = f"{code}: {_details(error)}" if code else str(error).lstrip()[:READ_CHARACTERS]
-    return f"{name}: {text}".removesuffix(": ")
+    text = f"{code}: {_details(error)}" if code else str(error).lstrip()
+    if text.startswith("Command # "):  # The refusal would be cut off after a long command.
+        text = without_redis_command(text)
+    return f"{name}: {text[:READ_CHARACTERS]}".removesuffix(": ")
 
 
 def _can_have_a_body(error: BaseException) -> bool:
@@ -238,7 +255,7 @@ def _can_have_a_body(error: BaseException) -> bool:
     if not any(map(is_of_the_network, wrapped)) and not _has_literal_message(error):
         return True
     parts = (getattr(error, name, None) for name in dir(error) if _OF_A_RESPONSE.search(name))
-    return _package(type(error)) == "urllib3" or any(part is not None for part in parts)
+    return package_of(type(error)) == "urllib3" or any(part is not None for part in parts)
 
 
 def _has_literal_message(error: BaseException) -> bool:
@@ -260,7 +277,7 @@ def class_of(error: BaseException) -> tuple[str, float | None]:
         if status := _valid(found):
             return str(status), parse_retry_after(headers)
         # A policy can have a rule for the program's own type, whatever that wraps.
-        if _package(type(cause)) not in _WRAPPING_PACKAGES:
+        if package_of(type(cause)) not in _WRAPPING_PACKAGES:
             break
     return type(error).__name__, None
 
@@ -301,7 +318,7 @@ def _http_response(error: BaseException) -> tuple[object, Any]:
 
 def retried_status(error: BaseException) -> int:
     """The status after which urllib3 has given up its retries, or 0."""
-    retried = _package(type(error)) == "urllib3" and _RETRIED_STATUS.fullmatch(str(error))
+    retried = package_of(type(error)) == "urllib3" and _RETRIED_STATUS.fullmatch(str(error))
     return int(retried[1]) if retried else 0
 
 
@@ -330,7 +347,7 @@ def _is_a(error: object, name: str) -> bool:
 def traits_of(kind: type) -> _Traits:
     if traits := _traits.get(id(kind)):
         return traits
-    names, package = frozenset(base.__name__ for base in kind.__mro__), _package(kind)
+    names, package = frozenset(base.__name__ for base in kind.__mro__), package_of(kind)
     is_timeout = any(map(_TIMEOUT_NAME.search, names))
     is_plain = (
         issubclass(kind, Exception)
@@ -344,9 +361,19 @@ def traits_of(kind: type) -> _Traits:
     if len(_traits) >= _MAX_TYPES:
         _traits.clear()
     attributes = frozenset(name for base in kind.__mro__ for name in vars(base) if name[:1] != "_")
-    traits = _traits[id(kind)] = _Traits(kind, names, attributes, is_timeout, plain_class if is_plain else "")
+    qualified = _qualified_names(kind)
+    facts = TIMED_OUT if is_timeout else Facts(types=qualified, network=any(map(_BROKEN_NAME.search, names)))
+    traits = _Traits(kind, names, qualified, attributes, is_timeout, plain_class if is_plain else "", facts)
+    _traits[id(kind)] = traits
     return traits
 
 
-def _package(kind: type) -> str:
+def _qualified_names(kind: type) -> tuple[str, ...]:
+    bases = (base for base in kind.__mro__ if package_of(base) not in _GENERAL_PACKAGES)
+    names = (f"{base.__module__}.{base.__qualname__}" for base in bases)
+    valid = (name for name in names if name.isprintable() and len(name.encode()) <= _MAX_TYPE_BYTES)
+    return tuple(valid)[:MAX_TYPE_NAMES]
+
+
+def package_of(kind: type) -> str:
     return str(kind.__module__).partition(".")[0]

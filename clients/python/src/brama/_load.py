@@ -63,7 +63,7 @@ class Load:
             took = self.success = self._shared.now() - began
             if took > self.timed_out:  # That refutes the guess.
                 self.timed_out = 0.0
-        elif failure and (failure.error_class == TIMEOUT or (failure.facts and failure.facts.timeout)):
+        elif failure and (failure.error_class == TIMEOUT or failure.facts.timeout):
             self.timed_out = self._shared.now() - began
 
     def state(self, share: float, now: float) -> Json:

@@ -6,15 +6,16 @@ from itertools import islice
 from math import inf
 from typing import Literal
 
+from ._fact_list import FactList
 from ._json import Json
-from ._reason import TIMED_OUT, Facts, Failure
+from ._reason import Failure
 from ._view import Reporting
 
 Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
 KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
 MAX_ITEMS = 128
 _MAX_COUNT = 1_000_000_000
-_MAX_CLASSES = _MAX_FACTS = 16
+_MAX_CLASSES = 16
 _MAX_RUNS = 256
 SUCCEEDED, FAILED = 0, 1
 _RUN_CODES = {"successes": SUCCEEDED, "failures": FAILED, "slow": 2}
@@ -91,47 +92,6 @@ class Tally:
         ):
             fields["order"] = ordered.order
         return fields
-
-
-class FactList:
-    """The failures of an item that have facts, grouped by those. The newest group comes last."""
-
-    def __init__(self, room: int = _MAX_FACTS) -> None:
-        self._room = room
-        self._groups: dict[object, tuple[str, Facts, int, float]] = {}
-
-    def __len__(self) -> int:
-        return len(self._groups)
-
-    def has_room_for(self, failure: Failure) -> bool:
-        if len(self._groups) < self._room or not failure.facts:
-            return True
-        return self._key(failure.error_class, failure.facts) in self._groups
-
-    def add(self, failure: Failure, count: int) -> None:
-        if (facts := failure.facts) and count and self.has_room_for(failure):
-            earlier = self._groups.pop(key := self._key(failure.error_class, facts), None)
-            count += earlier[2] if earlier else 0
-            self._groups[key] = failure.error_class, facts, count, failure.duration
-
-    def to_json(self, with_load: bool) -> list[Json]:
-        return [
-            {"class": error_class, "failures": min(count, _MAX_COUNT)}
-            | {name: value for name, value in facts._asdict().items() if value != facts._field_defaults[name]}
-            | ({"duration_ms": min(round(duration * 1000), _MAX_COUNT)} if with_load else {})
-            for error_class, facts, count, duration in self._groups.values()
-            if with_load or not _repeats(error_class, facts)
-        ]
-
-    @staticmethod
-    def _key(error_class: str, facts: Facts) -> object:
-        return error_class, facts[:-1], facts.retry_after_ms is None
-
-
-def _repeats(error_class: str, facts: Facts) -> bool:
-    if error_class == str(facts.status):
-        return facts == Facts(facts.status)
-    return facts == (TIMED_OUT if error_class == "timeout" else Facts(codes=(error_class,)))
 
 
 class Item:

@@ -5,11 +5,20 @@ from functools import cache
 from string import ascii_letters, digits
 from typing import NamedTuple
 
+from ._json import Json, encode
+
 CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_LINE, _MAX_REASON, _MAX_CLASS = 2048, 1024, 64
 # A reason depends on only so much of a text, after its leading blanks.
 READ_CHARACTERS = _MAX_LINE + 1
 MAX_RETRY_SECONDS = 30 * 86_400
+MAX_TYPE_NAMES = 16
+# The facts of one item have at most this size, so that all items of a circuit fit into a request.
+MAX_FACTS_BYTES = 6000
+_REDIS_ARGUMENTS = re.compile(
+    r",? with args beginning with:.*|(?<=permissions to access the )'.*' ", re.DOTALL
+)
+_REDIS_COMMAND = re.compile(r"Command # \d+ \((?:.*\) of pipeline caused error: |.*)", re.DOTALL)
 _AUTHORITY = re.compile(r"[^/?#]*")
 _HOST = re.compile(r"(\[[^\]]*\]|[^:]*)(:[0-9]*)?")
 _ESCAPE = re.compile(r"%(2[35F]|3[ABDF]|40)|\\/", re.IGNORECASE)
@@ -37,12 +46,28 @@ class Facts(NamedTuple):
 
     status: int = 0
     codes: tuple[str, ...] = ()
+    sqlstate: str = ""
+    types: tuple[str, ...] = ()
+    number: int = 0
     timeout: bool = False
     network: bool = False
     retry_after_ms: int | None = None
+    members: tuple["Facts", ...] = ()
+
+    def key(self) -> object:
+        """Is equal for facts that differ only in the lengths of their times to retry."""
+        return self[:-2], self.retry_after_ms is None, tuple(map(Facts.key, self.members))
+
+    def size(self) -> int:
+        return len(encode(self.to_json()))
+
+    def to_json(self) -> Json:
+        if self.members:
+            return {"members": [member.to_json() for member in self.members]}
+        return {name: value for name, value in self._asdict().items() if value != self._field_defaults[name]}
 
 
-TIMED_OUT = Facts(timeout=True)
+NO_FACTS, TIMED_OUT = Facts(), Facts(timeout=True)
 
 
 class Failure:
@@ -60,13 +85,13 @@ class Failure:
         self.text, self.error_class, self.retry_after_ms = text, error_class, retry_after_ms
         # The names of types that replace the class, if the circuit has a rule for them.
         self.types = types
-        self.facts = TIMED_OUT if error_class == "timeout" else None
+        self.facts = TIMED_OUT if error_class == "timeout" else NO_FACTS
         # The seconds for which the call ran. They are set when it is counted.
         self.duration = 0.0
 
     @property
     def reason(self) -> str:
-        return reason_of(self.text)
+        return reason_of(without_redis_command(self.text))
 
 
 def describe(text: str, error_class: str = "", retry_after: float | None = None) -> Failure:
@@ -77,6 +102,11 @@ def describe(text: str, error_class: str = "", retry_after: float | None = None)
 def class_name(text: str) -> str:
     fits = type(text) is str and len(text) <= _MAX_CLASS and text.isascii() and text.isprintable()
     return text if fits else _cut(text, _MAX_CLASS)
+
+
+def without_redis_command(text: str) -> str:
+    """Redis and redis-py quote the keys and values of a refused command."""
+    return _REDIS_COMMAND.sub("", _REDIS_ARGUMENTS.sub("", text))
 
 
 def reason_of(text: str) -> str:

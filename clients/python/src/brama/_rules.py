@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._errors import log
-from ._facts import can_have_facts, facts_of
+from ._facts import facts_of, facts_of_group, plain_facts
 from ._failure import (
     TIMEOUT,
     class_of,
@@ -18,7 +18,7 @@ from ._failure import (
     text_of,
 )
 from ._outcomes import Kind
-from ._reason import Failure, class_name, describe
+from ._reason import NO_FACTS, Failure, class_name, describe
 from ._settings import Reasons
 
 Outcome = Literal["success", "failure", "ignored", "rejected"]
@@ -51,8 +51,8 @@ class Rules:
         """
         if not (self.reason or self.classify or in_block) and self.reasons == "text":
             try:
-                if (failure := plain_failure(error)) and can_have_facts(error):
-                    failure.facts = facts_of(error, failure.error_class, with_codes=True)
+                if failure := plain_failure(error):
+                    failure.facts = plain_facts(error, failure.error_class)
             except Exception:
                 failure = None
             if failure:
@@ -65,10 +65,7 @@ class Rules:
         if isinstance(error, Exception) and (verdict := self._filter(error)):
             return verdict
         if verdicts := [self.judge(member, duration, works, in_block) for member in members(error)]:
-            kind, failure = min(verdicts, key=lambda verdict: _WEIGHTS.index(verdict[0]))
-            if failure and failure.types:
-                failure.types += (type(error).__name__,)
-            return kind, failure
+            return self._judge_group(error, verdicts)
         failure = self._failure_of(error, in_block)
         return ("failures", failure) if failure else ("ignored", None)
 
@@ -82,6 +79,15 @@ class Rules:
         return describe(
             text if self.reasons == "text" else error_class or "failure", error_class, retry_after
         )
+
+    def _judge_group(self, group: BaseException, verdicts: list[Verdict]) -> Verdict:
+        """The first failure gives the class and the reason. All failures give the facts."""
+        kind, failure = min(verdicts, key=lambda verdict: _WEIGHTS.index(verdict[0]))
+        if failure and failure.types:
+            failure.types += (type(group).__name__,)
+        if failure and (failure.types or not self.classify):  # A chosen class has no `types`.
+            failure.facts = facts_of_group(member.facts for _, member in verdicts if member)
+        return kind, failure
 
     def _filter(self, error: BaseException) -> Verdict | None:
         if _ask(self.ignore, error, "ignore"):
@@ -98,15 +104,15 @@ class Rules:
             counts = counts or is_the_dependencys(error)
         if not (counts or named):
             return None
+        facts = NO_FACTS if named else facts_of(error, error_class, with_codes=self.reasons == "text")
         with suppress(Exception):
             if (chosen := _ask(self.reason, error, "reason", instead=text)) is not None:
                 text = str(chosen)
             elif self.reasons == "text":
-                text = text_of(error)
+                text = text_of(error, facts)
         failure = describe(text, named or error_class, retry_after)
         if not named:
-            failure.types = (class_name(name),)
-            failure.facts = facts_of(error, failure.error_class, with_codes=self.reasons == "text")
+            failure.types, failure.facts = (class_name(name),), facts
         return failure
 
 
