@@ -1,0 +1,120 @@
+"""The work of a call, and the events that it prints. See ../README.md."""
+
+import asyncio
+import json
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+# It starts a thread only if none is idle, and no work waits for one.
+THREADS = ThreadPoolExecutor(10_000)
+_output = threading.Lock()
+
+
+def emit(event: str, **fields: object) -> None:
+    line = json.dumps({"event": event} | fields)
+    with _output:
+        print(line, flush=True)
+
+
+class WorkError(ConnectionError):
+    pass
+
+
+def _getter(name: str, value: object = None) -> property:
+    def get(error: "GetterError") -> object:
+        emit("effect", call=error.call, name=name)
+        return value
+
+    return property(get)
+
+
+class GetterError(Exception):
+    status = _getter("status", 503)
+    code, headers, details = _getter("code"), _getter("headers"), _getter("details")
+    data, body, response = _getter("data"), _getter("body"), _getter("response")
+
+    def __init__(self, call: str) -> None:
+        super().__init__("unavailable")
+        self.call = call
+
+
+class Work:
+    """Each step has a form for tasks, and one for threads."""
+
+    def __init__(self, call: str, kind: str) -> None:
+        self._call, self._kind = call, kind
+        self._gate, self._blocking_gate = asyncio.Event(), threading.Event()
+
+    def release(self) -> None:
+        self._gate.set()
+        self._blocking_gate.set()
+
+    async def run(self) -> Any:
+        result = await self.body()
+        await self.clean_up()
+        return result
+
+    async def body(self) -> Any:
+        emit("began", call=self._call)
+        if self._kind == "later":
+            return asyncio.create_task(self._finish())
+        return "value" if self._kind == "cleanup" else await self._finish()
+
+    async def clean_up(self) -> None:
+        if self._kind == "cleanup":
+            await self._finish()
+
+    def run_blocking(self) -> Any:
+        result = self.body_blocking()
+        self.clean_up_blocking()
+        return result
+
+    def body_blocking(self) -> Any:
+        emit("began", call=self._call)
+        if self._kind == "later":
+            return THREADS.submit(self._finish_blocking)
+        return "value" if self._kind == "cleanup" else self._finish_blocking()
+
+    def clean_up_blocking(self) -> None:
+        if self._kind == "cleanup":
+            self._finish_blocking()
+
+    async def _finish(self) -> str:
+        try:
+            await self._gate.wait()
+        except asyncio.CancelledError:
+            emit("effect", call=self._call, name="cancelled")
+            raise
+        return self._result()
+
+    def _finish_blocking(self) -> str:
+        self._blocking_gate.wait()
+        return self._result()
+
+    def _result(self) -> str:
+        if self._kind == "getters":
+            raise GetterError(self._call)
+        if self._kind in ("fails", "later"):
+            raise WorkError("failed")
+        return "value"
+
+
+class Nested(Work):
+    """Only makes the call that does the work."""
+
+    def __init__(self, inner_call: Callable[[], Any]) -> None:
+        super().__init__("", "nested")
+        self._inner_call = inner_call
+
+    async def body(self) -> Any:
+        return await self._inner_call()
+
+    def body_blocking(self) -> Any:
+        return self._inner_call()
+
+
+async def consume(result: object) -> object:
+    """Waits for work that ends later."""
+    return await asyncio.wrap_future(result) if isinstance(result, Future | asyncio.Future) else result

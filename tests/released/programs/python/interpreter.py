@@ -1,0 +1,160 @@
+"""Makes the calls that the runner of the comparison commands. See ../README.md."""
+
+import asyncio
+import json
+import logging
+import os
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from guarded_work import THREADS, GetterError, Nested, Work, WorkError, consume, emit
+from ways import WAYS, Caller
+
+import brama
+
+Command = dict[str, Any]
+# The first type that matches says what a caller has got.
+ERRORS = {
+    WorkError: "error",
+    GetterError: "error",
+    brama.Rejected: "rejected",
+    brama.CallTimeout: "timeout",
+    asyncio.TimeoutError: "limit",
+}
+
+
+class Declared(NamedTuple):
+    client: str
+    circuit: brama.Circuit
+    caller: Caller
+    blocks: bool
+    calls: list[str]
+
+
+class Interpreter:
+    """Each command is a method. Those with an answer can block, so they run in threads."""
+
+    def __init__(self) -> None:
+        self._clients: dict[str, brama.Client] = {}
+        self._standalone: set[str] = set()
+        self._circuits: dict[str, Declared] = {}
+        self._calls: dict[str, tuple[Work, asyncio.Task[object]]] = {}
+
+    def obey(self, command: Command) -> None:
+        if command["do"] == "ping":
+            emit("done", id=command["id"])
+        elif "id" in command:
+            THREADS.submit(answer, getattr(self, command["do"]), command)
+        else:
+            getattr(self, command["do"])(command)
+
+    def connect(self, command: Command) -> None:
+        if standalone := command["endpoint"] is None:
+            self._standalone.add(command["client"])
+        self._clients[command["client"]] = brama.Client(
+            command["endpoint"],
+            standalone=standalone,
+            on_call=lambda circuit, outcome, _: emit("counted", circuit=circuit.name, outcome=outcome),
+        )
+
+    def declare(self, command: Command) -> None:
+        client, way = command["client"], WAYS[command["way"]]
+        policy = brama.Policy(adaptive=command["adaptive"], max_attempts=command["max_attempts"])
+        timeout = seconds(command["timeout_ms"])
+        circuit = self._clients[client].circuit(command["circuit"], policy, timeout=timeout)
+        decorator = circuit.with_fallback(lambda *_: "fallback") if command["fallback"] else circuit
+        caller = way.build(circuit, decorator)
+        self._circuits[circuit.name] = Declared(client, circuit, caller, way.blocks, [])
+        if client not in self._standalone:
+            circuit.register()
+
+    def open(self, command: Command) -> None:
+        self._circuits[command["circuit"]].circuit.open(expiry=seconds(command["expiry_ms"]))
+
+    def state(self, command: Command) -> Command:
+        return {"state": self._circuits[command["circuit"]].circuit.state}
+
+    def flush(self, command: Command) -> None:
+        self._clients[command["client"]].flush()
+
+    def close(self, command: Command) -> None:
+        self._clients.pop(command["client"]).close()
+        for name, declared in self._circuits.copy().items():
+            if declared.client == command["client"]:
+                del self._circuits[name]
+                for call in declared.calls:
+                    del self._calls[call]
+
+    def call(self, command: Command) -> None:
+        declared = self._circuits[command["circuit"]]
+        group: list[asyncio.Task[object]] = []
+        for name in command["calls"]:
+            work = Work(name, command["work"])
+            outer = Nested(partial(declared.caller, work)) if command["nested"] else work
+            task = asyncio.create_task(call_within(seconds(command["limit_ms"]), declared, outer))
+            task.add_done_callback(partial(on_end, name, group))
+            self._calls[name] = work, task
+            declared.calls.append(name)
+            if command["group"]:
+                group.append(task)
+
+    def release(self, command: Command) -> None:
+        for work, _ in filter(None, map(self._calls.get, command["calls"])):
+            work.release()
+
+    def cancel(self, command: Command) -> None:
+        for _, task in filter(None, map(self._calls.get, command["calls"])):
+            task.cancel()
+
+
+def seconds(milliseconds: float | None) -> float | None:
+    return None if milliseconds is None else milliseconds / 1000
+
+
+def answer(method: Callable[[Command], Command | None], command: Command) -> None:
+    try:
+        fields = method(command) or {}
+    except Exception as error:
+        fields = {"error": repr(error)}
+    emit("done", id=command["id"], **fields)
+
+
+async def call_within(limit: float | None, declared: Declared, work: Work) -> object:
+    async def call() -> object:
+        if declared.blocks:
+            return await consume(await asyncio.wrap_future(THREADS.submit(declared.caller, work)))
+        return await consume(await declared.caller(work))
+
+    return await asyncio.wait_for(call(), limit)
+
+
+def on_end(call: str, group: list[asyncio.Task[object]], task: asyncio.Task[object]) -> None:
+    if task.cancelled():
+        got = "cancelled"
+    elif error := task.exception():
+        names = (name for kind, name in ERRORS.items() if isinstance(error, kind))
+        got = next(names, f"other:{type(error).__name__}")
+        while group:  # `TaskGroup` does the same, but Python 3.10 lacks it.
+            group.pop().cancel()
+    else:
+        got = result if type(result := task.result()) is str else f"other:{type(result).__name__}"
+    emit("ended", call=call, got=got)
+
+
+async def main() -> None:
+    logging.getLogger("brama").setLevel(logging.ERROR)
+    interpreter, loop = Interpreter(), asyncio.get_running_loop()
+
+    def read() -> None:
+        for line in sys.stdin:
+            loop.call_soon_threadsafe(interpreter.obey, json.loads(line))
+
+    emit("ways", ways={name: way.lacks for name, way in WAYS.items()})
+    await asyncio.to_thread(read)
+    os._exit(0)  # A usual exit would wait for the threads that hang.
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
