@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from math import inf
 
 from ._errors import CallTimeout, Rejected, log
-from ._failure import is_interruption, is_rejection_by
+from ._failure import TIMEOUT, is_interruption, is_rejection_by
 from ._gate import Gate
 from ._load import SHARED_PLACE, Cohort
 from ._loops import (
@@ -23,9 +23,10 @@ from ._loops import (
 )
 from ._outcomes import Kind
 from ._reason import Failure
-from ._rules import Outcome, Rules
+from ._rules import Outcome, Rules, Verdict
 from ._runtime import Runtime
 from ._shared import Shared
+from ._takers import goes_to_await
 from ._ticket import OVERDUE, Patience, Running, Ticket
 
 # The shares of a deadline for which a call waits.
@@ -36,6 +37,8 @@ _OVERDUE_AFTER, _LONGEST_SIBLING_WAIT = 30, 120
 _MAX_FAILURES_INSIDE = 3
 _OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
 _UNLIMITED = nullcontext()
+# These interrupt a block, but no time limit raises them in a task.
+_EXITS = (GeneratorExit, KeyboardInterrupt, SystemExit)
 # The calls inside which the current code runs, if they lend a permit or a place.
 outer_calls: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_outer_calls", default=())
 
@@ -85,6 +88,8 @@ class Attempt(Running):
     # The mark of the recorder when it was admitted.
     success_mark = 0
     _is_async = False
+    # Its `timeout`, once the caller's block has begun.
+    _block_timeout = inf
     _patience: Patience
 
     def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
@@ -147,9 +152,10 @@ class Attempt(Running):
 
     def wait(self) -> None:
         """Admits a call that `admit_at_once` has not."""
-        # No event loop stands still for as long as a probe takes.
-        until = -inf if in_task() else self._patience.probe_until
-        self._patience = self._patience._replace(probe_until=until, blocks=threading.get_ident())
+        self._patience = self._patience._replace(blocks=threading.get_ident())
+        if in_task():  # No event loop stands still for as long as a probe takes.
+            is_awaited = self.gate.delays_siblings() and goes_to_await()
+            self._patience = self._patience._replace(probe_until=-inf, cannot_wait=is_awaited)
         with waiting(self.gate, wakeup := Wakeup()):
             while (seconds := self._decide()) is not None:
                 wakeup.wait(seconds)
@@ -231,12 +237,24 @@ class Attempt(Running):
         error = CallTimeout(f"no result from the circuit {self.gate} within {self.timeout:g} s")
         return (cancel_after if awaits else interrupt_after)(left, error)
 
-    def stop_timers(self) -> None:
-        """From now on, time alone makes the call neither slow nor a failure."""
+    def begin_block(self) -> None:
+        """In the caller's block, time alone makes the call neither slow nor a failure."""
+        self._block_timeout = self.timeout or inf
         if self.timed:
             with self.gate.shared.lock:
                 self.gate.timers.check(self, self.gate.shared.now())
                 self.slow_at = self.fail_at = inf
+
+    def begin_exit(self) -> bool:
+        """Lets the call fail if the exit of its block alone passes `timeout`. Returns if it can."""
+        if self._block_timeout == inf:
+            return False
+        with self.gate.shared.lock:
+            if self.ended or self.counted:
+                return False
+            self.fail_at = self.gate.shared.now() + self._block_timeout
+            self.gate.timers.add(self)
+        return True
 
     def duration(self) -> float:
         return self.gate.shared.now() - self.began
@@ -255,14 +273,28 @@ class Attempt(Running):
 
     def raised(self, error: BaseException, in_block: bool = False) -> None:
         """`in_block` says that the error comes from the caller's `with` block."""
-        if self.ended:
-            return
+        if not self.ended:
+            self.end(*self.judge(error, in_block))
+
+    def judge(self, error: BaseException, in_block: bool) -> Verdict:
+        """How the call counts if it ends with `error`."""
         if self.ticket.probe:
             with suppress(Exception):
                 self.cancelled = is_interruption(error)
                 self.rejected_inside = is_rejection_by(str(self.gate), error)
         works = self.gate.recorder.success_mark > self.success_mark
-        self.end(*self.rules.judge(error, self.duration(), works, in_block))
+        duration = self.duration()
+        kind, failure = self.rules.judge(error, duration, works, in_block)
+        has_hung = kind == "ignored" and duration >= self._block_timeout and not works
+        if has_hung and is_interruption(error) and not isinstance(error, _EXITS):
+            return "failures", self.rules.failure(f"a block was cancelled after {duration:.3f} s", TIMEOUT)
+        return kind, failure
+
+    def on_failed_fallback(self) -> None:
+        """Says that the caller of a rejected call gets an exception after all."""
+        if self.half_open:
+            with self.gate.shared.lock:
+                self.half_open.on_raised(self)
 
     def abandon(self) -> None:
         """Ends a call that was cancelled without an exception."""

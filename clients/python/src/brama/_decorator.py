@@ -81,6 +81,7 @@ def decorate(circuit: Guard, function: Any, fallback: Function | None) -> Any:
 def _guard_async(circuit: Guard, function: Function, fallback: Function | None) -> Function:
     async def guarded(*args: Any, **kwargs: Any) -> Any:
         attempt = circuit._begin()
+        attempt.has_fallback = fallback is not None
         attempt.join_task()
         try:
             if not attempt.admit_at_once():
@@ -88,7 +89,7 @@ def _guard_async(circuit: Guard, function: Function, fallback: Function | None) 
         except Rejected as rejected:
             if fallback is None:
                 raise
-            return await resolved(fallback(rejected, *args, **kwargs))
+            return await resolved(_fall_back(attempt, fallback, rejected, args, kwargs))
         return await run_async(attempt, lambda: function(*args, **kwargs))
 
     return guarded
@@ -107,7 +108,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         except Rejected as rejected:
             if fallback is None:
                 raise
-            return fallback(rejected, *args, **kwargs)
+            return _fall_back(attempt, fallback, rejected, args, kwargs)
         return noted(run(attempt, function, args, kwargs, awaited=True))
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
@@ -174,6 +175,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:
         attempt = circuit._begin()
+        attempt.has_fallback = fallback is not None
         try:
             if not attempt.admit_at_once():
                 if in_task() and is_awaited():
@@ -183,7 +185,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         except Rejected as rejected:
             if fallback is None:
                 raise
-            value = fallback(rejected, *args, **kwargs)
+            value = _fall_back(attempt, fallback, rejected, args, kwargs)
             if hasattr(returned, "_asyncio_future_blocking") and (loop := asyncio_loop()):
                 # The caller expects a future of asyncio. This attribute marks them.
                 return loop.create_task(resolved(value))
@@ -208,6 +210,24 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         return (returned is not None and issubclass(returned, Coroutine)) or goes_to_await()
 
     return guarded
+
+
+def _fall_back(attempt: Attempt, fallback: Function, rejected: Rejected, args: Any, kwargs: Any) -> Any:
+    """Runs a fallback. Only one that raises can make its task group cancel a probe."""
+    try:
+        value = fallback(rejected, *args, **kwargs)
+    except Exception:
+        attempt.on_failed_fallback()
+        raise
+    return _await_fallback(attempt, value) if attempt.half_open and type(value) is CoroutineType else value
+
+
+async def _await_fallback(attempt: Attempt, value: Awaitable[Any]) -> Any:
+    try:
+        return await value
+    except Exception:
+        attempt.on_failed_fallback()
+        raise
 
 
 async def _ready(value: object) -> object:

@@ -24,7 +24,6 @@ from ._registration import Registration
 from ._rejection_log import Rejections
 from ._shared import Shared
 from ._standing import Standing
-from ._takers import goes_to_await
 from ._ticket import OVERDUE, UNCOUNTED, Patience, Running, Ticket
 from ._timers import Timers
 from ._view import Reporting, View
@@ -70,7 +69,7 @@ class Gate:
             if (hold := standing.hold) and shared.nodes.down:
                 hold.until = now
             if breaker := standing.local_breaker(now):
-                return self._decide_locally(breaker, patience, now)
+                return self._decide_locally(breaker, call, patience, now)
             view = standing.view
             if hold:
                 if now < patience.until:
@@ -78,9 +77,10 @@ class Gate:
                 raise self._reject(view.state, hold.reason, _RETRY_SOON, now, "hold")
             if view.admit == "none":
                 cause = "forced" if view.mode_until else ""
-                raise self._reject(view.state, view.reason, view.retry_at - now, now, cause)
+                wait = view.retry_at - now if now < view.retry_at else self._advise(now)
+                raise self._reject(view.state, view.reason, wait, now, cause)
             if view.admit == "ask":
-                return self._decide_probe(patience, now)
+                return self._decide_probe(call, patience, now)
             if call.cohort is SHARED_PLACE and view.shed_share is not None:
                 return standing.ticket
             if view.limit is not None:
@@ -94,7 +94,7 @@ class Gate:
             return standing.ticket
 
     def delays_siblings(self) -> bool:
-        return (self.standing.breaker or self.standing).half_open.siblings_wait
+        return (self.standing.breaker or self.standing).half_open.delays_siblings()
 
     def is_probing(self) -> bool:
         with self.shared.lock:
@@ -117,11 +117,11 @@ class Gate:
         standing.obey_newest_mode(now)
         return -inf
 
-    def _decide_probe(self, patience: Patience, now: float) -> Ticket | float:
+    def _decide_probe(self, call: Running, patience: Patience, now: float) -> Ticket | float:
         shared, standing, until = self.shared, self.standing, patience.permit_until
         half_open, pause = standing.half_open, self.permits.ask_at - now
         if grant := self.permits.take():
-            return half_open.begin(grant, patience, now)
+            return half_open.begin(grant, call, patience, now)
         if half_open.siblings_wait:  # After its wait for a probe, a call has new time for a permit.
             until = max(until, min(patience.probe_until, half_open.answered_at + until - patience.began))
         if pause <= 0 and not shared.nodes.down and (now < until or not self.waiters):
@@ -129,9 +129,11 @@ class Gate:
             if now < until:
                 return until
         until = -inf if shared.nodes.down else min(patience.probe_until, standing.offline_at)
-        return self._without_place(half_open, patience, until, standing.view.reason, pause, now)
+        return self._without_place(half_open, call, patience, until, standing.view.reason, pause, now)
 
-    def _decide_locally(self, breaker: Breaker, patience: Patience, now: float) -> Ticket | float:
+    def _decide_locally(
+        self, breaker: Breaker, call: Running, patience: Patience, now: float
+    ) -> Ticket | float:
         shared, standing = self.shared, self.standing
         if max(standing.unanswered_at, self.permits.ask_at) <= now < standing.offline_at:
             shared.agenda.acquire(self.key)  # The call does not wait for the answer.
@@ -143,11 +145,11 @@ class Gate:
             raise self._reject("open", breaker.reason, breaker.retry_at - now, now)
         if breaker.probe:
             return self._without_place(
-                breaker.half_open, patience, patience.probe_until, breaker.reason, 0, now
+                breaker.half_open, call, patience, patience.probe_until, breaker.reason, 0, now
             )
         ticket = Ticket(0, "", probe=True)
         breaker.probe, breaker.retry_at = ticket, now + _OFFLINE_PROBE_SECONDS
-        return breaker.half_open.begin(ticket, patience, now)
+        return breaker.half_open.begin(ticket, call, patience, now)
 
     def _offline_choice(self) -> str:
         alone = self.standing.suspended or self.shared.alone
@@ -156,6 +158,7 @@ class Gate:
     def _without_place(
         self,
         half_open: HalfOpen,
+        call: Running,
         patience: Patience,
         until: float,
         reason: str | None,
@@ -166,15 +169,17 @@ class Gate:
         if half_open.admits_all():
             return UNCOUNTED
         if now < until and half_open.delays(patience):
+            call.waited_for_probe = True
             if now < patience.overdue_at:
                 return min(until, patience.overdue_at)
             return OVERDUE if half_open.passes_overdue(patience) else until
-        # An awaited call cannot wait here, because that would block its event loop.
-        cannot_wait = half_open.siblings_wait and patience.probe_until == -inf
-        if cannot_wait and goes_to_await() and half_open.passes_overdue(patience):
+        if patience.cannot_wait and half_open.passes_overdue(patience):
             return OVERDUE
-        half_open.on_rejection(patience, now)
-        raise self._reject(self.standing.state(now), reason, max(wait, _RETRY_SOON), now)
+        half_open.on_rejection(call, now)
+        raise self._reject(self.standing.state(now), reason, max(wait, self._advise(now)), now)
+
+    def _advise(self, now: float) -> float:
+        return self.standing.advice.give(self.shared.random(), now)
 
     def _shed(self, now: float) -> Rejected:
         view = self.standing.view
@@ -257,8 +262,8 @@ class Gate:
                 self.recorder.count_end(call, kind, failure, draw, now)
             self.timers.remove(call)
             self.refresh(now)
-            if call.ticket.probe:
-                (self.standing.breaker or self.standing).half_open.on_end(call)
+            if call.half_open:
+                call.half_open.on_end(call, now)
                 self.changed()
             if failure and self.fast:
                 self.recorder.begin_streak(call, failure)

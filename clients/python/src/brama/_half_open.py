@@ -1,6 +1,6 @@
 """The probes of this process in one half-open period: "Probes" in docs/internals/protocol.md.
 
-All methods need the lock of the client.
+All methods but `delays_siblings` need the lock of the client.
 """
 
 import threading
@@ -11,33 +11,74 @@ from ._ticket import Patience, Running, Ticket
 
 # A call that begins before a probe is this old is its sibling.
 _SIBLING_SECONDS = 0.1
+# The rejection of a sibling is the cause of a cancellation that follows within this time.
+_BLAME_SECONDS = 0.25
+# After so many late rounds, the siblings of one probe wait.
+_LATE_ROUNDS = 3
 # The siblings of one probe that pass without a permit.
 _MAX_OVERDUE = 8
+
+
+class LateRounds:
+    """Counts the cancellations of probes that a rejection may have caused. It outlasts openings."""
+
+    def __init__(self) -> None:
+        # The number of the round to which a new probe belongs.
+        self.current = 0
+        self._first = 0
+
+    def add(self, number: int) -> None:
+        """Counts a round, unless it has counted or has begun before the last reset."""
+        if number == self.current:
+            self.current += 1
+
+    def reset(self) -> None:
+        self.current += 1
+        self._first = self.current
+
+    def are_enough(self) -> bool:
+        return self.current - self._first >= _LATE_ROUNDS
 
 
 @dataclass(slots=True)
 class _Probe:
     siblings_until: float
     thread: int
+    round: int
     lost_a_sibling: bool
+    # The time of the last rejection of a sibling whose caller has got an exception.
+    raised_at: float
     ended: bool = False
     passed_siblings: int = 0
 
 
 class HalfOpen:
-    def __init__(self, siblings_wait: bool = False) -> None:
+    def __init__(self, late_rounds: LateRounds, siblings_wait: bool = False) -> None:
         # A probe stays here until it has ended, or with a permit until its report is answered.
         self.probes: dict[Ticket, _Probe] = {}
-        self.rejected_at = self.answered_at = -inf
+        self.answered_at = -inf
         # The rejection of a sibling has cancelled a probe, as in a `TaskGroup`.
         self.siblings_wait = siblings_wait
+        self._late_rounds = late_rounds
+        # The one probe whose siblings wait because of late rounds.
+        self._trial: Ticket | None = None
+        # The last rejection, and the last one whose caller has got an exception.
+        self._rejected_at = self._raised_at = -inf
         # A probe has made a call where its context does not reach, as in a pool of threads.
         self._hides_calls = False
 
-    def begin(self, ticket: Ticket, patience: Patience, now: float) -> Ticket:
+    def begin(self, ticket: Ticket, call: Running, patience: Patience, now: float) -> Ticket:
         if ticket.probe:
+            if self._late_rounds.are_enough():
+                self._late_rounds.reset()
+                self._trial = ticket
+            call.half_open = self
             self.probes[ticket] = _Probe(
-                now + _SIBLING_SECONDS, threading.get_ident(), self.rejected_at >= patience.began
+                siblings_until=now + _SIBLING_SECONDS,
+                thread=threading.get_ident(),
+                round=self._late_rounds.current,
+                lost_a_sibling=self._rejected_at >= patience.began,
+                raised_at=self._raised_at if self._raised_at >= patience.began else -inf,
             )
         return ticket
 
@@ -47,34 +88,61 @@ class HalfOpen:
     def is_probing(self) -> bool:
         return not all(probe.ended for probe in self.probes.values())
 
+    def delays_siblings(self) -> bool:
+        """Whether the siblings of a running probe or of the next one wait."""
+        return self.siblings_wait or self._trial in self.probes or self._late_rounds.are_enough()
+
+    def delays(self, patience: Patience) -> bool:
+        """Whether a call waits for a probe. It must not block the thread that the probe needs."""
+        return any(probe.ended or probe.thread != patience.blocks for probe in self._awaited_by(patience))
+
     def passes_overdue(self, patience: Patience) -> bool:
         """Whether an overdue sibling passes. If so, it is counted."""
-        for probe in self.probes.values():
-            is_sibling = patience.began < probe.siblings_until
-            if is_sibling and not probe.ended and probe.passed_siblings < _MAX_OVERDUE:
+        for probe in self._awaited_by(patience):
+            if not probe.ended and probe.passed_siblings < _MAX_OVERDUE:
                 probe.passed_siblings += 1
                 return True
         return False
 
-    def delays(self, patience: Patience) -> bool:
-        """Whether a call waits for a probe. It must not block the thread that the probe needs."""
-        return self.siblings_wait and any(
-            patience.began < probe.siblings_until and (probe.ended or probe.thread != patience.blocks)
-            for probe in self.probes.values()
-        )
+    def _awaited_by(self, patience: Patience) -> list[_Probe]:
+        return [
+            probe
+            for ticket, probe in self.probes.items()
+            if patience.began < probe.siblings_until and (self.siblings_wait or ticket is self._trial)
+        ]
 
-    def on_rejection(self, patience: Patience, now: float) -> None:
-        self.rejected_at = now
+    def on_rejection(self, call: Running, now: float) -> None:
+        if call.waited_for_probe:
+            return
+        call.half_open = self
+        self._rejected_at = call.rejected_at = now
         for probe in self.probes.values():
-            probe.lost_a_sibling |= patience.began < probe.siblings_until
+            probe.lost_a_sibling |= call.began < probe.siblings_until
+        if not call.has_fallback:
+            self.on_raised(call)
 
-    def on_end(self, call: Running) -> None:
-        if probe := self.probes.get(call.ticket):
-            probe.ended = True
-            self.siblings_wait |= call.cancelled and probe.lost_a_sibling
-            self._hides_calls |= call.rejected_inside
-            if not call.ticket.permit:
-                del self.probes[call.ticket]
+    def on_raised(self, call: Running) -> None:
+        """The caller of a rejected call gets an exception, which can cancel its task group."""
+        self._raised_at = max(self._raised_at, call.rejected_at)
+        for probe in self.probes.values():
+            if call.began < probe.siblings_until:
+                probe.raised_at = max(probe.raised_at, call.rejected_at)
+
+    def on_end(self, call: Running, now: float) -> None:
+        if not (probe := self.probes.get(call.ticket)):
+            return
+        probe.ended = True
+        self._hides_calls |= call.rejected_inside
+        if call.cancelled:
+            if now - probe.raised_at <= _BLAME_SECONDS and not call.waited_for_probe:
+                self.siblings_wait = True
+            elif probe.lost_a_sibling:
+                self._late_rounds.add(probe.round)
+        elif call.counted != "ignored":
+            self._late_rounds.reset()
+            self.siblings_wait |= call.ticket is self._trial and call.counted == "successes"
+        if not call.ticket.permit:
+            del self.probes[call.ticket]
 
     def on_answer(self, permit: str, now: float) -> None:
         self.probes = {ticket: probe for ticket, probe in self.probes.items() if ticket.permit != permit}

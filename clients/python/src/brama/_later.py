@@ -51,12 +51,14 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
         return _follow_rpc(attempt, result)
     elif hasattr(kind, "add_done_callback") and hasattr(kind, "exception") and hasattr(kind, "cancelled"):
         result.add_done_callback(partial(_end_with, attempt))
-    elif (hasattr(kind, "__await__") or hasattr(kind, "__aenter__")) and (awaited or goes_to_await()):
+    elif (hasattr(kind, "__await__") or hasattr(kind, "__aenter__")) and (
+        awaited or goes_to_await(is_awaitable=True)
+    ):
         return Followed(attempt, result)
     else:
         attempt.succeed()
         if id(kind) not in (unseen := attempt.gate.shared.unseen).examined:
-            unseen.examine(kind, attempt.gate)
+            unseen.examine(result, attempt.gate)
         if hasattr(kind, "__await__"):
             unseen.warn(kind, attempt.gate, AWAIT_IT)
     return result
@@ -131,7 +133,7 @@ async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends:
     if ends:
         attempt.succeed()
         if id(type(result)) not in attempt.gate.shared.unseen.examined:
-            attempt.gate.shared.unseen.examine(type(result), attempt.gate)
+            attempt.gate.shared.unseen.examine(result, attempt.gate)
     return result
 
 
@@ -251,19 +253,32 @@ class Followed(_Awaitable):
         self._attempt.join_task()
         entered = await run_async(self._attempt, self._target.__aenter__, ends=False)
         self._attempt.enter()
-        # A cancelled exit can have committed a transaction, or can lose a connection.
-        self._attempt.timeout = None
         # The block of a request reads its response. In any other, the time is the caller's own.
         if not isinstance(self._target, Coroutine):
-            self._attempt.stop_timers()
+            self._attempt.begin_block()
+        # A cancelled exit can have committed a transaction, or can lose a connection.
+        self._attempt.timeout = None
         # After a failed status of aiohttp, each error of the block counts.
-        self._has_failed = type(entered).__name__ == "ClientResponse" and is_failure_status(entered.status)
+        has_failed = type(entered).__name__ == "ClientResponse" and is_failure_status(entered.status)
+        self._failed_response = entered if has_failed else None
         return entered
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Any:
-        if error is not None:
-            self._attempt.raised(error, in_block=not self._has_failed)
-        return await run_async(self._attempt, lambda: self._target.__aexit__(kind, error, traceback))
+        attempt, leave = self._attempt, partial(self._target.__aexit__, kind, error, traceback)
+        if error is None and self._failed_response is not None:
+            attempt.gate.shared.unseen.examine(self._failed_response, attempt.gate)
+        if error is None or attempt.ended:
+            attempt.begin_exit()
+            return await run_async(attempt, leave)
+        outcome, failure = attempt.judge(error, in_block=self._failed_response is None)
+        # The error of the block decides, unless it is no failure and the exit hangs.
+        if failure or not attempt.begin_exit():
+            attempt.end(outcome, failure)
+        try:
+            return await leave()
+        finally:
+            attempt.leave()
+            attempt.end(outcome, failure)
 
     def __aiter__(self) -> AsyncIterator[Any]:
         async def items() -> AsyncGenerator[Any, None]:

@@ -4,11 +4,11 @@ All methods need the lock of the client.
 """
 
 from dataclasses import dataclass
-from functools import partial
 from math import inf
 
+from ._advice import Advice
 from ._breaker import Breaker
-from ._half_open import HalfOpen
+from ._half_open import HalfOpen, LateRounds
 from ._json import Json
 from ._own_breaker import OwnBreaker
 from ._shared import Shared
@@ -46,7 +46,9 @@ class Standing:
         self.streamed = False
         # The ticket of the ordinary calls of the current generation.
         self.ticket = Ticket(None, "")
-        self.half_open = HalfOpen()
+        self._late_rounds = LateRounds()
+        self.half_open = HalfOpen(self._late_rounds)
+        self.advice = Advice()
         self.offline_at = -inf if shared.alone else inf
         # When this circuit alone goes offline, because its requests for permits get no answer.
         self.unanswered_at = inf
@@ -76,12 +78,22 @@ class Standing:
         if not (lacks_view or self.is_offline(now) or self.suspended or (hold and now >= hold.until)):
             self.breaker = None
         elif not self.breaker:
-            self.breaker = Breaker(partial(self._shared.announce, self._name))
+            self.breaker = Breaker(self._on_local_change, self._late_rounds)
             if hold:
                 self.breaker.inherit(hold.reason, self.own.retry_at(view.offline, min(now, hold.until)))
             elif view.admit in ("none", "ask") and not view.mode_until:
                 self.breaker.inherit(view.reason, view.retry_at if view.admit == "none" else now)
         return self.breaker
+
+    def _on_local_change(self, previous: str, state: str, reason: str | None) -> None:
+        self._on_new_state(state)
+        self._shared.announce(self._name, previous, state, reason)
+
+    def _on_new_state(self, state: str) -> None:
+        if state != "half_open":
+            self.advice = Advice()
+        if state == "closed":
+            self._late_rounds.reset()
 
     def state(self, now: float) -> str:
         breaker = self.local_breaker(now)
@@ -95,7 +107,8 @@ class Standing:
         """Returns whether the view begins another generation."""
         ticket = Ticket(view.generation, "" if view.missing else self._shared.cluster)
         if renewed := not self.is_current(ticket):
-            self.ticket, self.half_open = ticket, HalfOpen()
+            self.ticket, self.half_open = ticket, HalfOpen(self._late_rounds)
+            self._on_new_state(view.state)
             if view.admit == "all":
                 self.own.close()
         if renewed or view.mode_until:

@@ -2,11 +2,14 @@
 
 from dataclasses import dataclass
 from math import inf
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ._load import Cohort
 from ._outcomes import Kind
 from ._stalls import Ticker, Ticks
+
+if TYPE_CHECKING:
+    from ._half_open import HalfOpen
 
 _MIN_LOST_SECONDS = 0.01
 # The shares of a call's time that excuse a timeout: of its wait, and of its wait and stalls.
@@ -26,6 +29,8 @@ class Patience(NamedTuple):
     view_seconds: float
     # The id of the thread that its wait blocks.
     blocks: int | None = None
+    # Whether a task awaits it, but its wait for a probe would block the event loop.
+    cannot_wait: bool = False
 
 
 @dataclass(eq=False, frozen=True, slots=True)
@@ -56,6 +61,12 @@ class Running:
     timed = was_slow = False
     # Whether a probe was cancelled, or has ended with a rejection by its own circuit.
     cancelled = rejected_inside = False
+    # The half-open period in which it is a probe or was rejected, and the time of that rejection.
+    half_open: "HalfOpen | None" = None
+    rejected_at = -inf
+    has_fallback = False
+    # Such a call is near its caller's time limit, so a cancellation after it shows no cause.
+    waited_for_probe = False
     # How it has counted. It counts once.
     counted: Kind | None = None
     # Set if it counts as running, or shares the place of an outer call.
