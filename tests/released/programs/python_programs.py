@@ -215,6 +215,11 @@ async def a_gathered_query_fails() -> None:
 
 
 @program
+async def a_query_fails_before_a_condition() -> None:
+    await asyncio.gather(circuit().call(Order.get, id=-1), asyncio.sleep(0 if world else 1))
+
+
+@program
 async def queries_fail_that_are_awaited_later() -> object:
     find, handler = circuit()(Order.get), BufferingHandler(100)
     logging.getLogger("brama").addHandler(handler)
@@ -232,12 +237,13 @@ class Transaction:
     """As with asyncpg, its exit waits for the server."""
 
     committed = False
+    seconds = 0.01
 
     async def __aenter__(self) -> None:
         pass
 
     async def __aexit__(self, *_: object) -> None:
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(self.seconds)
         self.committed = True
 
 
@@ -254,6 +260,24 @@ async def a_block_outlasts_the_timeout() -> object:
         async with circuit(timeout=600).call(lambda: transaction):
             leap(601)
     return transaction.committed
+
+
+@program
+async def an_exit_outlasts_the_timeout() -> object:
+    transaction = Transaction()
+    with leaping_time() as leap:
+        async with circuit(timeout=600).call(lambda: transaction):
+            transaction.seconds = 700
+            asyncio.get_running_loop().call_soon(leap, 701)
+    return transaction.committed
+
+
+@program
+async def a_block_is_cancelled_after_the_timeout() -> None:
+    with leaping_time() as leap:
+        async with circuit(timeout=600).call(Transaction):
+            leap(601)
+            raise asyncio.CancelledError
 
 
 @program
@@ -327,6 +351,15 @@ async def a_fallback_is_the_timeout_of_asyncio() -> object:
 async def a_fallback_is_unpacked_for_asyncio() -> object:
     jobs = falling_back([])
     return await asyncio.gather(*jobs())
+
+
+@program
+async def fallbacks_are_unpacked_for_an_awaited_call() -> object:
+    async def total(*prices: int) -> int:
+        return sum(prices)
+
+    (guard := circuit()).open()
+    return await total(*map(guard.with_fallback(lambda *_: 1)(len), "ab"))
 
 
 @program
