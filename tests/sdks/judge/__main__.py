@@ -33,7 +33,9 @@ def _options() -> argparse.Namespace:
     return options
 
 
-def _observe(language: str, only: str, cluster: Cluster, databases: Databases) -> list[tuple[Library, list[Row]]]:
+def _observe(
+    language: str, only: str, cluster: Cluster, databases: Databases
+) -> list[tuple[Library, list[Row]]]:
     with ExitStack() as owner:
         driver = start_driver(owner, language, cluster)
         try:
@@ -84,14 +86,18 @@ def main() -> bool:
         cluster = Cluster(owner, nodes=3 if options.fleets else 1)
         databases = Databases(owner)
         found = [
-            entry for language in options.languages for entry in _observe(language, options.only, cluster, databases)
+            entry
+            for language in options.languages
+            for entry in _observe(language, options.only, cluster, databases)
         ]
         observed = [row for _, rows in found for row in rows]
         if options.print:
             print(table.show(observed))
             return True
         own_tables = [_FOLDER / language / "expected.txt" for language in options.languages]
-        rows = [row for path in ([options.table] if options.table else own_tables) for row in table.read(path)]
+        rows = [
+            row for path in ([options.table] if options.table else own_tables) for row in table.read(path)
+        ]
         expected = [row for row in rows if row.language in options.languages and options.only in row.library]
         return _compare(observed, expected) and (not options.fleets or _check_fleets(found, options.jobs))
 

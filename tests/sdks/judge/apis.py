@@ -126,6 +126,8 @@ APIS: dict[str, dict[str, Answer]] = {
         "invalid": _json(400, _anthropic_error("invalid_request_error")),
         "throttled_429": _json(429, _anthropic_error("rate_limit_error"), _IN_A_SECOND),
         "no_credit": _json(402, _anthropic_error("billing_error")),
+        # An empty prepaid balance differs from an invalid request only in its message.
+        "no_credit_400": _json(400, _anthropic_error("invalid_request_error")),
         "overloaded": _json(529, _anthropic_error("overloaded_error")),
         "revoked": _json(401, _anthropic_error("authentication_error")),
         "hang": HANG,

@@ -22,7 +22,9 @@ def start_postgres(owner: ExitStack, setup: str = "") -> int:
     programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb")).parent
     # PostgreSQL refuses to run as root, and another user cannot enter root's TMPDIR.
     is_root = os.getuid() == 0
-    folder = owner.enter_context(tempfile.TemporaryDirectory(prefix="brama.", dir="/tmp" if is_root else None))
+    folder = owner.enter_context(
+        tempfile.TemporaryDirectory(prefix="brama.", dir="/tmp" if is_root else None)
+    )
     options: dict[str, Any] = {"cwd": folder, "env": {"PGDATA": folder, "LC_ALL": "C"}}
     if is_root:
         nobody = pwd.getpwnam("nobody")

@@ -66,4 +66,6 @@ def start_driver(owner: ExitStack, language: str, cluster: Cluster) -> Driver:
 def libraries(language: str, driver: Driver, cluster: Cluster) -> list[Library]:
     listed = driver.ask("libraries")
     streams = listed["streams"] or ()
-    return [Library(language, name, api, name in streams, cluster) for name, api in sorted(listed["apis"].items())]
+    return [
+        Library(language, name, api, name in streams, cluster) for name, api in sorted(listed["apis"].items())
+    ]
