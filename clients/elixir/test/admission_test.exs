@@ -95,9 +95,68 @@ defmodule Brama.AdmissionTest do
     assert Enum.frequencies_by(results, &elem(&1, 0)) == %{ok: 8, error: 12}
   end
 
-  defp cancel_probe(id) do
-    [probe, sibling] = together(id, List.duplicate(fn -> hang(id) end, 2))
-    assert {:error, _} = Task.await(sibling, :infinity)
+  for count <- [3, 50] do
+    test "a group of #{count} calls that cancels late closes the circuit", %{id: id} do
+      Brama.TestHelpers.set_state(id, :half_open)
+      for _ <- 1..3, do: cancel_round(id, [], 260)
+      quick = List.duplicate(fn -> Brama.call(id, fn -> :ok end) end, unquote(count) - 1)
+      [probe | _] = tasks = together(id, [fn -> hang(id) end | quick])
+      eventually(fn -> map_size(state(id).admission.siblings) == length(quick) end)
+      send(probe.pid, :ok)
+      assert Enum.uniq(Task.await_many(tasks, :infinity)) == [:ok]
+      assert {:ok, %{state: :closed}} = Brama.status(id)
+    end
+  end
+
+  test "an implied class opens no offline breaker, and renames no failure", %{id: id} do
+    disconnect()
+    classes = Map.from_keys(~w(404 NOT_FOUND), %{"hold_after" => 0, "implied" => true})
+    show(id, %{"classes" => classes, "offline" => %{"failures" => 5}})
+    Brama.Cluster.set_offline(true)
+    for _ <- 1..10, do: Brama.call(id, fn -> {:error, %{status: 404}} end)
+    assert state(id).breaker.state == :closed
+    for _ <- 1..5, do: Brama.call(id, fn -> {:error, %{status_code: 503, reason: :NOT_FOUND}} end)
+    assert state(id).breaker.state == :open
+  end
+
+  test "a user who leaves a probe takes the fallback from nobody", %{id: id} do
+    Brama.TestHelpers.set_state(id, :half_open)
+    cached = [fallback: fn _ -> {:ok, :cached} end]
+    cancel_round(id, [], 260)
+    cancel_round(id, cached, 0)
+    [_probe | others] = together(id, List.duplicate(fn -> hang(id, cached) end, 30))
+    assert Task.await_many(others, 20_000) == List.duplicate({:ok, :cached}, 29)
+  end
+
+  test "a fallback that fails does not answer the rejection", %{id: id} do
+    Brama.TestHelpers.set_state(id, :half_open)
+    cancel_probe(id, fallback: fn _ -> {:error, :busy} end)
+    refute state(id).admission.cancellations.trial
+  end
+
+  test "after the open period, rejections advise at least half a second", %{id: id} do
+    advice = fn -> Brama.call(id, &flunk/0, fallback: & &1.retry_after) end
+    Brama.TestHelpers.set_state(id, :half_open)
+    together(id, [fn -> hang(id) end])
+    assert advice.() >= 500
+    disconnect()
+    show(id, %{"admit" => "none", "retry_after_ms" => 600_000})
+    assert advice.() in 500_000..600_000
+    show(id, %{"admit" => "none", "retry_after_ms" => 0})
+    assert advice.() in 500..750
+  end
+
+  # On a busy machine, a cancellation can come too late to blame the rejection.
+  defp cancel_probe(id, opts \\ []),
+    do:
+      eventually(fn ->
+        cancel_round(id, opts, 0) && Brama.Circuit.Admission.patient?(state(id))
+      end)
+
+  defp cancel_round(id, opts, delay) do
+    [probe, sibling] = together(id, List.duplicate(fn -> hang(id, opts) end, 2))
+    Task.await(sibling, 20_000)
+    Process.sleep(delay)
     Task.shutdown(probe)
     eventually(fn -> state(id).running.probes == [] end)
   end
@@ -114,7 +173,7 @@ defmodule Brama.AdmissionTest do
     assert Enum.uniq(Task.await_many(tasks, :infinity)) == [:ok]
   end
 
-  defp hang(id), do: Brama.call(id, fn -> receive do: (result -> result) end)
+  defp hang(id, opts \\ []), do: Brama.call(id, fn -> receive do: (result -> result) end, opts)
 
   # All calls have begun, in order, before the circuit decides about the first.
   defp together(id, calls) do

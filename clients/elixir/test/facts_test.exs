@@ -29,7 +29,8 @@ defmodule Brama.FactsTest do
           {%{status: 400, body: google}, %{status: 400, codes: ~w(B A)}},
           {exception(Anthropix.APIError, status: 529, type: "overloaded_error"),
            %{status: 529, codes: ~w(overloaded_error APIError)}},
-          {exception(OpenaiEx.Error, kind: :api_timeout_error), %{timeout: true}},
+          {exception(OpenaiEx.Error, kind: :api_timeout_error),
+           %{timeout: true, types: ["OpenaiEx.Error"]}},
           {%{"ok" => false, "error" => "ratelimited"}, %{codes: ["ratelimited"]}},
           {%{"kind" => "Status", "code" => 409}, %{status: 409}},
           {{:load, exception(GRPC.RPCError, status: 5)}, %{codes: ["NOT_FOUND"]}},
@@ -38,10 +39,106 @@ defmodule Brama.FactsTest do
         do: assert(facts(error) == expected)
   end
 
+  test "each tree of the shared vectors gives its facts" do
+    for vector <- JSON.decode!(File.read!("../../tests/conformance/facts.json")) do
+      found =
+        vector["error"] |> build() |> Brama.Facts.search() |> JSON.encode!() |> JSON.decode!()
+
+      assert {vector["name"], found} == {vector["name"], vector["facts"]}
+    end
+  end
+
+  test "the errors of databases have facts" do
+    postgres = %{code: :unique_violation, pg_code: "23505", severity: "ERROR"}
+    writes = &[write_errors: for(code <- &1, do: %{"code" => code})]
+
+    for {module, fields, expected} <- [
+          {Postgrex.Error, [postgres: postgres], %{sqlstate: "23505"}},
+          {Postgrex.Error, [postgres: nil], %{}},
+          {MyXQL.Error, [mysql: %{code: 1062, name: :ER_DUP_ENTRY}], %{number: 1062}},
+          {Exqlite.Error, [message: "UNIQUE constraint failed: a.b"],
+           %{codes: ["SQLITE_CONSTRAINT"]}},
+          {Exqlite.Error, [message: "no such table: a"], %{}},
+          {Ecto.NoResultsError, [], %{}},
+          {Ecto.Changeset, [data: %{code: "private"}, errors: [status: {"Taken", []}]], %{}},
+          {DBConnection.ConnectionError, [severity: :error, reason: :error], %{network: true}},
+          {Redix.Error, [message: "OOM command not allowed"], %{codes: ["OOM"]}},
+          {Redix.ConnectionError, [reason: :timeout], %{timeout: true}},
+          {Mongo.Error, [code: 50], %{number: 50}},
+          {Mongo.WriteError, writes.(List.duplicate(11_000, 1_000)), %{number: 11_000}}
+        ],
+        do:
+          assert(facts(exception(module, fields)) == Map.put(expected, :types, [inspect(module)]))
+
+    assert %{members: [%{number: 11_000}, %{number: 91}]} =
+             facts(exception(Mongo.WriteError, writes.([11_000, 91])))
+
+    assert facts({:error, :error, "23505", :unique_violation, "", []}) == %{sqlstate: "23505"}
+    assert facts({1062, "23000", "Duplicate entry"}) == %{sqlstate: "23000", number: 1062}
+    assert facts("WRONGTYPE Operation against a key") == %{codes: ["WRONGTYPE"]}
+    assert facts(%{code: "23505"}) == nil
+    reasons = [%{"Code" => "None"}, %{"Code" => "ThrottlingError"}]
+
+    assert facts({"TransactionCanceledException", "", reasons}) == %{
+             codes: ~w(ThrottlingError TransactionCanceledException)
+           }
+  end
+
+  test "only a list of errors is a group" do
+    missing = {:error, %{status: 404}}
+
+    for error <- [
+          [status: 404, body: "gone"],
+          [:ok, {:ok, %{id: 1}} | List.duplicate(missing, 50)],
+          {%{status: 404}, [{Shop, :get, 1, [line: 1]}]},
+          {:failed, %{status: 404, errors: for(n <- 1..1_000, do: %{field: n})}}
+        ],
+        do: assert(facts(error) == %{status: 404})
+
+    for group <- [[missing, {:ok, {:error, :down}}], List.duplicate(missing, 1_000)],
+        do: assert(facts(group) == %{members: [%{status: 404}, %{}]})
+
+    assert facts(%{errors: [%{code: "A"}, %{code: "B"}]}) == %{
+             members: [%{codes: ["A"]}, %{codes: ["B"]}]
+           }
+  end
+
+  test "facts have a duration only while the view asks for the load", %{id: id} do
+    for adaptive <- [true, false], id = "#{id}-#{adaptive}" do
+      Brama.register(id, adaptive: adaptive)
+      :sys.suspend(Brama.Cluster.Reporter)
+
+      for error <- [:closed, %{status: 504}],
+          do: Brama.call(id, fn -> Process.sleep(5) && {:error, error} end)
+
+      part = GenServer.call(Brama.ConnectionManager.whereis({nil, id}), {:take, true}, :infinity)
+      :sys.resume(Brama.Cluster.Reporter)
+
+      found =
+        for {_, item} <- part.items,
+            entry <- item[:facts] || [],
+            do: {entry.status, entry.duration_ms >= 5}
+
+      assert found == if(adaptive, do: [{504, true}], else: [])
+    end
+
+    permit = %Brama.Permit{place: {nil, nil}, started: System.monotonic_time()}
+    chosen = &Outcome.timed(Outcome.new({:failure, %{status: 404}, class: &1}), permit).facts
+    assert {chosen.(:timeout), chosen.(:own)} == {%{timeout: true}, nil}
+  end
+
+  test "large facts of one circuit fit into a request" do
+    member = %{types: List.duplicate(String.duplicate("T", 128), 4)}
+
+    groups =
+      for number <- 1..1_100, do: %{members: List.duplicate(Map.put(member, :number, number), 8)}
+
+    assert byte_size(JSON.encode!(items(groups))) < 512 * 1_024
+  end
+
   test "the innermost answer counts, and so does an error of the network" do
     own = &%{status: 404, code: :not_found, cause: &1}
     assert facts(own.(%{status: 503})) == %{status: 503}
-    assert facts(own.([%{status: 400}, %{status: 503}, %{status: 404}])) == %{status: 503}
     assert facts(own.(exception(GRPC.RPCError, status: 14))) == %{codes: ["UNAVAILABLE"]}
     assert %{timeout: true} = facts(own.({:timeout, {GenServer, :call, []}}))
     {:error, refused} = :httpc.request(~c"http://127.0.0.1:#{refusing_port()}")
@@ -69,6 +166,7 @@ defmodule Brama.FactsTest do
           {[headers: [{~c"Retry-After", ~c"2"}], retry_after: 9], 2_000},
           {[headers: [{"retry-after", "Sun, 06 Nov 2994 08:49:37 GMT"}]], 30 * 86_400_000},
           {[headers: [{"retry-after", "-1"}]], nil},
+          {[retry_after: 0], nil},
           {[retry_after: 1.5], 1_500}
         ] do
       outcome = Outcome.new({:failure, Map.new([status: 429] ++ fields)})
@@ -179,6 +277,39 @@ defmodule Brama.FactsTest do
     end
   end
 
+  defp build(%{"cause" => cause} = tree),
+    do: Map.put(build(Map.delete(tree, "cause")), :cause, build(cause))
+
+  defp build(%{"kind" => "group", "members" => members}), do: Enum.map(members, &build/1)
+
+  defp build(%{"kind" => kind} = tree) do
+    case kind do
+      "plain" ->
+        %RuntimeError{}
+
+      "http" ->
+        %{status: tree["status"], code: tree["code"], retry_after_ms: tree["retry_after_ms"]}
+
+      "grpc" ->
+        exception(GRPC.RPCError, status: %{"NOT_FOUND" => 5, "UNAVAILABLE" => 14}[tree["code"]])
+
+      "sql" ->
+        %{postgres: %{pg_code: tree["sqlstate"]}}
+
+      "timeout" ->
+        %{reason: :timeout}
+
+      "network" ->
+        %{reason: :econnrefused}
+
+      "cancelled" ->
+        {:exit, :shutdown}
+
+      "rejected" ->
+        {:error, %{identifier: "a", state: :open, failure_count: 5, retry_after: 1}}
+    end
+  end
+
   defp facts(error), do: Outcome.new({:failure, error}).facts
   defp stripe(code, extra), do: %{__struct__: Stripe.Error, code: code, extra: extra}
   defp exception(module, fields), do: Map.new([__struct__: module, __exception__: true] ++ fields)
@@ -195,7 +326,8 @@ defmodule Brama.FactsTest do
     JSON.decode!(elem(brama(["status", id, "--json"]), 0))["circuit"]
   end
 
-  @keys ~w(__struct__ status code headers body response error errors reason retry_after)a
+  @keys ~w(__struct__ status code headers body response error errors reason retry_after write_errors
+ severity message)a
   @leaves [
             nil,
             5,

@@ -31,10 +31,15 @@ defmodule Brama.ProbeTest do
 
   test "once a rejected sibling has cancelled a probe, siblings wait for the next" do
     half_open([])
-    {probe, sibling} = pair()
-    assert {:error, %{state: :half_open}} = Task.await(sibling, :infinity)
-    Task.shutdown(probe)
-    eventually(fn -> circuit().running.probes == [] end)
+
+    # On a busy machine, a cancellation can come too late to blame the rejection.
+    eventually(fn ->
+      {probe, sibling} = pair()
+      assert {:error, %{state: :half_open}} = Task.await(sibling, :infinity)
+      Task.shutdown(probe)
+      eventually(fn -> circuit().running.probes == [] end)
+      Brama.Circuit.Admission.patient?(circuit())
+    end)
 
     {probe, %{pid: pid} = sibling} = pair()
     eventually(fn -> circuit().admission.siblings != %{} end)

@@ -44,6 +44,23 @@ defmodule Brama.ReadmeTest do
     assert {:ok, %{failure_count: 1, max_attempts: 3}} = Brama.status("search")
   end
 
+  test "the example of a database counts only its failures" do
+    restart_client(:standalone)
+    example = Enum.find(examples(), &(&1 =~ "repo.transaction"))
+
+    for type <- [Ecto.Changeset, DBConnection.ConnectionError],
+        do:
+          Code.eval_string(example,
+            repo: __MODULE__,
+            work: fn -> {:error, %{__struct__: type}} end
+          )
+
+    assert {:ok, %{failure_count: 1}} = Brama.status("db")
+  end
+
+  # The checks have no Ecto, so this module is the example's repository.
+  def transaction(work, _opts), do: work.()
+
   test "the handler of a rejection gives whole seconds, rounded up" do
     restart_client(:standalone)
     # The checks have no Plug, so the compiler warns of its functions.

@@ -14,6 +14,9 @@ defmodule Brama.TextTest do
     for term <- [
           [auth: {:bearer, "SECRET"}],
           [{~c"authorization", ~c"Basic SECRET"}],
+          "ERR unknown command 'PUT', with args beginning with: 'SECRET' ",
+          {:timeout,
+           {:gen_server, :call, [:eredis, {:request, [["*", ~c"2", "\r\n"], ["SECRET"]]}]}},
           %{secret_access_key: "SECRET"},
           URI.parse("https://me:SECRET@bank/x?key=SECRET"),
           "password=SECRET " <> <<255>>

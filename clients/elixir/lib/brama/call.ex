@@ -24,16 +24,40 @@ defmodule Brama.Call do
 
   @spec run(Brama.id(), (-> term()), keyword()) :: term()
   def run(identifier, fun, opts) do
-    case acquire(identifier, opts, :call) do
-      {:ok, permit} ->
-        guard(permit, fun, opts[:error_handler] || (&Decorator.default_error_handler/1))
+    asked = System.monotonic_time()
 
-      {:error, status} ->
-        if fallback = opts[:fallback], do: fallback.(status), else: {:error, status}
+    case acquire(identifier, opts, :call, asked) do
+      {:ok, permit} -> guard(permit, fun, opts[:error_handler])
+      {:error, status} -> fall_back(opts[:fallback], status, {identifier, opts, asked})
     end
   end
 
-  defp guard(permit, fun, error_handler) do
+  defp fall_back(fallback, status, _call) when fallback in [nil, false], do: {:error, status}
+
+  # A fallback that fails can cancel a probe, as the rejection itself would.
+  defp fall_back(fallback, %{state: :half_open} = status, call) do
+    rejected_at = Clock.now()
+
+    try do
+      tap(fallback.(status), &if(error?(&1), do: fallback_failed(call, rejected_at)))
+    catch
+      kind, cause ->
+        fallback_failed(call, rejected_at)
+        :erlang.raise(kind, cause, __STACKTRACE__)
+    end
+  end
+
+  defp fall_back(fallback, status, _call), do: fallback.(status)
+
+  defp fallback_failed({identifier, opts, asked}, rejected_at) do
+    with %Gate{} = gate <- Gate.lookup(Name.new(identifier, opts)) do
+      request = request(permit(gate, opts, asked), :call)
+      Circuit.call(gate.pid, {:fallback_failed, request, rejected_at}, :ok)
+    end
+  end
+
+  defp guard(permit, fun, own_handler) do
+    error_handler = own_handler || (&Decorator.default_error_handler/1)
     outer = Callers.enter(permit)
 
     try do
@@ -54,6 +78,7 @@ defmodule Brama.Call do
         Callers.leave(outer)
         finish(permit, outcome)
         Unseen.check(result, permit.gate.status)
+        if !own_handler, do: Unseen.check_response(result, permit.gate.status)
         result
     end
   end
@@ -165,7 +190,7 @@ defmodule Brama.Call do
           [Telemetry.call(gate.status, :ignored, permit.started)]
 
         true ->
-          tell_circuit(gate.pid, %{permit | gate: nil}, outcome)
+          tell_circuit(gate.pid, %{permit | gate: nil}, Outcome.timed(outcome, permit))
       end
     )
   end
@@ -200,6 +225,7 @@ defmodule Brama.Call do
       started: asked,
       lender: gate.place && Lender.find(gate, Callers.lineage()),
       slow_at: gate.slow_ms && now + gate.slow_ms,
+      fallback: gate.admit != :all and is_function(opts[:fallback]),
       options: CallOptions.merge(gate.options, opts)
     }
   end
@@ -238,7 +264,7 @@ defmodule Brama.Call do
         {:ok, Load.begin(permit, gate.place)}
 
       final? and gate.admit == :none and not Clock.passed?(min(gate.retry_at, gate.counts_at)) ->
-        Gate.reject(gate, Clock.left(gate.retry_at))
+        Gate.reject(gate, gate.retry_at && max(Clock.left(gate.retry_at), 1))
 
       true ->
         Circuit.call(gate.pid, {:admit, request(permit, via)}, {:ok, permit})

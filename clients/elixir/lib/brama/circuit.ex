@@ -103,6 +103,9 @@ defmodule Brama.Circuit do
     end
   end
 
+  defp request({:fallback_failed, request, rejected_at}, _, circuit),
+    do: {:reply, :ok, Admission.note_rejection(circuit, request, rejected_at)}
+
   defp request(:give_up, _, circuit) do
     {count, circuit} = Reports.give_up(circuit)
     {:reply, count, circuit}
@@ -238,7 +241,8 @@ defmodule Brama.Circuit do
   end
 
   defp settle(circuit) do
-    circuit = circuit |> State.advance() |> Reports.publish() |> Admission.serve()
+    circuit = circuit |> State.advance() |> Reports.publish()
+    circuit = circuit |> Admission.follow_gate() |> Admission.serve()
     circuit = if circuit.running.probes == [], do: circuit, else: Reports.publish(circuit)
     if Gate.end_rejections(circuit.gate), do: RejectionLog.admits()
     Gate.put_activity(circuit.gate, Reports.waiting?(circuit), removable_after(circuit))

@@ -7,11 +7,14 @@ defmodule Brama.Facts do
   # body of that. The walks through both are bounded.
 
   alias Brama.Settings
-  alias Brama.Facts.{Headers, Shape}
+  alias Brama.Facts.{Chains, Database, Headers, Shape}
 
   @type t :: %{
           optional(:status) => 100..599,
-          optional(:codes) => [String.t()],
+          optional(:codes | :types) => [String.t()],
+          optional(:sqlstate) => String.t(),
+          optional(:number) => pos_integer(),
+          optional(:members) => [t()],
           optional(:timeout | :network) => true,
           optional(:retry_after_ms) => non_neg_integer()
         }
@@ -19,29 +22,80 @@ defmodule Brama.Facts do
   @max_terms 32
   @max_answers 3
   @max_codes 4
+  @max_types 4
+  @max_members 8
 
-  @doc "The facts of a failure with this class, or `nil` if they say no more than the class."
+  @doc "The facts of a failure with this class, or `nil` if it has none to report."
   @spec of(term(), String.t() | nil) :: t() | nil
-  def of(error, _class) when is_atom(error) or is_binary(error), do: nil
-
   def of(error, class) do
-    levels = walk([error], &Shape.causes/1, @max_terms, [])
-    troubles = for level <- levels, cause <- level, do: Shape.trouble(cause)
-    {status, errors} = answer(levels)
+    case search(error) do
+      %{members: _} when class == "timeout" -> %{timeout: true}
+      facts when class == "timeout" -> Map.put(facts, :timeout, true)
+      facts -> if Map.delete(facts, :network) != %{}, do: facts
+    end
+  end
+
+  @doc "All facts of the error."
+  @spec search(term()) :: t()
+  def search(error) when is_atom(error), do: %{}
+
+  def search(message) when is_binary(message),
+    do: if(code = Database.code(message), do: search(%{code: code}), else: %{})
+
+  def search(error) do
+    {chains, cut?} = Chains.of(error)
+    members = chains |> Enum.map(&of_chain/1) |> merge_equal()
+
+    members =
+      if cut? or length(members) > @max_members,
+        do: Enum.take(members -- [%{}], @max_members - 1) ++ [%{}],
+        else: members
+
+    if match?([_, _ | _], members), do: %{members: members}, else: List.first(members, %{})
+  end
+
+  @doc "Whether the facts say no more than the class."
+  @spec repeat?(t(), String.t() | nil) :: boolean()
+  def repeat?(facts, class), do: Enum.all?(facts, &repeats?(&1, class))
+
+  @doc "A term that is equal for facts that differ only in the lengths of their times."
+  @spec key(t()) :: term()
+  def key(%{members: members}), do: Enum.map(members, &key/1)
+  def key(facts), do: Map.replace(facts, :retry_after_ms, :any)
+
+  defp merge_equal([]), do: []
+
+  defp merge_equal([first | rest]) do
+    {equal, others} = Enum.split_with(rest, &(key(&1) == key(first)))
+    [Enum.max_by([first | equal], & &1[:retry_after_ms]) | merge_equal(others)]
+  end
+
+  defp of_chain(chain) do
+    troubles = Enum.map(chain, &Shape.trouble/1)
+    answer = Enum.find_value(chain, &Shape.status/1)
+    errors = for %{} = error <- chain, Shape.status(error) == answer, do: error
+    # Two gRPC codes are different answers.
+    errors = Enum.take(errors, if(answer == :none, do: 1, else: @max_answers))
     parts = Enum.concat(walk(Enum.reverse(errors), &Shape.parts/1, @max_terms, []))
-    codes = if Settings.get().reasons == :type, do: [], else: codes(parts, status && errors)
-    status = if is_integer(status), do: status
+    typed? = answer == nil or is_binary(answer)
 
     facts = %{
-      status: status,
-      codes: codes,
-      timeout: class == "timeout" or :timeout in troubles,
-      network: :network in troubles and (status != nil or codes != []),
+      status: is_integer(answer) && answer,
+      sqlstate: is_binary(answer) && answer,
+      codes: Settings.get().reasons != :type && codes(parts, not typed? && errors),
+      types: typed? && types(chain),
+      number: typed? && Enum.find_value(chain, &Database.number/1),
+      timeout: :timeout in troubles,
+      network: :network in troubles,
       retry_after_ms: retry_after(parts)
     }
 
-    facts = Map.reject(facts, fn {_, value} -> value in [nil, false, []] end)
-    if not Enum.all?(facts, &repeats?(&1, class)), do: facts
+    Map.reject(facts, fn {_, value} -> value in [nil, false, []] end)
+  end
+
+  defp types(chain) do
+    names = for error <- chain, name = Shape.type(error), uniq: true, do: name
+    Enum.take(names, @max_types)
   end
 
   # The terms by their depth, the innermost first.
@@ -50,18 +104,6 @@ defmodule Brama.Facts do
   defp walk(terms, next, left, levels) do
     level = for term <- Enum.take(terms, left), do: Shape.normalize(term)
     walk(Enum.flat_map(level, next), next, left - length(level), [Enum.reverse(level) | levels])
-  end
-
-  # The innermost status, and the errors that have it. In a group the highest one counts, so that a
-  # wrong request hides no error of the server.
-  defp answer(levels) do
-    status =
-      Enum.find_value(levels, fn level ->
-        Enum.max(for(error <- level, status = Shape.status(error), do: status), fn -> nil end)
-      end)
-
-    errors = for level <- levels, %{} = error <- level, Shape.status(error) == status, do: error
-    {status, Enum.take(errors, @max_answers)}
   end
 
   defp codes(parts, answers) do

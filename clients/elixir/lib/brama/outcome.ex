@@ -1,7 +1,7 @@
 defmodule Brama.Outcome do
   @moduledoc "How a call has ended."
 
-  alias Brama.{CallOptions, Facts, Failure, Log, Reason, Settings, Text}
+  alias Brama.{CallOptions, Facts, Failure, Log, Permit, Reason, Settings, Text}
 
   @typedoc """
   The options are those of `Brama.success/2` and `Brama.failure/2`.
@@ -28,10 +28,12 @@ defmodule Brama.Outcome do
   # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or
   # else that of `reason`. The term is `hidden` from rejected callers if the program has chosen.
   # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Failure`, and `facts` those of
-  # `Brama.Facts`.
+  # `Brama.Facts`. `class_facts` only repeat the class, so they are sent only with `duration_ms`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
                 facts: nil,
+                class_facts: nil,
+                duration_ms: nil,
                 count: 1,
                 picked: 0,
                 was_slow: false,
@@ -104,6 +106,18 @@ defmodule Brama.Outcome do
     end
   end
 
+  # Gives a failure its duration, if the view asks for the load.
+  @doc false
+  @spec timed(t(), Permit.t()) :: t()
+  def timed(%{kind: :failures} = outcome, %{place: {_, _}} = permit) do
+    took =
+      System.convert_time_unit(System.monotonic_time() - permit.started, :native, :millisecond)
+
+    %{outcome | facts: outcome.facts || outcome.class_facts, duration_ms: max(took, 1)}
+  end
+
+  def timed(outcome, _permit), do: outcome
+
   defp failure(error, reason, named, options) do
     named = named || choose(options, :classify, error)
 
@@ -121,7 +135,8 @@ defmodule Brama.Outcome do
         reason: reason,
         chosen: chosen || Failure.without_body(error),
         hidden: chosen != nil,
-        class: class
+        class: class,
+        class_facts: if(class == "timeout", do: %{timeout: true})
       }
 
       if named, do: outcome, else: with_findings(outcome, error)
@@ -130,13 +145,11 @@ defmodule Brama.Outcome do
 
   defp with_findings(outcome, error) do
     facts = if not Settings.get().standalone, do: Facts.of(error, outcome.class)
+    outcome = %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
 
-    %{
-      outcome
-      | names: Failure.names(error),
-        pool_timeout: Failure.pool_timeout?(error),
-        facts: facts
-    }
+    if facts && Facts.repeat?(facts, outcome.class),
+      do: %{outcome | class_facts: facts},
+      else: %{outcome | facts: facts}
   end
 
   defp ignored(error), do: %__MODULE__{kind: :ignored, rejected_by: Failure.rejected_by(error)}
@@ -157,7 +170,8 @@ defmodule Brama.Outcome do
 
   defp option({:retry_after, ms}, outcome) when is_number(ms) and ms > 0 do
     ms = min(ceil(ms), @max_retry_after)
-    facts = outcome.facts && Map.put_new(outcome.facts, :retry_after_ms, ms)
+    answer? = outcome.facts[:status] || outcome.facts[:codes]
+    facts = if answer?, do: Map.put_new(outcome.facts, :retry_after_ms, ms), else: outcome.facts
     %{outcome | facts: facts, details: Map.put(outcome.details, :retry_after_ms, ms)}
   end
 

@@ -7,9 +7,10 @@ defmodule Brama.Permit do
   # probe has `expires`, and an `id` if the cluster has granted it. A `nested` call runs inside a
   # probe. The caller has asked at `asked_at`, and was admitted at `started`, in native units. A
   # `sibling` has waited for the end of a probe. `Brama.Circuit.Load` has `place` and `paid`. An
-  # inner call has a `Brama.Lender`.
+  # inner call has a `Brama.Lender`. `fallback` says that the call has one.
   defstruct [:gate, :epoch, :monitor, :id, :expires, :slow_at, :asked_at, :started] ++
-              [:place, :lender, paid: false, nested: false, sibling: false, options: %{}]
+              [:place, :lender, paid: false, nested: false, sibling: false, options: %{}] ++
+              [fallback: false]
 
   @type t :: %__MODULE__{}
 

@@ -17,7 +17,7 @@ defmodule Brama.Secrets do
 
   @labels [
     "(Command )'(?:.*'( (?:returned|timed out|died) )|.*)",
-    ~S"(Command failed: |\[SQL: |\[parameters: |input_value=).+",
+    ~S"(Command failed: |\[SQL: |\[parameters: |input_value=|with args beginning with: ).+",
     ~s/(?i)((?:#{@key}|#{@header}|#{@field})(?:#{@is}|["'], *)|:bearer, *|header value:? |/ <>
       "Headers\\.#{@word}+: )#{@closed}",
     "(?i)(#{@header}#{@is})(?:\\*\\*\\*|[^ ].*)",
@@ -27,7 +27,7 @@ defmodule Brama.Secrets do
 
   # Each label has one of these, in lower case. Most texts have none, and need no expression.
   @hints ~w(command sql: parameters: input_value pass pwd secret token key auth cookie bearer
-            credential userinfo query header)
+            credential userinfo query header beginning)
 
   @spec remove(String.t()) :: String.t()
   def remove(line) do

@@ -39,6 +39,8 @@ defmodule Brama.Text do
 
   # This field repeats the credentials, under a name that looks harmless.
   defp inspect_part(%URI{} = uri, opts), do: Inspect.inspect(Map.put(uri, :authority, nil), opts)
+  # The exit of an eredis call has the encoded command, with its keys and values.
+  defp inspect_part([["*", _count, "\r\n"] | _arguments], _opts), do: "***"
   defp inspect_part(term, opts), do: Inspect.Opts.default_inspect_fun().(term, opts)
 
   @doc "Metadata within the limits of the cluster."

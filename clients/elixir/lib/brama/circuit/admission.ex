@@ -3,7 +3,18 @@ defmodule Brama.Circuit.Admission do
   # Decides about the calls that the gate cannot: those that wait, probes, and calls inside a probe.
 
   alias Brama.{Call, Clock, Cluster, Lender, Outcome, Permit, Settings}
-  alias Brama.Circuit.{Gate, HeardMode, Load, Reports, Running, State, View}
+
+  alias Brama.Circuit.{
+    Advice,
+    Cancellations,
+    Gate,
+    HeardMode,
+    Load,
+    Reports,
+    Running,
+    State,
+    View
+  }
 
   # `waiting` has the callers by their order. `asking` is the request for a permit that is in
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
@@ -14,15 +25,16 @@ defmodule Brama.Circuit.Admission do
   #
   # `heard` is what nodes without a quorum say about the mode.
   #
-  # At `backlog_end`, all shed calls are back if they follow their `retry_after`.
+  # At `backlog_end`, all shed calls are back if they follow their `retry_after`. `advice` has
+  # that time for the calls after an open period.
   #
-  # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. `crowded` has the
-  # monitors of the probes of which one was rejected. Such a probe was cancelled in the epoch
-  # `patient_in`. Since then, `siblings` wait until the outcome `ended` of a probe is answered. The
-  # local breaker has a mark of its own, because each of its pauses begins another epoch.
+  # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. In the epoch
+  # `patient_in`, the `cancellations` have shown that rejections cancel probes. Since then,
+  # `siblings` wait until the outcome `ended` of a probe is answered. The local breaker has a mark
+  # of its own, because each of its pauses begins another epoch.
   defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended] ++
-              [:asked_at, :unanswered_at, :ask_at, :backlog_end, crowded: [], siblings: %{}] ++
-              [heard: %HeardMode{}]
+              [:asked_at, :unanswered_at, :ask_at, :backlog_end, siblings: %{}] ++
+              [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
 
   @type t :: %__MODULE__{}
 
@@ -102,7 +114,7 @@ defmodule Brama.Circuit.Admission do
         |> admit(caller, [monitor: monitor] ++ @beside_probe)
 
       Clock.passed?(caller.gives_up_at) ->
-        reject(without, caller, @retry_soon)
+        advise(without, caller, 0)
 
       true ->
         circuit
@@ -126,7 +138,10 @@ defmodule Brama.Circuit.Admission do
             admit(circuit, caller, [])
 
           decision == :ask ->
-            refuse(circuit, key, caller, @retry_soon)
+            refuse(circuit, key, caller, 0)
+
+          decision == :hold and circuit.view.admit == :ask ->
+            advise(circuit, caller, 0)
 
           true ->
             reject(circuit, caller, @retry_soon)
@@ -136,6 +151,21 @@ defmodule Brama.Circuit.Admission do
       end
     else
       _ -> circuit
+    end
+  end
+
+  @doc "Resets what a closing or a new open period ends. The gate must be up to date."
+  @spec follow_gate(State.t()) :: State.t()
+  def follow_gate(%{gate: gate, admission: admission} = circuit) do
+    cond do
+      gate.admit in [:all, :share] ->
+        %{circuit | admission: %{admission | advice: %Advice{}, cancellations: %Cancellations{}}}
+
+      gate.admit == :none and not Clock.passed?(gate.retry_at) ->
+        put_in(circuit.admission.advice, %Advice{})
+
+      true ->
+        circuit
     end
   end
 
@@ -190,8 +220,12 @@ defmodule Brama.Circuit.Admission do
   defp decide(_circuit, :missing, _caller), do: :register
   defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
-  defp decide(circuit, :none, caller),
-    do: reject(circuit, caller, Clock.left(circuit.gate.retry_at))
+  defp decide(circuit, :none, caller) do
+    case Clock.left(circuit.gate.retry_at) do
+      0 -> advise(circuit, caller, 0)
+      left -> reject(circuit, caller, left)
+    end
+  end
 
   defp decide(%{view: %{shedding: %{}}} = circuit, :share, caller)
        when caller.permit.lender != nil,
@@ -218,7 +252,7 @@ defmodule Brama.Circuit.Admission do
       until = Clock.deadline(breaker.rules.probe_timeout)
       admit(put_in(circuit.breaker.probe_until, until), caller, expires: until)
     else
-      {:refuse, @retry_soon}
+      {:refuse, 0}
     end
   end
 
@@ -236,7 +270,7 @@ defmodule Brama.Circuit.Admission do
         {:refuse, Clock.left(until)}
 
       Clock.passed?(limit(caller, :ask)) and admission.asking != nil ->
-        {:refuse, @retry_soon}
+        {:refuse, 0}
 
       admission.asking ->
         :wait
@@ -247,7 +281,7 @@ defmodule Brama.Circuit.Admission do
   end
 
   # There is no place for another probe.
-  defp refuse(circuit, key, %{permit: permit} = caller, retry_after) do
+  defp refuse(circuit, key, %{permit: permit} = caller, pause) do
     probes = for probe <- probes_beside(circuit, caller), do: probe.permit
 
     if patient?(circuit) and probes != [] do
@@ -256,9 +290,29 @@ defmodule Brama.Circuit.Admission do
       remind(key, caller.gives_up_at)
       put_in(circuit.admission.siblings[key], put_in(caller.permit.sibling, true))
     else
-      crowded = Enum.uniq(Enum.map(probes, & &1.monitor) ++ circuit.admission.crowded)
-      reject(put_in(circuit.admission.crowded, crowded), caller, retry_after)
+      at = if not (permit.fallback and caller.via == :call), do: Clock.now()
+      circuit |> note_rejection(caller, at) |> advise(caller, pause)
     end
+  end
+
+  @doc "Notes a rejection that can cancel probes. `at` is `nil` if a fallback answers it."
+  @spec note_rejection(State.t(), Call.request(), integer() | nil) :: State.t()
+  def note_rejection(circuit, caller, at) do
+    # A call that has waited for a probe is close to its own limit, so its end shows nothing.
+    probes =
+      for probe <- probes_beside(circuit, caller),
+          not (probe.permit.sibling or caller.permit.sibling),
+          do: probe.permit.monitor
+
+    update_in(circuit.admission.cancellations, &Cancellations.reject(&1, probes, at))
+  end
+
+  # Rejects a call after the open period. `Brama.available?/2` gives its caller no time to retry.
+  defp advise(circuit, %{via: :available} = caller, pause), do: reject(circuit, caller, pause)
+
+  defp advise(circuit, caller, pause) do
+    {time, circuit} = get_and_update_in(circuit.admission.advice, &Advice.next(&1, Clock.now()))
+    reject(circuit, caller, max(time, pause))
   end
 
   # The probes whose sibling the caller is. One that holds a probe would wait for itself.
@@ -273,8 +327,11 @@ defmodule Brama.Circuit.Admission do
   defp gives_up_at(permit, probe),
     do: Permit.admitted_at(probe) + @sibling_window + (permit.options[:timeout] || @overdue_wait)
 
-  defp patient?(%{breaker: nil} = circuit), do: circuit.admission.patient_in == circuit.gate.epoch
-  defp patient?(circuit), do: circuit.breaker.patient
+  @doc "Whether siblings wait."
+  @spec patient?(State.t()) :: boolean()
+  def patient?(%{admission: %{cancellations: %{trial: true}}}), do: true
+  def patient?(%{breaker: nil} = circuit), do: circuit.admission.patient_in == circuit.gate.epoch
+  def patient?(circuit), do: circuit.breaker.patient
 
   defp siblings_due?(%{admission: %{siblings: siblings, ended: ended}} = circuit) do
     siblings != %{} and
@@ -290,29 +347,34 @@ defmodule Brama.Circuit.Admission do
     )
   end
 
-  @doc "The process of a call has exited. A task is often killed because its sibling was rejected."
-  @spec cancel(State.t(), reference() | nil) :: State.t()
-  def cancel(circuit, monitor) do
-    cond do
-      monitor not in circuit.admission.crowded -> circuit
-      circuit.breaker -> put_in(circuit.breaker.patient, circuit.breaker.state != :closed)
-      true -> put_in(circuit.admission.patient_in, circuit.running.calls[monitor].permit.epoch)
-    end
-  end
-
   @doc "A probe has ended, and its outcome is recorded. Refusals from before are out of date."
-  @spec free(State.t(), Permit.t()) :: State.t()
-  def free(%{admission: admission, breaker: breaker} = circuit, %{expires: expires} = probe) do
+  @spec free(State.t(), Permit.t(), Cancellations.ending()) :: State.t()
+  def free(
+        %{admission: admission, breaker: breaker} = circuit,
+        %{expires: expires} = probe,
+        ending
+      ) do
+    others = circuit.running.probes
+
+    {patient?, cancellations} =
+      Cancellations.finish(admission.cancellations, probe.monitor, ending, others, Clock.now())
+
     admission = %{
       admission
       | pause: nil,
         asking: with({id, _epoch} <- admission.asking, do: {id, nil}),
-        crowded: List.delete(admission.crowded, probe.monitor),
+        cancellations: cancellations,
         ended: if(admission.siblings != %{}, do: circuit.reports.recorded)
     }
 
     breaker = with %{probe_until: ^expires} <- breaker, do: %{breaker | probe_until: nil}
-    %{circuit | admission: admission, breaker: breaker}
+    circuit = %{circuit | admission: admission, breaker: breaker}
+
+    cond do
+      not patient? -> circuit
+      breaker -> put_in(circuit.breaker.patient, breaker.state != :closed)
+      true -> put_in(circuit.admission.patient_in, probe.epoch)
+    end
   end
 
   # The request outlasts a caller with a short deadline, so that the next one can take its permit.

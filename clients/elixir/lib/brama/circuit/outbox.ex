@@ -8,7 +8,7 @@ defmodule Brama.Circuit.Outbox do
   # The reason of an item can be a `Brama.Reason`, which holds an error of any size. Only the newest
   # items keep theirs. The `facts` of an item are pairs of a key and an entry, newest first.
 
-  alias Brama.{Clock, Outcome, Reason}
+  alias Brama.{Clock, Facts, Outcome, Reason}
   alias Brama.Circuit.View
 
   defstruct items: [], period: nil, dropped: 0
@@ -21,6 +21,8 @@ defmodule Brama.Circuit.Outbox do
   @max_errors 8
   @max_classes 16
   @max_facts 16
+  # The facts of an item end at this size, so that all items of a circuit fit into one request.
+  @max_facts_bytes 4_096
   @max_count 1_000_000_000
 
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
@@ -124,6 +126,7 @@ defmodule Brama.Circuit.Outbox do
       {{_, old}, others} = List.keytake(item.facts, key, 0) || {{key, %{failures: 0}}, item.facts}
       class = if is_map_key(item.result_classes, class), do: class, else: ""
       entry = Map.merge(facts, %{class: class, failures: old.failures + outcome.count})
+      entry = if ms = outcome.duration_ms, do: Map.put(entry, :duration_ms, ms), else: entry
       %{item | facts: [{key, entry} | others]}
     else
       item
@@ -132,12 +135,16 @@ defmodule Brama.Circuit.Outbox do
 
   defp put_facts(item, _outcome), do: item
 
-  defp facts_fit?(item, %{kind: :failures, facts: %{}} = outcome),
-    do: length(item.facts) < @max_facts or List.keymember?(item.facts, facts_key(outcome), 0)
+  defp facts_fit?(%{facts: [_ | _] = known}, %{kind: :failures, facts: %{}} = outcome) do
+    List.keymember?(known, facts_key(outcome), 0) or
+      (length(known) < @max_facts and
+         :erlang.external_size([outcome.facts | Enum.map(known, &elem(&1, 1))]) <=
+           @max_facts_bytes)
+  end
 
   defp facts_fit?(_item, _outcome), do: true
 
-  defp facts_key(outcome), do: {outcome.class, Map.replace(outcome.facts, :retry_after_ms, :any)}
+  defp facts_key(outcome), do: {outcome.class, Facts.key(outcome.facts)}
 
   defp put(item, %{kind: kind} = outcome) when kind in [:successes, :failures] do
     in_time = if outcome.was_slow, do: 0, else: outcome.count

@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Running do
   # The calls that a circuit monitors, and what the end of each call counts as.
 
   alias Brama.{Call, Clock, Failure, Lender, Outcome, Permit, Telemetry}
-  alias Brama.Circuit.{Admission, Gate, Load, Reports, State}
+  alias Brama.Circuit.{Admission, Cancellations, Gate, Load, Reports, State}
 
   # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
   # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
@@ -84,15 +84,18 @@ defmodule Brama.Circuit.Running do
   defp count_slow(circuit, permit),
     do: Reports.record(circuit, %Outcome{kind: :slow, permit_id: permit.id}, permit.epoch)
 
-  @doc "Records the end of a call. Returns its events for telemetry."
-  @spec release(State.t(), Permit.t(), Outcome.t()) :: {[Telemetry.event()], State.t()}
-  def release(circuit, %Permit{monitor: nil} = permit, outcome) do
+  @doc "Records the end of a call, with an `ending` if it was cancelled. Returns events for telemetry."
+  @spec release(State.t(), Permit.t(), Outcome.t(), Cancellations.ending() | nil) ::
+          {[Telemetry.event()], State.t()}
+  def release(circuit, permit, outcome, ending \\ nil)
+
+  def release(circuit, %Permit{monitor: nil} = permit, outcome, _ending) do
     slow? = Clock.passed?(Permit.slow_at(permit))
     circuit = if slow?, do: count_slow(circuit, permit), else: circuit
     finish(circuit, permit, %{outcome | was_slow: slow?})
   end
 
-  def release(circuit, %Permit{monitor: monitor}, outcome) do
+  def release(circuit, %Permit{monitor: monitor}, outcome, ending) do
     case pop_in(circuit.running.calls[monitor]) do
       {nil, circuit} ->
         {[], circuit}
@@ -106,12 +109,13 @@ defmodule Brama.Circuit.Running do
           update_in(circuit.running.probes, &List.delete(&1, monitor))
           |> finish(permit, %{outcome | was_slow: call.slow, permit_id: permit.id})
 
-        {events, if(permit.expires, do: end_probe(circuit, permit, outcome), else: circuit)}
+        {events,
+         if(permit.expires, do: end_probe(circuit, permit, outcome, ending), else: circuit)}
     end
   end
 
-  defp end_probe(%{status: status} = circuit, permit, outcome) do
-    circuit = Admission.free(circuit, permit)
+  defp end_probe(%{status: status} = circuit, permit, outcome, ending) do
+    circuit = Admission.free(circuit, permit, ending || outcome.kind)
     own? = outcome.rejected_by == {status.scope, status.identifier}
     if own?, do: put_in(circuit.running.nests_in, permit.epoch), else: circuit
   end
@@ -150,7 +154,7 @@ defmodule Brama.Circuit.Running do
 
       # `available?` does not say that a call has begun.
       %{permit: permit} ->
-        circuit |> Admission.cancel(monitor) |> end_for_caller(permit, Outcome.new(:ignore))
+        end_for_caller(circuit, permit, Outcome.new(:ignore), :cancelled)
     end
   end
 
@@ -159,20 +163,20 @@ defmodule Brama.Circuit.Running do
   def abandon(circuit, permit, cause) do
     limit = permit.options[:drop_limit]
     late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
-    cause = if cause == :cancelled and late?, do: :timeout, else: cause
-    circuit = if cause == :cancelled, do: Admission.cancel(circuit, permit.monitor), else: circuit
-    if permit.monitor == nil, do: Load.finish(permit, Outcome.abandoned(cause))
-    end_for_caller(circuit, permit, Outcome.abandoned(cause))
+    ending = if cause == :cancelled, do: if(late?, do: :dropped, else: :cancelled)
+    outcome = Outcome.abandoned(if ending == :dropped, do: :timeout, else: cause)
+    if permit.monitor == nil, do: Load.finish(permit, outcome)
+    end_for_caller(circuit, permit, Outcome.timed(outcome, permit), ending)
   end
 
   @spec cancel_probes(State.t()) :: State.t()
   def cancel_probes(circuit) do
     probes = for %{permit: permit} <- probes(circuit), permit.id, do: permit
-    Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Outcome.new(:ignore)))
+    Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Outcome.new(:ignore), nil))
   end
 
-  defp end_for_caller(circuit, permit, outcome) do
-    {events, circuit} = release(circuit, permit, outcome)
+  defp end_for_caller(circuit, permit, outcome, ending) do
+    {events, circuit} = release(circuit, permit, outcome, ending)
     Telemetry.defer(events)
     circuit
   end

@@ -315,7 +315,7 @@ defmodule Brama.Circuit.State do
     with classes when classes != %{} <- classes(circuit),
          names = Enum.map(outcome.names, &if(is_atom(&1), do: inspect(&1), else: &1)),
          names = if(classes[rule(classes, outcome.class)]["ignored"], do: [], else: names),
-         class = Enum.find(names, outcome.class, &classes[&1]),
+         class = Enum.find(names, outcome.class, &(classes[&1] && !classes[&1]["implied"])),
          rule when rule != nil <- rule(classes, class) do
       kind = if classes[rule]["ignored"], do: :ignored, else: outcome.kind
       %{outcome | kind: kind, class: class, rule: rule}

@@ -4,7 +4,7 @@ defmodule Brama.Facts.Shape do
   # be anything.
 
   alias Brama.{Failure, Settings}
-  alias Brama.Facts.Headers
+  alias Brama.Facts.{Database, Headers}
 
   # A parsed body has texts as keys.
   both = &Enum.flat_map(&1, fn name -> [String.to_atom(name), name] end)
@@ -28,7 +28,11 @@ defmodule Brama.Facts.Shape do
                sse_timeout_error)a
   @network ~w(econnrefused econnreset econnaborted ehostunreach ehostdown enetunreach enetdown epipe
               nxdomain closed socket_closed_remotely api_connection_error)a
+  @general [RuntimeError, ArgumentError, ErlangError, MatchError, KeyError] ++
+             [CaseClauseError, WithClauseError, FunctionClauseError]
   @width 8
+  @max_type_bytes 128
+  @max_transaction_items 100
   @max_body 8_192
 
   @doc """
@@ -39,7 +43,7 @@ defmodule Brama.Facts.Shape do
   def normalize(%{__struct__: GRPC.RPCError, status: 4}), do: :timeout
 
   def normalize(%{__struct__: GRPC.RPCError, status: code} = error) when code in 0..16,
-    do: %{http_status: :none, code: Failure.class(error)}
+    do: %{http_status: :none, code: Failure.class(error), cause: Map.get(error, :cause)}
 
   def normalize({{_version, status, _phrase}, headers, body}) when status in 100..599,
     do: %{status: status, headers: headers, body: body}
@@ -55,7 +59,13 @@ defmodule Brama.Facts.Shape do
   def normalize({status, body}) when status in 400..599 and not is_number(body),
     do: %{status: status, body: body}
 
-  def normalize({:aws_unhandled, code, message, _body}), do: normalize({code, message})
+  def normalize({:aws_unhandled, code, message, body}), do: normalize({code, message, body})
+
+  def normalize({"TransactionCanceledException" = code, _message, details}) do
+    body = if is_list(details), do: %{"CancellationReasons" => details}, else: details
+    %{http_status: :none, code: code, body: body}
+  end
+
   def normalize({code, message, _details}) when is_binary(code), do: normalize({code, message})
 
   def normalize({<<first, _::binary>> = code, message})
@@ -65,7 +75,7 @@ defmodule Brama.Facts.Shape do
       else: %{code: code}
   end
 
-  def normalize(term), do: term
+  def normalize(term), do: Database.normalize(term)
 
   @doc "The arguments in an exit or in a stack trace are no causes, and neither are tags."
   @spec causes(term()) :: [term()]
@@ -78,7 +88,20 @@ defmodule Brama.Facts.Shape do
   def causes(tuple) when tuple_size(tuple) in 1..@width,
     do: with([tag | rest] when is_atom(tag) <- Tuple.to_list(tuple), do: rest)
 
-  def causes(list), do: list |> first(@width) |> Enum.reject(&is_integer/1)
+  def causes(_term), do: []
+
+  @doc "Whether a normalized term is an error by itself."
+  @spec error?(term()) :: boolean()
+  def error?(term), do: is_exception(term) or status(term) != nil
+
+  @doc "The name of an exception, unless it is a general one."
+  @spec type(term()) :: String.t() | nil
+  def type(%module{__exception__: true}) when module not in @general do
+    name = with "Elixir." <> name <- Atom.to_string(module), do: name
+    if byte_size(name) <= @max_type_bytes, do: name
+  end
+
+  def type(_term), do: nil
 
   @spec parts(term()) :: [map()]
   def parts(%{} = error) do
@@ -89,10 +112,12 @@ defmodule Brama.Facts.Shape do
 
   def parts(_term), do: []
 
-  @doc "The status of the error, or else that of its response."
-  @spec status(term()) :: 100..599 | :none | nil
+  @doc "The status of the error, that of its response, or else its SQLSTATE."
+  @spec status(term()) :: 100..599 | :none | String.t() | nil
   def status(%{} = error),
-    do: own_status(error) || Enum.find_value(values(error, @responses), &own_status/1)
+    do:
+      own_status(error) || Enum.find_value(values(error, @responses), &own_status/1) ||
+        Database.sqlstate(error)
 
   def status(_term), do: nil
 
@@ -120,7 +145,7 @@ defmodule Brama.Facts.Shape do
       String.ends_with?(name, ["Timeout", "TimeoutError"]) ->
         :timeout
 
-      String.ends_with?(name, "TransportError") ->
+      String.ends_with?(name, ["TransportError", "ConnectionError"]) and status(error) == nil ->
         if Map.get(error, :reason) not in @timeouts, do: :network
 
       true ->
@@ -135,9 +160,15 @@ defmodule Brama.Facts.Shape do
   def codes(%{} = part) do
     header = Headers.get(headers(part), ["x-amzn-errortype", "x-ms-error-code"])
 
-    for {key, value} <- [{:code, header} | Map.to_list(Map.take(part, @codes))],
-        code = code(key, value),
-        do: {@ranks[key], code}
+    reasons =
+      for %{"Code" => code} <- first(Map.get(part, "CancellationReasons"), @max_transaction_items),
+          is_binary(code) and code != "None",
+          do: {-1, code}
+
+    reasons ++
+      for {key, value} <- [{:code, header} | Map.to_list(Map.take(part, @codes))],
+          code = code(key, value),
+          do: {@ranks[key], code}
   end
 
   def codes(_term), do: []
@@ -163,8 +194,11 @@ defmodule Brama.Facts.Shape do
   def headers(_term), do: nil
 
   @spec retry_after(term()) :: non_neg_integer() | nil
-  def retry_after(%{} = part),
-    do: Enum.find_value(@times, fn {key, unit} -> Headers.duration(Map.get(part, key), unit) end)
+  def retry_after(%{} = part) do
+    Enum.find_value(@times, fn {key, unit} ->
+      with 0 <- Headers.duration(Map.get(part, key), unit), do: nil
+    end)
+  end
 
   def retry_after(_term), do: nil
 
@@ -198,6 +232,8 @@ defmodule Brama.Facts.Shape do
 
   defp values(_map, []), do: []
 
-  defp first([head | rest], left) when left > 0, do: [head | first(rest, left - 1)]
-  defp first(_rest, _left), do: []
+  @doc "The first elements of a list, which can be improper. Any other term has none."
+  @spec first(term(), integer()) :: [term()]
+  def first([head | rest], left) when left > 0, do: [head | first(rest, left - 1)]
+  def first(_rest, _left), do: []
 end
