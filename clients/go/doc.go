@@ -23,4 +23,4 @@ package brama
 // then any one other.
 
 // Version is the version of this client.
-const Version = "0.11.0"
+const Version = "0.12.0"

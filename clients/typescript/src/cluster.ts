@@ -11,7 +11,7 @@ import { Pool } from "./pool.js";
 import { awaited, now as clock } from "./time.js";
 import * as wire from "./wire.js";
 
-export const VERSION = "0.11.0";
+export const VERSION = "0.12.0";
 /** From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies. */
 const CROWDED_SPREAD = 100;
 
