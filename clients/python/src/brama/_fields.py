@@ -96,7 +96,7 @@ def _known(values: Fields) -> Fields:
 
 def _access_to(kind: type) -> _Access:
     definers = {name: base for base in reversed(kind.__mro__) for name in vars(base)}
-    attributes, private = set(), {}
+    attributes, private = set[str](), dict[str, str]()
     for name in NAMES:
         definer = definers.get(name) or definers.get("__getattr__", object)
         attribute = vars(definer).get(name)

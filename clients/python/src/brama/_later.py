@@ -51,7 +51,7 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
         return _follow_rpc(attempt, result)
     elif hasattr(kind, "add_done_callback") and hasattr(kind, "exception") and hasattr(kind, "cancelled"):
         result.add_done_callback(partial(_end_with, attempt))
-    elif (hasattr(kind, "__await__") or hasattr(kind, "__aenter__")) and (
+    elif ((awaitable := hasattr(kind, "__await__")) or hasattr(kind, "__aenter__")) and (
         awaited or goes_to_await(is_awaitable=True)
     ):
         return Followed(attempt, result)
@@ -59,7 +59,7 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
         attempt.succeed()
         if id(kind) not in (unseen := attempt.gate.shared.unseen).examined:
             unseen.examine(result, attempt.gate)
-        if hasattr(kind, "__await__"):
+        if awaitable:
             unseen.warn(kind, attempt.gate, AWAIT_IT)
     return result
 
