@@ -6,6 +6,7 @@
 import { runInThisContext } from "node:vm";
 
 import { messageOf, RejectedError } from "./errors.js";
+import { get } from "./fields.js";
 
 /**
  * `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process.
@@ -82,7 +83,7 @@ const GLOBALS = [globalThis, runInThisContext("globalThis") as object];
 export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
   const chain = chainOf(error);
   if (chain.some((link) => link instanceof RejectedError)) return "caller";
-  const shown = signal?.aborted ? signal : inspect(error).config?.signal;
+  const shown = signal?.aborted ? signal : get(inspect(error), "config")?.signal;
   const aborted = chain.some(isAbort);
   if (shown?.aborted && (aborted || error === shown.reason || chain.includes(shown.reason as Thrown))) {
     return meansTimeout(shown.reason) ? "timeout" : "cancelled";
@@ -90,14 +91,14 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
   if (chain.some(isTimeout)) return "timeout";
   if (aborted) {
     const byTimer = chain.some(
-      (link) => link.type === "aborted" && String(link.stack).includes(SIGNAL_TIMER),
+      (link) => get(link, "type") === "aborted" && String(link.stack).includes(SIGNAL_TIMER),
     );
     return byTimer || chain.some(meansTimeout) ? "timeout" : "cancelled";
   }
   if (isBadRedirect(chain)) return "dependency";
   if (chain.some(isMistake)) return "caller";
   if (chain.some((link) => !responseStatus(link) && POOL_TEXT.test(messageOf(link)))) return "pool";
-  const members = chain.find((link) => Array.isArray(link.errors))?.errors as unknown[] | undefined;
+  const members = chain.map((link) => get(link, "errors")).find(Array.isArray) as unknown[] | undefined;
   if (members?.length && depth < MAX_GROUP_DEPTH) {
     const blames = new Set(members.map((member) => blame(member, signal, depth + 1)));
     return (
@@ -105,7 +106,7 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
     );
   }
   // For the network, `fetch` rejects with a TypeError that has a cause.
-  if (inspect(error).cause === undefined && isFromFetch(inspect(error))) {
+  if (get(inspect(error), "cause") === undefined && isFromFetch(inspect(error))) {
     if (inspect(error).name === "TypeError") return "caller";
     return meansTimeout(error) ? "timeout" : "cancelled";
   }
@@ -118,7 +119,7 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
  */
 export function speaksOfAbort(error: unknown): boolean {
   const chain = chainOf(error);
-  if (chain.some((link) => responseStatus(link) ?? link.code)) return false;
+  if (chain.some((link) => responseStatus(link) ?? get(link, "code"))) return false;
   return chain.some((link) => ABORT_TEXT.test(messageOf(link).slice(0, 100)));
 }
 
@@ -128,16 +129,24 @@ export function isFromBlockingCall(error: unknown): boolean {
 }
 
 /** The name of a gRPC status in the specification. */
-export function grpcCode({ code, details, metadata }: Thrown): string | undefined {
-  return typeof code === "number" && details !== undefined && metadata ? GRPC_CODES[code] : undefined;
+export function grpcCode(error: Thrown): string | undefined {
+  const code = get(error, "code");
+  const name = typeof code === "number" ? GRPC_CODES[code] : undefined;
+  return name && get(error, "metadata") && get(error, "details") !== undefined ? name : undefined;
 }
 
 /** The status of the HTTP response that has caused the error. */
-export function responseStatus({ response, $metadata, status, statusCode }: Thrown): number | undefined {
-  const answer = inspect(response);
+export function responseStatus(error: Thrown): number | undefined {
+  const [answer, status] = [inspect(get(error, "response")), get(error, "status")];
   // The `status` of a child process is its exit code.
   const own = isStatus(status) && status > 255 && status;
-  return [answer.status, answer.statusCode, $metadata?.httpStatusCode, statusCode, own].find(isStatus);
+  return [
+    get(answer, "status"),
+    get(answer, "statusCode"),
+    error.$metadata?.httpStatusCode,
+    get(error, "statusCode"),
+    own,
+  ].find(isStatus);
 }
 
 /**
@@ -145,11 +154,11 @@ export function responseStatus({ response, $metadata, status, statusCode }: Thro
  * suggests a response, unless an error of the network has caused the error with that status.
  */
 export function canHaveBody(chain: Thrown[]): boolean {
-  const isOfNetwork = (link: Thrown): boolean => isTimeout(link) || isNetworkCode(link.code);
+  const isOfNetwork = (link: Thrown): boolean => isTimeout(link) || isNetworkCode(get(link, "code"));
   return chain.some(
     (link, index) =>
       responseStatus(link) &&
-      (!!(link.response ?? link.headers) || !chain.slice(index + 1).some(isOfNetwork)),
+      (!!(get(link, "response") ?? get(link, "headers")) || !chain.slice(index + 1).some(isOfNetwork)),
   );
 }
 
@@ -170,8 +179,9 @@ export function typeOf(error: Thrown): string | undefined {
 /** The error, and its causes. */
 export function chainOf(error: unknown): Thrown[] {
   const chain = [inspect(error)];
-  for (let { cause } = inspect(error); cause && chain.length < MAX_CAUSES; { cause } = inspect(cause)) {
-    chain.push(inspect(cause));
+  for (const link of chain) {
+    const cause = get(link, "cause");
+    if (cause && chain.length < MAX_CAUSES) chain.push(inspect(cause));
   }
   return chain;
 }
@@ -187,12 +197,12 @@ export function isText(value: unknown): value is string {
 export function isAbort(error: Thrown): boolean {
   // A CANCELLED of the server has other details.
   if (grpcCode(error) === "CANCELLED")
-    return /^Cancelled (on client|by parent call)/.test(String(error.details));
-  return ABORT_TYPES.has(typeOf(error)) || error.code === "ERR_CANCELED";
+    return /^Cancelled (on client|by parent call)/.test(String(get(error, "details")));
+  return ABORT_TYPES.has(typeOf(error)) || get(error, "code") === "ERR_CANCELED";
 }
 
 export function isTimeout(error: Thrown): boolean {
-  const { code, type } = error;
+  const [code, type] = [get(error, "code"), get(error, "type")];
   if (code === "ETIMEDOUT" || code === "ESOCKETTIMEDOUT" || typeOf(error)?.includes("Timeout")) return true;
   if (type === "request-timeout" || type === "body-timeout") return true;
   // axios and superagent use this code of the system for their timeouts.
@@ -209,8 +219,8 @@ function meansTimeout(reason: unknown): boolean {
 function isBadRedirect(chain: Thrown[]): boolean {
   return chain.some(
     (link) =>
-      link.code === "ERR_FR_REDIRECTION_FAILURE" ||
-      (inspect(link.cause).code === "ERR_INVALID_URL" && messageOf(link) === "fetch failed"),
+      get(link, "code") === "ERR_FR_REDIRECTION_FAILURE" ||
+      (get(inspect(get(link, "cause")), "code") === "ERR_INVALID_URL" && messageOf(link) === "fetch failed"),
   );
 }
 
@@ -218,7 +228,7 @@ function isMistake(error: Thrown): boolean {
   // With a response, the code and the text can be those of the server's own limiters.
   if (responseStatus(error)) return false;
   const type: unknown = (error.constructor as { name?: unknown } | undefined)?.name;
-  if (MISTAKE_CODES.has(error.code) || (isText(type) && LIMITER_TYPES.test(type))) return true;
+  if (MISTAKE_CODES.has(get(error, "code")) || (isText(type) && LIMITER_TYPES.test(type))) return true;
   // Only the ends of a long text are read.
   const text = messageOf(error);
   return MISTAKE_TEXT.test(text.slice(0, 100)) || text.includes(ILLEGAL_HEADER, text.length - 100);

@@ -12,6 +12,7 @@ import {
   type State,
   type TimeoutError,
 } from "./errors.js";
+import { noteFallback } from "./gate/probes.js";
 import { guard, type Observer, type Plan } from "./guard.js";
 import type { Policy } from "./policy.js";
 import { signalIn } from "./signals.js";
@@ -217,7 +218,8 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
       },
       onRejection: (error, args) => {
         this.#emit("reject", error);
-        return this.#recover(error, args as Args);
+        const answer = this.#recover(error, args as Args);
+        return this.#fallback ? noteFallback(error, answer) : answer;
       },
     };
   }

@@ -1,5 +1,7 @@
 /** The errors of the package. */
 
+import { get } from "./fields.js";
+
 export type State = "closed" | "open" | "half_open";
 
 const NOT_APPLIED = new Set([
@@ -114,8 +116,10 @@ export function asClusterError(error: unknown): ClusterError {
 /** @internal Works for all that can be thrown. */
 export function messageOf(error: unknown): string {
   try {
-    const { message, code } = Object(error) as { message?: unknown; code?: unknown };
+    const thrown = Object(error) as { message?: unknown; code?: unknown };
+    const message = get(thrown, "message");
     if (typeof message === "string" && message) return message;
+    const code = get(thrown, "code");
     return typeof code === "string" && code ? code : String(error);
   } catch {
     return "an error without a text";

@@ -3,6 +3,7 @@
 import {
   canHaveBody,
   chainOf,
+  GRPC_CODES,
   grpcCode,
   inspect,
   isStatus,
@@ -12,7 +13,8 @@ import {
   typeOf,
 } from "./blame.js";
 import { messageOf } from "./errors.js";
-import { beyondClass, findFacts } from "./facts.js";
+import { findFacts } from "./facts/search.js";
+import { get, handled } from "./fields.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";
 import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
 import type { ClassRules } from "./view.js";
@@ -70,6 +72,8 @@ export interface Choices {
   readonly typeOnly?: boolean;
   /** The error or the response that has the facts. Without it, the failure has none. */
   readonly evidence?: unknown;
+  /** The cluster wants the durations of failures, so facts that repeat the class stay. */
+  readonly isTimed?: boolean;
 }
 
 const MAX_CLASS = 64;
@@ -82,22 +86,30 @@ export function describeError(error: unknown, choices: Choices = {}): Failure {
   // A rule that ignores the derived class wins over one for the type.
   const names =
     choices.errorClass === undefined && !choices.rules?.ignores(derived) ? found.names : undefined;
-  const errorClass = names?.find((name) => choices.rules?.has(name)) ?? className(derived);
+  const errorClass = names?.find((name) => choices.rules?.states(name)) ?? className(derived);
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
   const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
   const wait = retryAfter > 0 ? boundRetryAfter(retryAfter) : undefined;
-  const facts = choices.evidence === undefined ? undefined : factsOf(choices, errorClass);
+  const facts = factsOf(choices, errorClass);
   return new Failure(choices.reason ?? text, errorClass, wait, derived === TIMEOUT, facts);
 }
 
-function factsOf(
-  { evidence, isTimeout, retryAfter = 0, typeOnly }: Choices,
-  errorClass: string,
-): Facts | undefined {
-  const facts = isTimeout ? { timeout: true } : findFacts(evidence);
-  if (retryAfter > 0) facts.retry_after_ms ??= boundRetryAfter(retryAfter);
-  if (typeOnly) facts.codes = [];
-  return beyondClass(facts, errorClass);
+function factsOf(choices: Choices, errorClass: string): Facts | undefined {
+  const { evidence, isTimeout, retryAfter = 0, typeOnly, isTimed } = choices;
+  if (errorClass === TIMEOUT) return isTimed ? { timeout: true } : undefined;
+  if (evidence === undefined) return undefined;
+  const facts = isTimeout ? { timeout: true } : findFacts(evidence, !typeOnly);
+  if (retryAfter > 0)
+    for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
+  const [only, ...others] = Object.keys(facts);
+  if (others.length > 0) return facts;
+  return !only || only === "network" || (!isTimed && repeatsClass(facts, errorClass)) ? undefined : facts;
+}
+
+function repeatsClass({ status, codes }: Facts, errorClass: string): boolean {
+  return (
+    status?.toString() === errorClass || (codes?.join() === errorClass && GRPC_CODES.includes(errorClass))
+  );
 }
 
 function className(text: string): string {
@@ -114,19 +126,25 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
     const texts =
       status && canHaveBody(chain)
         ? [type, `HTTP status ${status}`]
-        : [thrown.name, messageOf(error).trimStart(), cause && messageOf(thrown.cause)];
+        : [thrown.name, messageOf(error).trimStart(), cause && messageOf(get(thrown, "cause"))];
     // Unlike `join`, a template copies no text.
     let text = "";
     for (const [index, part] of texts.entries()) {
       if (isText(part) && texts.indexOf(part) === index) text = text ? `${text}: ${part}` : part;
     }
-    const { headers } = inspect(thrown.response ?? error);
-    const header = (name: "retry-after" | "date"): unknown => headers?.get?.(name) ?? headers?.[name];
+    const headers = get(inspect(get(thrown, "response") ?? error), "headers");
+    const header = (name: "retry-after" | "date"): unknown =>
+      handled(headers?.get?.(name) ?? headers?.[name]);
     return {
       text,
       type,
       names: namesOf(thrown, cause, type).filter(isText),
-      errorClass: [...chain.map(statusOf), thrown.code, cause?.code, thrown.name].find(isText),
+      errorClass: [
+        ...chain.map(statusOf),
+        get(thrown, "code"),
+        cause && get(cause, "code"),
+        thrown.name,
+      ].find(isText),
       retryAfter: parseRetryAfter(header("retry-after"), header("date")),
     };
   } catch {
@@ -137,8 +155,13 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
 
 /** The status of HTTP or gRPC. */
 function statusOf(error: Thrown): string | undefined {
-  const { status, statusCode } = inspect(error.response ?? error);
-  return [status, statusCode, error.$metadata?.httpStatusCode].find(isStatus)?.toString() ?? grpcCode(error);
+  return [directStatus(error), error.$metadata?.httpStatusCode].find(isStatus)?.toString() ?? grpcCode(error);
+}
+
+/** The status of the error's response, or its own if it has none. */
+function directStatus(error: Thrown): number | undefined {
+  const answer = inspect(get(error, "response") ?? error);
+  return [get(answer, "status"), get(answer, "statusCode")].find(isStatus);
 }
 
 /**
@@ -146,14 +169,13 @@ function statusOf(error: Thrown): string | undefined {
  * `timeout` stands for, and the class of Brama 0.7.0. That knew fewer statuses and timeouts.
  */
 function namesOf(thrown: Thrown, cause: Thrown = {}, type = ""): unknown[] {
-  const { status, statusCode } = inspect(thrown.response ?? thrown);
-  const own = [status, statusCode].find(isStatus)?.toString();
-  const timedOut = ({ name, code }: Thrown): boolean =>
-    code === "ETIMEDOUT" || (isText(name) && name.includes("Timeout"));
+  const own = directStatus(thrown)?.toString();
+  const timedOut = (error: Thrown): boolean =>
+    get(error, "code") === "ETIMEDOUT" || (isText(error.name) && error.name.includes("Timeout"));
   const former =
     timedOut(thrown) || timedOut(cause)
       ? undefined
-      : [own, thrown.code, cause.code, thrown.name].find(isText);
+      : [own, get(thrown, "code"), get(cause, "code"), thrown.name].find(isText);
   // Other types, such as the TypeError of fetch, would hide the codes of the network.
   return [(type.includes("Timeout") || (responseStatus(thrown) && type !== "Error")) && type, former];
 }

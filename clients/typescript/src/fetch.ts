@@ -5,7 +5,7 @@ import { isErrored, Readable } from "node:stream";
 import { inspect } from "./blame.js";
 import { Circuit } from "./circuit.js";
 import { refuseUnknown } from "./errors.js";
-import { findFacts } from "./facts.js";
+import { findFacts } from "./facts/search.js";
 import type { ResultFailure } from "./guard.js";
 import { parseRetryAfter } from "./retry-after.js";
 

@@ -78,7 +78,7 @@ function obey<Result>(
     (result) => {
       if (running) timeouts?.remove(running);
       if (typeof result === "object" && result !== null) {
-        if (!isAsyncGenerator(result)) gate.context.unseen?.check(result, gate.name);
+        if (!isAsyncGenerator(result)) gate.context.unseen?.check(result, gate.name, !!plan.failureIn);
         else if (!started.has(result)) {
           return follow<Result>(result, gate, ticket, plan, { args, signal, tooLate, obeysSignal });
         }

@@ -4,7 +4,7 @@ import { isPromise } from "node:util/types";
 
 import { blame, type Blame, chainOf, inspect, isAbort, isFromBlockingCall, speaksOfAbort } from "./blame.js";
 import { attempt, messageOf, RejectedError } from "./errors.js";
-import { describeError, Failure, TIMEOUT } from "./failure.js";
+import { describeError, type Failure } from "./failure.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
 import {
@@ -65,7 +65,7 @@ export class Judge {
     const recorded = gate.recorder.end(ticket, outcome);
     if (ticket.lender && recorded === "failure") ticket.lender.innerFailures++;
     if (ticket.probes) {
-      ticket.probes.onEnd(ticket);
+      ticket.probes.onEnd(ticket, recorded);
       gate.state.changed();
     }
     this.tell(gate, recorded, ticket.endedAt - ticket.began);
@@ -85,11 +85,15 @@ export class Judge {
 
   cancel(gate: Gate, ticket: Ticket): Outcome {
     const { settings, clock } = gate.context;
-    ticket.probes?.onCancelled(ticket);
+    ticket.probes?.onCancelled(ticket, clock.now());
     const limit = this.options.dropLimit ?? settings.failures.dropLimit ?? Infinity;
     if (clock.now() - ticket.began < limit) return this.end(gate, ticket, "ignored");
     const reason = `cancelled after the drop limit of ${limit} ms`;
-    return this.end(gate, ticket, new Failure(reason, TIMEOUT));
+    return this.end(
+      gate,
+      ticket,
+      describeError(reason, { isTimeout: true, isTimed: gate.state.report.load }),
+    );
   }
 
   /** Counts a call whose function has thrown. */
@@ -145,6 +149,7 @@ export class Judge {
       reason,
       errorClass,
       evidence: alone ? undefined : evidence,
+      isTimed: gate.state.report.load,
       isTimeout: found === "timeout",
       rules: gate.view.classes,
       retryAfter: stated.retryAfter,
@@ -160,8 +165,11 @@ function learnFromProbe(gate: Gate, ticket: Ticket, error: unknown, signal?: Abo
   const has = (test: (link: object) => boolean): boolean => !!attempt(() => chainOf(error).some(test));
   const isOwn = has((link) => link instanceof RejectedError && link.circuit === labelOf(gate.name));
   // The reason of an abort is often the rejection of a sibling.
-  if (signal?.aborted || has(isAbort)) probes.onCancelled(ticket);
-  else if (isOwn) probes.hidesInnerCalls = true;
+  if (signal?.aborted || has(isAbort)) {
+    // A probe that passes its caller's deadline has failed.
+    const found = findBlame(signal?.aborted ? signal.reason : error, signal);
+    if (found !== "timeout") probes.onCancelled(ticket, gate.context.clock.now());
+  } else if (isOwn) probes.hidesInnerCalls = true;
   return isOwn;
 }
 

@@ -33,6 +33,9 @@ const LABELS = [
   ].map((source) => new RegExp(source, "gis")),
 ];
 
+/** Redis and Upstash repeat the keys and values of a command after these words. */
+const COMMAND = /,? with args beginning with:.*|, command was: .*/s;
+
 const encoder = new TextEncoder();
 /** In an outage, most failures have the same text. */
 let last = { line: "", reason: "" };
@@ -42,7 +45,7 @@ export function reasonOf(text: string): string {
   // A slice of a string keeps all of it alive.
   const line = Buffer.from(firstLine(text)).toString();
   if (line !== last.line) {
-    let reason = line.replace(/[^ ]+/g, (word) => cleanWord(word, MAX_DECODINGS));
+    let reason = line.replace(COMMAND, "").replace(/[^ ]+/g, (word) => cleanWord(word, MAX_DECODINGS));
     for (const label of LABELS) reason = reason.replace(label, mask);
     reason = cut(reason, MAX_REASON);
     last = { line, reason: reason.slice(0, endBefore(reason, " ")) };

@@ -72,7 +72,12 @@ export class OfflineRules {
 }
 
 /** The rules by the names of classes, and of the ranges `4xx` and `5xx`. */
-export class ClassRules extends Map<string, { ignored: boolean; holdAfter: number }> {
+export class ClassRules extends Map<string, { ignored: boolean; holdAfter: number; implied: boolean }> {
+  /** Whether the user has a rule for this name. The node adds the implied ones. */
+  states(name: string): boolean {
+    return this.get(name)?.implied === false;
+  }
+
   /** The entry that counts the failures of a class, or "" for the rule of the circuit. */
   ruleOf(errorClass: string): string {
     if (this.size === 0) return "";
@@ -131,7 +136,11 @@ export class View {
     this.slow = view.slow_ms ?? 0;
     this.holdAfter = wire.limit(view.hold_after);
     for (const [name, rule] of Object.entries(view.classes ?? {})) {
-      this.classes.set(name, { ignored: rule.ignored ?? false, holdAfter: wire.limit(rule.hold_after) });
+      this.classes.set(name, {
+        ignored: rule.ignored ?? false,
+        holdAfter: wire.limit(rule.hold_after),
+        implied: rule.implied ?? false,
+      });
     }
     this.offline = new OfflineRules(view.offline ?? {});
   }

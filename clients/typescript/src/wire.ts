@@ -114,7 +114,10 @@ export interface View {
   suspension?: Suspension;
   hold_after?: number;
   slow_ms?: number;
-  classes?: Record<string, { ignored?: boolean | undefined; hold_after?: number | undefined }>;
+  classes?: Record<
+    string,
+    { ignored?: boolean | undefined; hold_after?: number | undefined; implied?: boolean }
+  >;
   report?: Reporting;
   offline?: OfflineRules;
   unregistered?: boolean;
@@ -133,6 +136,10 @@ export interface Tally {
 export interface Facts {
   status?: number | undefined;
   codes?: string[];
+  sqlstate?: string;
+  types?: string[];
+  number?: number;
+  members?: Facts[];
   timeout?: boolean;
   network?: boolean;
   retry_after_ms?: number | undefined;
@@ -141,6 +148,7 @@ export interface Facts {
 export interface FailureFacts extends Facts {
   class: string;
   failures: number;
+  duration_ms?: number;
 }
 
 export interface Item extends Tally {

@@ -2,9 +2,11 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { describeError } from "../src/failure.js";
 import { type Circuit, Client, type ClientOptions, RejectedError } from "../src/index.js";
+import { Reporting, View } from "../src/view.js";
 import type { Facts, Item } from "../src/wire.js";
 import { HOST, reservePort } from "./support.js";
 
@@ -57,7 +59,10 @@ test("facts are found by their shapes", () => {
       { status: 400, name: "Own", code: "a", reason: "b", error: "c", type: "d" },
       { status: 400, codes: ["a", "b", "c", "Own"] },
     ],
-    [{ name: "ThrottlingException", $fault: "client" }, { codes: ["ThrottlingException"] }],
+    [
+      { name: "ThrottlingException", $fault: "client" },
+      { codes: ["ThrottlingException"], types: ["ThrottlingException"] },
+    ],
     [
       { data: { error: "ratelimited" }, retryAfter: 2 },
       { codes: ["ratelimited"], retry_after_ms: 2000 },
@@ -77,7 +82,11 @@ test("facts are found by their shapes", () => {
       { status: 404, timeout: true },
     ],
     [{ detail: error({ code: "ETIMEDOUT" }) }, { timeout: true }],
-    [{ errors: [error({ status: 404 }), error({ status: 503 })] }, { status: 503 }],
+    [
+      { errors: [error({ status: 404 }), error({ status: 503 })] },
+      { members: [{ status: 404 }, { status: 503 }] },
+    ],
+    [{ httpStatus: 500, retryAfter: 0 }, { status: 500 }],
   ];
   for (const [fields, facts] of cases) assert.deepEqual(factsOf(error(fields)), facts);
 });
@@ -127,12 +136,12 @@ test("equal facts share an entry, the newest comes last, and entries are bounded
   const fail = (codes: string[]): Promise<Item[]> =>
     itemsOf(async (circuit) => {
       const calls = await Promise.all(codes.map(() => circuit.acquire()));
-      calls.forEach((call, index) => call.fail({ status: 400, code: codes[index], retryAfterMs: index }));
+      calls.forEach((call, index) => call.fail({ status: 400, code: codes[index], retryAfterMs: index + 1 }));
     });
   const [item] = await fail(["a", "b", "a"]);
   assert.deepEqual(
     item?.facts?.map((each) => [each.codes, each.failures, each.retry_after_ms].join()),
-    ["b,1,1", "a,2,2"],
+    ["b,1,2", "a,2,3"],
   );
   const items = await fail(Array.from({ length: 1100 }, (_, index) => `c${index}`));
   assert(items.length <= 65 && items.every(({ facts = [] }) => facts.length <= 16));
@@ -140,4 +149,77 @@ test("equal facts share an entry, the newest comes last, and entries are bounded
     items.reduce((sum, { summary }) => sum + (summary.failures ?? 0), 0),
     1100,
   );
+});
+
+test("the facts of large groups fit into a request", async () => {
+  const member = (name: string): object => ({ name: name.padEnd(128, "x") });
+  const items = await itemsOf(async (circuit) => {
+    const calls = await Promise.all(Array.from({ length: 250 }, () => circuit.acquire()));
+    calls.forEach((call, index) =>
+      call.fail(new AggregateError(Array.from("abcdefgh", (each) => member(`${each}${index}`)))),
+    );
+  });
+  assert.equal(items[0]?.facts?.[0]?.members?.length, 8);
+  assert(JSON.stringify(items).length < 250_000);
+});
+
+test("a group that the search cannot finish is no wrong request", () => {
+  const group = (length: number): Error =>
+    new AggregateError(Array.from({ length }, () => error({ status: 404 })));
+  assert.deepEqual(factsOf(group(100)), { status: 404 });
+  assert.deepEqual(factsOf(group(1000)), { members: [{ status: 404 }, {}] });
+});
+
+test("the caller can still read the body of an error", async () => {
+  for (const name of ["data", "body", "details", "reason", "rawResponse"]) {
+    const response = new Response("<html>", { status: 502, headers: { "Retry-After": "1" } });
+    const thrown = Object.defineProperty(error({ response }), name, { get: () => response.json() });
+    const [item] = await itemsOf((circuit) => circuit.call(() => Promise.reject(thrown)));
+    assert.equal(item?.facts?.[0]?.retry_after_ms, 1000);
+    assert.equal(await response.text(), "<html>");
+  }
+});
+
+test("the search runs the getter of a fact once, unless a value is stored", (t) => {
+  const get = t.mock.fn(() => 404);
+  const lazy = (fields: object): Error => Object.defineProperty(error(fields), "httpStatus", { get });
+  assert.deepEqual(factsOf(lazy({ httpCode: 409 })), { status: 409 });
+  assert.deepEqual(factsOf(lazy({})), { status: 404 });
+  assert.equal(get.mock.callCount(), 1);
+});
+
+test("the promise of a getter is handled", async () => {
+  const names = "status statusCode code sqlState headers cause retryAfter response errors type";
+  const [item] = await itemsOf(async (circuit) => {
+    for (const name of names.split(" ")) {
+      const thrown = Object.defineProperty(error({}), name, { get: () => Promise.reject(new Error(name)) });
+      await circuit.call(() => Promise.reject(thrown)).catch(() => undefined);
+    }
+  });
+  // An unhandled rejection fails the test.
+  await nextTurn();
+  assert.equal(item?.summary.failures, 10);
+});
+
+test("the failures of an adaptive circuit have their durations", async () => {
+  const [item] = await itemsOf(async (circuit) => {
+    await circuit.call(String);
+    circuit.gate.state.report = new Reporting({ load: true });
+    (await circuit.acquire()).fail("boom", { errorClass: "timeout" });
+    (await circuit.acquire()).fail("boom", { errorClass: 503 });
+    for (const fields of [{ code: "ECONNREFUSED" }, { status: 504 }])
+      (await circuit.acquire()).fail(error(fields));
+  });
+  assert.deepEqual(
+    item?.facts?.map((each) => [each.class, each.timeout ?? each.status, typeof each.duration_ms].join()),
+    ["timeout,true,number", "504,504,number"],
+  );
+});
+
+test("only a rule of the user changes a class", () => {
+  const thrown = error({ code: "NOT_FOUND", cause: error({ status: 503 }) });
+  for (const implied of [true, false]) {
+    const rules = new View({ classes: { NOT_FOUND: { implied } } }, 0).classes;
+    assert.equal(describeError(thrown, { rules }).errorClass, implied ? "503" : "NOT_FOUND");
+  }
 });

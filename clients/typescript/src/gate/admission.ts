@@ -31,6 +31,7 @@ export type Decision = Ticket | RejectedError;
 interface Caller {
   readonly askedAt: number;
   readonly timeout: number;
+  readonly signal: AbortSignal | undefined;
   /** The running call of its circuit inside which it has begun. */
   readonly outer: Ticket | undefined;
   /** It waits for probes until this time at most. The first such wait sets it. */
@@ -40,6 +41,11 @@ interface Caller {
   /** When the call's waits begin, except that for a probe. They are parts of `deadline`. */
   since: number;
   deadline: number;
+}
+
+/** Whether it has waited for a probe. */
+function hasWaited({ detainedUntil }: Caller): boolean {
+  return detainedUntil > -Infinity;
 }
 
 export class Admission {
@@ -73,6 +79,7 @@ export class Admission {
     const caller = {
       askedAt: now,
       timeout,
+      signal,
       outer,
       patientUntil,
       detainedUntil: -Infinity,
@@ -81,18 +88,13 @@ export class Admission {
     };
     const answer = this.decide(now, caller);
     if (typeof answer !== "number") return answer;
-    return awaited(this.wait(answer, caller, signal, obeysSignal));
+    return awaited(this.wait(answer, caller, obeysSignal));
   }
 
-  private async wait(
-    until: number,
-    caller: Caller,
-    signal: AbortSignal | undefined,
-    obeysSignal: boolean,
-  ): Promise<Decision> {
+  private async wait(until: number, caller: Caller, obeysSignal: boolean): Promise<Decision> {
     const { changes } = this.state;
     const { clock } = this.context;
-    const { deadline } = caller;
+    const { deadline, signal } = caller;
     const forget = signal && onAbort(signal, () => changes.notify());
     try {
       let answer: Decision | number = until;
@@ -144,7 +146,7 @@ export class Admission {
         now,
         view.state,
         view.reason,
-        view.retryAt - now,
+        now < view.retryAt ? view.retryAt - now : state.advice.next(now),
         view.modeUntil ? "forced" : undefined,
       );
     }
@@ -180,18 +182,21 @@ export class Admission {
 
   private decideProbe(now: number, caller: Caller, lender: Ticket | undefined): Decision | number {
     const { permits } = this;
-    const { view, probes } = this.state;
+    const { view, probes, advice } = this.state;
     if (probes.coversCall(now)) return this.start(new Ticket(0, "", now), lender);
     const grant = permits.take();
     if (grant) {
       const { generation, cluster, permit } = grant;
-      return this.start(new Ticket(generation, cluster, now, permit), lender, permit ? probes : undefined);
+      const ticket = new Ticket(generation, cluster, now, permit);
+      return permit ? this.startProbe(ticket, lender, probes, caller) : this.start(ticket, lender);
     }
     const waitUntil = this.endOfWait(caller, PERMIT_PART);
     if (now < permits.askAt || now >= waitUntil) {
       const canWait = now < caller.patientUntil && !this.context.nodes.unreachable;
-      if (probes.detains(caller.askedAt, canWait)) return this.decideSibling(probes, now, caller);
-      return this.reject(now, view.state, view.reason, Math.max(permits.askAt - now, RETRY_SOON));
+      if (canWait && probes.detains(caller.askedAt)) return this.decideSibling(probes, now, caller);
+      const error = this.reject(now, view.state, view.reason, advice.next(now, permits.askAt - now));
+      if (!hasWaited(caller)) probes.onRejected(error, caller.askedAt, now);
+      return error;
     }
     permits.ask();
     return waitUntil;
@@ -217,12 +222,14 @@ export class Admission {
     if (state === "open") return this.reject(now, state, breaker.reason, breaker.retryAt - now, cause);
     if (breaker.probes.coversCall(now)) return this.start(new Ticket(0, "", now), lender);
     if (breaker.probe) {
-      if (breaker.probes.detains(caller.askedAt, now < caller.patientUntil))
+      if (now < caller.patientUntil && breaker.probes.detains(caller.askedAt))
         return this.decideSibling(breaker.probes, now, caller);
-      return this.reject(now, state, breaker.reason, RETRY_SOON, cause);
+      const error = this.reject(now, state, breaker.reason, this.state.advice.next(now), cause);
+      if (!hasWaited(caller)) breaker.probes.onRejected(error, caller.askedAt, now);
+      return error;
     }
     breaker.retryAt = now + PROBE_PATIENCE;
-    return (breaker.probe = this.start(new Ticket(0, "", now), lender, breaker.probes));
+    return (breaker.probe = this.startProbe(new Ticket(0, "", now), lender, breaker.probes, caller));
   }
 
   /** Its rejection would cancel a probe, so it waits or passes. */
@@ -239,10 +246,15 @@ export class Admission {
     return this.start(ticket, undefined);
   }
 
-  private start(ticket: Ticket, lender: Ticket | undefined, probes?: Probes): Ticket {
-    ticket.lender = lender;
+  private startProbe(ticket: Ticket, lender: Ticket | undefined, probes: Probes, caller: Caller): Ticket {
     ticket.probes = probes;
-    probes?.begin(ticket);
+    probes.begin(ticket, hasWaited(caller));
+    if (caller.signal) probes.watch(ticket, caller.signal, this.context.clock);
+    return this.start(ticket, lender);
+  }
+
+  private start(ticket: Ticket, lender: Ticket | undefined): Ticket {
+    ticket.lender = lender;
     this.recorder.begin(ticket);
     if (ticket.lends) this.nesting.begin();
     return ticket;

@@ -1,26 +1,33 @@
 /** The failures of one item by their facts: "Facts" in docs/internals/protocol.md. */
 
+import { keyOf as keyOfFacts } from "../facts/search.js";
 import type { Failure } from "../failure.js";
 import type * as wire from "../wire.js";
 
 const MAX_ENTRIES = 16;
+const MAX_DURATION = 2 ** 32 - 1;
 
 export class FactCounts {
   /** The entry of the newest failure comes last. */
   private readonly entries = new Map<string, wire.FailureFacts>();
-
-  constructor(private readonly room = MAX_ENTRIES) {}
+  /** About the size of its entries in a request. */
+  bytes = 0;
 
   fits(failure: Failure): boolean {
-    return !failure.facts || this.entries.size < this.room || this.entries.has(keyOf(failure));
+    return !failure.facts || this.entries.size < MAX_ENTRIES || this.entries.has(keyOf(failure));
   }
 
-  add(failure: Failure): void {
-    if (!failure.facts || !this.fits(failure)) return;
+  /** A new entry needs `hasRoom`, which says whether the report can take one. */
+  add(failure: Failure, duration: number | undefined, hasRoom: () => boolean): void {
     const key = keyOf(failure);
-    const failures = (this.entries.get(key)?.failures ?? 0) + 1;
+    const known = this.entries.get(key);
+    if (!known && (this.entries.size >= MAX_ENTRIES || !hasRoom())) return;
+    const failures = (known?.failures ?? 0) + 1;
+    const entry: wire.FailureFacts = { class: failure.errorClass, failures, ...failure.facts };
+    if (duration !== undefined) entry.duration_ms = Math.min(Math.ceil(duration), MAX_DURATION);
+    if (!known) this.bytes += JSON.stringify(entry).length;
     this.entries.delete(key);
-    this.entries.set(key, { class: failure.errorClass, failures, ...failure.facts });
+    this.entries.set(key, entry);
   }
 
   /** `classes` are those of the item. A failure whose class has found no room there has none. */
@@ -32,6 +39,5 @@ export class FactCounts {
 }
 
 function keyOf({ errorClass, facts = {} }: Failure): string {
-  const { status, codes, timeout, network, retry_after_ms: time } = facts;
-  return [status, codes?.join(), timeout, network, time === undefined, errorClass].join(" ");
+  return `${keyOfFacts(facts)} ${errorClass}`;
 }

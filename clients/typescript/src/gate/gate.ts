@@ -159,7 +159,9 @@ export class Gate {
       permits.askAt = view.admit === "ask" ? now + Math.random() * context.patience : 0;
     }
     if (isNew) this.recorder.forgetCalls();
-    if (isNew && view.admit === "all") state.own.close();
+    if (isNew && view.admit === "all") state.onClosed();
+    // The advice begins when the open period ends, which is before the view says so.
+    if (isNew && !(state.view.admit === "none" && view.admit === "ask")) state.advice.reset();
     state.view = view;
     state.cluster = cluster;
     permits.returnUnused(view.generation);

@@ -1,6 +1,7 @@
 /** The breaker that decides while the cluster cannot: "Offline" in docs/internals/protocol.md. */
 
 import type { State } from "../errors.js";
+import type { Advice } from "./advice.js";
 import { Probes } from "./probes.js";
 import { RateWindow } from "./rate-window.js";
 
@@ -15,6 +16,8 @@ export class LocalBreaker {
   inherited = false;
   readonly window = new RateWindow();
 
+  constructor(private readonly advice: Advice) {}
+
   enter(state: State, reason?: string, retryAt = 0): void {
     this.state = state;
     this.reason = reason;
@@ -22,6 +25,7 @@ export class LocalBreaker {
     this.probe = undefined;
     this.probes = state === "closed" ? new Probes() : this.probes.next();
     this.window.clear();
+    this.advice.reset();
     if (state === "closed") this.inherited = false;
   }
 

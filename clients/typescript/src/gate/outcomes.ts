@@ -13,6 +13,8 @@ export type Kind = (typeof KINDS)[number];
 const MAX_ITEMS = 128;
 const MAX_CLASSES = 16;
 const MAX_RUNS = 256;
+/** With so many bytes of facts, all items of a circuit still fit into a request. */
+const MAX_FACTS = 200_000;
 /** Half of the most that the node takes in a count of an item. */
 const FULL = 500_000_000;
 
@@ -203,10 +205,11 @@ export class Outcomes {
     return item;
   }
 
-  /** The later items have room for one entry, so that all of them fit into a request. */
-  addFacts(item: Item, failure: Failure): void {
-    item.facts ??= this.items.length > MAX_ITEMS / 2 ? new FactCounts(1) : new FactCounts();
-    item.facts.add(failure);
+  addFacts(item: Item, failure: Failure, duration: number | undefined): void {
+    const hasRoom = (): boolean =>
+      [...this.full, this.totals, ...this.items].reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) <
+      MAX_FACTS;
+    (item.facts ??= new FactCounts()).add(failure, duration, hasRoom);
   }
 
   /** Gives old outcomes generation 0. Probes stay: the node knows if their permits are valid. */

@@ -240,7 +240,7 @@ export class Recorder {
             failure,
           );
     item.add(kind, failure, wasSlow);
-    if (failure?.facts) outcomes.addFacts(item, failure);
+    if (failure?.facts) outcomes.addFacts(item, failure, report.load ? now - ticket.began : undefined);
     // Without a cluster, no report would ever take the text away.
     if (context.alone) item.failure = undefined;
     if (permit) {

@@ -6,6 +6,7 @@ import { Rejections } from "../rejection-log.js";
 import { Signal } from "../time.js";
 import { Reporting, type Shedding, type View } from "../view.js";
 import type * as wire from "../wire.js";
+import { Advice } from "./advice.js";
 import { HeardMode } from "./heard-mode.js";
 import { LocalBreaker } from "./local-breaker.js";
 import { OwnBreaker } from "./own-breaker.js";
@@ -49,6 +50,7 @@ export class CircuitState {
   unansweredAt = Infinity;
   /** The probes with a permit of the view's generation. */
   probes = new Probes();
+  readonly advice = new Advice();
   readonly runs = new Map<string, Run>();
   /** Set while calls wait for the report of a run that can open the circuit. */
   hold: { until: number; reason: string; sent: boolean } | undefined;
@@ -114,7 +116,7 @@ export class CircuitState {
     )) {
       this.breaker = undefined;
     } else if (!this.breaker) {
-      this.breaker = new LocalBreaker();
+      this.breaker = new LocalBreaker(this.advice);
       if (hold) {
         this.breaker.inherit(hold.reason, this.own.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit === "none" || view.admit === "ask") && !hadMode) {
@@ -185,6 +187,12 @@ export class CircuitState {
     this.breaker = undefined;
     this.suspended = false;
     this.unansweredAt = Infinity;
+    this.probes = this.probes.nextGeneration();
+  }
+
+  /** The cluster has closed the circuit. */
+  onClosed(): void {
+    this.own.close();
     this.probes = new Probes();
   }
 
