@@ -3,6 +3,8 @@ package brama.client;
 import java.io.FileNotFoundException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.regex.Pattern;
@@ -54,6 +56,10 @@ final class Answer {
   /** The error or the response, and the objects in it. The outer ones come first. */
   private final List<Object> holders = new ArrayList<>();
 
+  /** The parts that were read from each holder, so that no getter runs twice. */
+  private final IdentityHashMap<Object, Map<String, @Nullable Object>> parts =
+      new IdentityHashMap<>(4);
+
   Answer(Object root) {
     holders.add(root);
     boolean isError = root instanceof Throwable;
@@ -72,7 +78,12 @@ final class Answer {
 
   /** Other results are not read, because their getters can load data. */
   static boolean isResponse(Object result) {
-    return IS_OF_HTTP.get(result.getClass());
+    return IS_OF_HTTP.get(result.getClass()) || Results.of(result).isResponse();
+  }
+
+  /** Returns a part of the error itself. */
+  @Nullable Object own(String name) {
+    return part(holders.get(0), name);
   }
 
   /** Returns the HTTP status, or 0. */
@@ -133,6 +144,7 @@ final class Answer {
   private String header(String name) {
     for (Object holder : holders) {
       Object value = Shapes.lookUp(holder, "header", name);
+      value = value != null ? value : Shapes.lookUp(holder, "firstheader", name);
       for (String getter : HEADERS) {
         value = value != null ? value : headerIn(part(holder, getter), name);
       }
@@ -172,18 +184,18 @@ final class Answer {
     return value;
   }
 
-  private static int statusOf(Object holder) {
+  private int statusOf(Object holder) {
     int status = statusIn(holder, STATUSES);
     return status == 0 && isOfHttp(holder) ? statusIn(holder, NUMBERS) : status;
   }
 
-  private static boolean isOfHttp(Object holder) {
+  private boolean isOfHttp(Object holder) {
     return IS_OF_HTTP.get(holder.getClass())
         || HEADERS.stream().anyMatch(name -> part(holder, name) != null);
   }
 
   /** An error inside a stream has 200. Other low numbers are rather exit codes or an errno. */
-  private static int statusIn(Object holder, List<String> names) {
+  private int statusIn(Object holder, List<String> names) {
     for (String name : names) {
       if (part(holder, name) instanceof Number number) {
         long status = number.longValue();
@@ -196,11 +208,18 @@ final class Answer {
   }
 
   /** Also reads the trees of Jackson and Gson. */
-  private static @Nullable Object part(Object holder, String name) {
+  private @Nullable Object part(Object holder, String name) {
     String type = holder.getClass().getName();
-    return type.endsWith(".node.ObjectNode") || type.endsWith(".gson.JsonObject")
-        ? Shapes.lookUp(holder, "get", name)
-        : Shapes.part(holder, name);
+    if (type.endsWith(".node.ObjectNode") || type.endsWith(".gson.JsonObject")) {
+      return Shapes.lookUp(holder, "get", name);
+    } else if (!Shapes.canHave(holder, name)) {
+      return null;
+    }
+    Map<String, @Nullable Object> read = parts.computeIfAbsent(holder, first -> new HashMap<>());
+    if (!read.containsKey(name)) {
+      read.put(name, Shapes.part(holder, name));
+    }
+    return read.get(name);
   }
 
   private static String textOf(@Nullable Object value) {

@@ -41,7 +41,8 @@ enum Blame {
   private static final Pattern OF_THE_NETWORK =
       Pattern.compile(
           ".*[.$](Socket|UnknownHost|UnresolvedAddress|SSL|EOF|ClosedChannel|NativeIo"
-              + "|NoHttpResponse|PrematureClose|ConnectionClosed|StreamReset)Exception");
+              + "|NoHttpResponse|PrematureClose|ConnectionClosed|StreamReset"
+              + "|JedisConnection|RedisConnection|MongoSocket)Exception");
   private static final Pattern CANCELLATIONS =
       Pattern.compile("java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception");
   private static final List<Blame> ALL = List.of(values());

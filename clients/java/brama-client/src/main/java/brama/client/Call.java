@@ -23,7 +23,10 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** Ends the call as a success. */
   Outcome succeed();
 
-  /** Is {@link #succeed}, with {@link ClientBuilder#warnUnseen a warning} for unfinished work. */
+  /**
+   * Is {@link #succeed}, with {@link ClientBuilder#warnUnseen a warning} for unfinished work, and
+   * for an HTTP response with a status from 500.
+   */
   default Outcome succeedWith(@Nullable Object result) {
     return succeed();
   }
@@ -34,7 +37,8 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /**
    * Is {@link #fail(Throwable)}, but ignores an error that is about this process alone, such as
    * that of a bulkhead. Unlike {@link #endWith}, it takes a cancellation for a failure, except that
-   * of a probe after the rejection of a parallel call.
+   * of a probe within 250 ms of the rejection of a parallel call. Such calls then wait for the next
+   * probes, whose cancellation is a failure again.
    */
   default Outcome failUnlessLocal(Throwable error) {
     return fail(error);

@@ -28,8 +28,14 @@ record Cause(
     return new Cause(type, text, errorClass, retryAfter, isTimeout, found);
   }
 
+  /** Returns the failure with those facts that a report has. See {@link Facts#beside}. */
+  Cause reported(@Nullable Duration took) {
+    return with((facts == null ? Facts.NONE : facts).beside(errorClass, took));
+  }
+
   String reason() {
     String separator = type.isEmpty() || text.isEmpty() ? "" : ": ";
-    return Reasons.clean(type + separator + Reasons.firstLine(text));
+    return Reasons.clean(
+        type + separator + DatabaseErrors.withoutRedisArguments(Reasons.firstLine(text)));
   }
 }

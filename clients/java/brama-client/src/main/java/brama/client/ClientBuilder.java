@@ -143,7 +143,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
 
   /**
    * Sets whether the client warns, once for each type, of a result whose end it cannot see, such as
-   * the stream of a model. It does by default.
+   * the stream of a model, and of a status from 500 that counts as a success. It does by default.
    */
   public ClientBuilder warnUnseen(boolean on) {
     warnUnseen = on;

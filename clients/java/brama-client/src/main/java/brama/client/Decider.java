@@ -45,6 +45,7 @@ final class Decider {
     long waitsSince;
 
     boolean waitsForProbe;
+    boolean hasWaitedForProbe;
     boolean interrupted;
 
     // The cause and the explanation of the call's rejection.
@@ -71,6 +72,8 @@ final class Decider {
 
   /** Until this time, calls are rejected without a request for a permit. */
   long askAt;
+
+  final ProbeAdvice advice = new ProbeAdvice();
 
   private final Gate gate;
   private final Backlog backlog = new Backlog();
@@ -106,7 +109,8 @@ final class Decider {
           ? await(ask, Math.min(waitUntil, gate.hold.until))
           : reject(ask, view.state, gate.hold.reason, now + RETRY_SOON, now);
     } else if (view.admit == Admit.NONE) {
-      return reject(ask, view.state, view.reason, view.retryAt, now);
+      long retryAt = now < view.retryAt ? view.retryAt : advice.retryAt(now);
+      return reject(ask, view.state, view.reason, retryAt, now);
     } else if (view.admit == Admit.ASK) {
       return decideProbe(ask, now);
     } else if (ask.outer != null && ask.outer.lendsPlace() && view.json.has("shedding")) {
@@ -193,7 +197,7 @@ final class Decider {
       ticket.permit = permit.id;
       permit = null;
       if (!ticket.permit.isEmpty()) {
-        gate.probes.add(ticket, ask.askedAt);
+        gate.probes.add(ticket, ask);
       }
       return ticket;
     }
@@ -205,11 +209,11 @@ final class Decider {
         return await(ask, waitUntil);
       }
     }
-    return decideWithoutPermit(ask, gate.view.reason, Math.max(askAt, now + RETRY_SOON), now);
+    return decideWithoutPermit(ask, gate.view.reason, askAt, now);
   }
 
   private @Nullable Admission decideWithoutPermit(
-      Ask ask, @Nullable String reason, long retryAt, long now) {
+      Ask ask, @Nullable String reason, long pausedUntil, long now) {
     long overdueAt = ask.askedAt + Math.min(Probes.TIMEOUT, ask.deadline / 4);
     long givesUpAt = ask.askedAt + (ask.deadline == NEVER ? LONGEST_WAIT : ask.deadline);
     if (!ask.interrupted && gate.probes.detain(ask.askedAt, givesUpAt)) {
@@ -219,11 +223,12 @@ final class Decider {
         return sibling;
       } else if (now < givesUpAt) {
         ask.waitsForProbe = true;
+        ask.hasWaitedForProbe = true;
         return await(ask, now < overdueAt ? overdueAt : givesUpAt);
       }
     }
-    gate.probes.onRejected(ask.askedAt, now);
-    return reject(ask, State.HALF_OPEN, reason, retryAt, now);
+    gate.probes.onRejected(ask, now);
+    return reject(ask, State.HALF_OPEN, reason, Math.max(pausedUntil, advice.retryAt(now)), now);
   }
 
   private @Nullable Admission decideLocally(Ask ask, OfflineBreaker breaker, long now) {
@@ -240,12 +245,12 @@ final class Decider {
     } else if (breaker.state == State.OPEN) {
       return reject(ask, State.OPEN, breaker.reason, breaker.retryAt, now);
     } else if (breaker.probe != null) {
-      return decideWithoutPermit(ask, breaker.reason, now + RETRY_SOON, now);
+      return decideWithoutPermit(ask, breaker.reason, now, now);
     }
     Ticket ticket = start(ask, Origin.TOTALS, now);
     breaker.probe = ticket;
     breaker.retryAt = now + Probes.TIMEOUT;
-    gate.probes.add(ticket, ask.askedAt);
+    gate.probes.add(ticket, ask);
     return ticket;
   }
 

@@ -1,5 +1,6 @@
 package brama.client;
 
+import brama.client.Outcomes.Taken;
 import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
@@ -8,9 +9,24 @@ import org.jspecify.annotations.Nullable;
 final class FactCounts {
   private static final int MAX_ENTRIES = 16;
 
+  /** The facts of one circuit fit into a request beside a full batch. See {@link Json#weigh}. */
+  private static final int MAX_WEIGHT = 125_000;
+
   private record Entry(String errorClass, Facts facts, long failures) {}
 
   private final List<Entry> entries = new ArrayList<>();
+
+  /** Removes the facts of a circuit's items that do not fit into a request. The newest stay. */
+  static void trim(List<Taken> items) {
+    int weight = 0;
+    for (int index = items.size() - 1; index >= 0; index--) {
+      Json item = items.get(index).item();
+      weight += item.has("facts") ? Json.weigh(item.list("facts")) : 0;
+      if (weight > MAX_WEIGHT) {
+        item.map().remove("facts");
+      }
+    }
+  }
 
   boolean hasRoomFor(@Nullable Cause failure) {
     return entries.size() < MAX_ENTRIES

@@ -1,130 +1,120 @@
 package brama.client;
 
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
-import java.util.stream.Stream;
+import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /**
- * What the dependency has said in a failure: "Facts" in protocol.md. No method throws, whatever the
- * methods of an error do.
+ * What the dependency has said in a failure: "Facts" in protocol.md.
  *
- * @param status 0 for none
+ * @param chains one for a plain error, and else one for each member of its group
+ * @param duration how long the call ran, if the cluster wants that
  */
-record Facts(
-    int status,
-    List<String> codes,
-    boolean timeout,
-    boolean network,
-    @Nullable Duration retryAfter) {
-  static final Facts NONE = new Facts(0, List.of(), false, false, null);
+record Facts(List<Chain> chains, @Nullable Duration duration) {
+  static final Facts NONE = new Facts(Chain.NONE);
 
-  private static final int MAX_CODES = 4;
-  private static final int MAX_MEMBERS = 32;
+  /** The facts of an error with its causes. Absent ones are 0 or empty. */
+  record Chain(
+      int status,
+      List<String> codes,
+      String sqlstate,
+      List<String> types,
+      int number,
+      boolean timeout,
+      boolean network,
+      @Nullable Duration retryAfter) {
+    static final Chain NONE = ofResponse(0, null);
 
-  /** A group of errors has the facts on which all its members agree, or none. */
-  static Facts of(Throwable error) {
-    try {
-      Throwable group = Blame.find(error, Facts::isGroup);
-      if (group == null) {
-        return ofChain(error);
-      }
-      Stream<?> members =
-          Shapes.part(group, "exceptions") instanceof List<?> list
-              ? list.stream()
-              : Shapes.part(group, "causes") instanceof List<?> causes
-                  ? causes.stream()
-                  // Reactor adds a plain Exception that marks the place of a `block()`.
-                  : Stream.of(group.getSuppressed())
-                      .filter(each -> each.getClass() != Exception.class);
-      return members
-          .limit(MAX_MEMBERS)
-          .map(member -> member instanceof Throwable each ? ofChain(each) : NONE)
-          .reduce((one, other) -> one.isLike(other) ? other : NONE)
-          .orElseGet(() -> ofChain(error));
-    } catch (Throwable broken) {
-      return NONE;
+    static Chain ofResponse(int status, @Nullable Duration retryAfter) {
+      return new Chain(status, List.of(), "", List.of(), 0, false, false, retryAfter);
+    }
+
+    Chain withNumber(int other) {
+      return new Chain(status, codes, sqlstate, types, other, timeout, network, retryAfter);
+    }
+
+    private Chain asTimeout() {
+      return new Chain(status, codes, sqlstate, types, number, true, network, retryAfter);
+    }
+
+    /** Returns whether both differ at most in the length of the time to retry. */
+    boolean isLike(Chain other) {
+      return status == other.status
+          && codes.equals(other.codes)
+          && sqlstate.equals(other.sqlstate)
+          && types.equals(other.types)
+          && number == other.number
+          && timeout == other.timeout
+          && network == other.network
+          && (retryAfter == null) == (other.retryAfter == null);
+    }
+
+    private boolean saysMoreThan(String errorClass) {
+      return retryAfter != null
+          || !sqlstate.isEmpty()
+          || !types.isEmpty()
+          || (timeout && !errorClass.equals(Failure.TIMEOUT))
+          || (status != 0 && (network || !errorClass.equals(String.valueOf(status))))
+          || (!codes.isEmpty() && (network || !codes.equals(List.of(errorClass))));
+    }
+
+    private Json encode() {
+      return Json.of("status", status == 0 ? null : status, "codes", codes.isEmpty() ? null : codes)
+          .put("sqlstate", sqlstate.isEmpty() ? null : sqlstate)
+          .put("types", types.isEmpty() ? null : types)
+          .put("number", number == 0 ? null : number)
+          .put("timeout", timeout ? true : null)
+          .put("network", network ? true : null)
+          .put("retry_after_ms", millis(retryAfter));
     }
   }
 
-  /** {@code stated} is the time to retry, if the response has none. */
-  static Facts ofResult(Object result, @Nullable Duration stated) {
-    try {
-      if (!Answer.isResponse(result)) {
-        return NONE;
-      }
-      var answer = new Answer(result);
-      Duration time = answer.retryAfter();
-      return new Facts(answer.status(), List.of(), false, false, time != null ? time : stated);
-    } catch (Throwable broken) {
-      return NONE;
+  Facts(Chain chain) {
+    this(List.of(chain), null);
+  }
+
+  /**
+   * Returns what a report has of these facts, or null if the class says all. {@code took} is the
+   * call's duration while the view has {@code report.load}.
+   */
+  @Nullable Facts beside(String errorClass, @Nullable Duration took) {
+    Chain first = chains.get(0);
+    if (chains.size() > 1) {
+      return new Facts(chains, took);
+    } else if (took == null) {
+      return first.saysMoreThan(errorClass) ? this : null;
+    } else if (errorClass.equals(Failure.TIMEOUT)) {
+      return new Facts(List.of(first.asTimeout()), took);
     }
+    return first.saysMoreThan("") ? new Facts(chains, took) : null;
   }
 
-  /** Reactor, RxJava and Mutiny use this name. */
-  private static boolean isGroup(Throwable error) {
-    return error.getClass().getName().endsWith("CompositeException");
-  }
-
-  private static Facts ofChain(Throwable error) {
-    Facts found = NONE;
-    boolean timeout = false;
-    boolean network = false;
-    Throwable cause = error;
-    for (int i = 0; cause != null && i < Blame.MAX_CAUSES; i++, cause = cause.getCause()) {
-      boolean isTimeout = Blame.isTimeout(cause);
-      timeout |= isTimeout;
-      network |= !isTimeout && Blame.isOfNetwork(cause);
-      Facts own = Shapes.isBare(cause) ? NONE : ofOne(cause);
-      if (own.hasAnyStatus() || (!found.hasAnyStatus() && !own.isLike(NONE))) {
-        found = own;
-      }
+  /** Returns the status, else the first code, of an answer that nothing outweighs; or "". */
+  String answer() {
+    Chain first = chains.get(0);
+    if (chains.size() > 1 || first.timeout || first.network) {
+      return "";
+    } else if (first.status != 0) {
+      return String.valueOf(first.status);
     }
-    return new Facts(found.status, found.codes, timeout, network, found.retryAfter);
+    return first.codes.isEmpty() ? "" : first.codes.get(0);
   }
 
-  private static Facts ofOne(Throwable error) {
-    var answer = new Answer(error);
-    int status = answer.status();
-    var codes = new ArrayList<>(answer.codes().stream().limit(MAX_CODES - 1).toList());
-    String type = error.getClass().getSimpleName();
-    if (status != 0 && Answer.isCode(type) && !codes.contains(type)) {
-      codes.add(type);
-    }
-    return new Facts(status, codes, false, false, answer.retryAfter());
-  }
-
-  private boolean hasAnyStatus() {
-    return status != 0 || (!codes.isEmpty() && Grpc.CODES.contains(codes.get(0)));
-  }
-
-  /** Returns what a report has of these facts. That is null if they only repeat the class. */
-  @Nullable Facts beside(String errorClass, boolean withCodes) {
-    List<String> sent = withCodes ? codes : List.of();
-    boolean contradicts = network && (status != 0 || !sent.isEmpty());
-    boolean saysMore =
-        contradicts
-            || retryAfter != null
-            || (timeout && !errorClass.equals(Failure.TIMEOUT))
-            || (status != 0 && !errorClass.equals(String.valueOf(status)))
-            || !(sent.isEmpty() || sent.equals(List.of(errorClass)));
-    return saysMore ? new Facts(status, sent, timeout, contradicts, retryAfter) : null;
-  }
-
-  /** Returns whether both differ at most in the length of the time to retry. */
+  /** Returns whether both differ at most in the lengths of their times. */
   boolean isLike(Facts other) {
-    return status == other.status
-        && codes.equals(other.codes)
-        && timeout == other.timeout
-        && network == other.network
-        && (retryAfter == null) == (other.retryAfter == null);
+    return chains.size() == other.chains.size()
+        && IntStream.range(0, chains.size())
+            .allMatch(i -> chains.get(i).isLike(other.chains.get(i)));
   }
 
   Json encode() {
-    return Json.of("status", status == 0 ? null : status, "codes", codes.isEmpty() ? null : codes)
-        .put("timeout", timeout ? true : null)
-        .put("network", network ? true : null)
-        .put("retry_after_ms", retryAfter == null ? null : Checks.nanos(retryAfter) / Clock.MILLI);
+    List<Json> encoded = chains.stream().map(Chain::encode).toList();
+    Json json = encoded.size() == 1 ? encoded.get(0) : Json.of("members", encoded);
+    return json.put("duration_ms", millis(duration));
+  }
+
+  private static @Nullable Long millis(@Nullable Duration time) {
+    return time == null ? null : Math.min(Checks.nanos(time) / Clock.MILLI, Integer.MAX_VALUE);
   }
 }

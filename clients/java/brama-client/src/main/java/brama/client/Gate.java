@@ -245,6 +245,9 @@ final class Gate {
     if (isNew && next.admit == Admit.ALL) {
       own.close();
     }
+    if (isNew && next.admit != Admit.ASK) {
+      decider.advice.reset();
+    }
     if (isNew) {
       recorder.forgetCalls();
       era = new Era(origin, now, origin().generation() < 0 ? Origin.NO_VIEW : Origin.TOTALS);
@@ -365,8 +368,20 @@ final class Gate {
     }
   }
 
+  private void onEntered(State state) {
+    if (state != State.HALF_OPEN) {
+      decider.advice.reset();
+    }
+    if (state == State.CLOSED) {
+      probes.onClosed();
+    }
+  }
+
   private void announce(Snapshot before, Snapshot after) {
     announced = after;
+    if (before.state() != after.state()) {
+      onEntered(after.state());
+    }
     for (var listener : listeners) {
       context.log.tell(
           "a listener of " + name,

@@ -16,6 +16,8 @@ import org.jspecify.annotations.Nullable;
 record Json(Map<String, Object> map) {
   static final Json EMPTY = new Json(Map.of());
 
+  private static final int CONTAINER_WEIGHT = 25;
+
   /** Takes names and values in turn, and leaves out each null. */
   static Json of(@Nullable Object... fields) {
     var json = new Json(new LinkedHashMap<>());
@@ -96,6 +98,15 @@ record Json(Map<String, Object> map) {
       return json;
     }
     return value instanceof Map<?, ?> map ? new Json((Map<String, Object>) map) : EMPTY;
+  }
+
+  /**
+   * Returns the length of the text, or more if it has many objects and lists, which a node limits.
+   */
+  static int weigh(Object value) {
+    String text = write(value);
+    long containers = text.chars().filter(c -> c == '{' || c == '[').count();
+    return Math.max(text.length(), CONTAINER_WEIGHT * (int) containers);
   }
 
   static String write(Object value) {

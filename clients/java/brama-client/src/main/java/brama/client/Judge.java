@@ -40,7 +40,9 @@ final class Judge {
   }
 
   void endWithResult(Ticket ticket, @Nullable Object result, Results kind) {
-    noteIfUnseen(result, kind);
+    if (kind != Results.HTTP) {
+      noteIfUnseen(result, kind);
+    }
     Cause cause = null;
     if (judgeResult != null && result != null) {
       Failure failure =
@@ -53,7 +55,7 @@ final class Judge {
   }
 
   void noteIfUnseen(@Nullable Object result, Results kind) {
-    if ((kind == Results.STREAM || kind == Results.PENDING) && result != null) {
+    if (kind != Results.PLAIN && result != null && (judgeResult == null || !kind.isResponse())) {
       context.unseen.note(name, result, kind);
     }
   }
@@ -99,7 +101,7 @@ final class Judge {
     int status = HttpErrors.statusOf(error);
     String chosen = choose("classify", classify, error);
     String errorClass = blame == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
-    if (status != 0 && !view.ruleOf(String.valueOf(status)).isEmpty()) {
+    if (status != 0 && view.hasStatedRule(String.valueOf(status))) {
       errorClass = String.valueOf(status);
     }
     if (chosen != null) {
@@ -110,9 +112,7 @@ final class Judge {
     boolean isTimeout = chosen == null ? blame == Blame.TIMEOUT : chosen.equals(Failure.TIMEOUT);
     String text = choose("reason", reason, error);
     Facts facts =
-        chosen != null
-            ? null
-            : Facts.of(error).beside(errorClass, !context.settings.typeOnlyReasons);
+        chosen != null ? null : FactSearch.inError(error, !context.settings.typeOnlyReasons);
     return text != null
         ? new Cause("", text, errorClass, null, isTimeout, facts)
         : new Cause(type, textOf(error, status), errorClass, null, isTimeout, facts);
@@ -140,11 +140,13 @@ final class Judge {
   /** A class that the program has chosen wins over the facts of the result. */
   Cause describe(Failure failure, Object result) {
     Cause cause = describe(failure);
-    return cause.errorClass().isEmpty() ? withFacts(cause, result) : cause;
+    return cause.errorClass().isEmpty() || HttpResponses.isOwn(failure, result)
+        ? withFacts(cause, result)
+        : cause;
   }
 
   private static Cause withFacts(Cause cause, Object result) {
-    return cause.with(Facts.ofResult(result, cause.retryAfter()).beside(cause.errorClass(), false));
+    return cause.with(FactSearch.inResult(result, cause.retryAfter()));
   }
 
   void tell(Outcome outcome, long duration) {

@@ -1,12 +1,12 @@
 package brama.client;
 
-import static brama.client.Clock.MILLI;
 import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 
+import brama.client.Decider.Ask;
+import brama.client.internal.SiblingRule;
 import java.util.ArrayList;
 import java.util.List;
-import org.jspecify.annotations.Nullable;
 
 /**
  * The probes of this process, and the calls inside and beside them: "Probes" in protocol.md. Needs
@@ -16,29 +16,21 @@ final class Probes {
   /** After this time, a probe affects only the siblings that wait for it. */
   static final long TIMEOUT = 30 * SECOND;
 
-  /** A call that begins before a probe is this old is its sibling. */
-  private static final long SIBLING_AGE = 100 * MILLI;
-
-  /** So many overdue siblings of a probe pass without a permit. */
-  private static final int MAX_PASSED = 8;
-
   private static final class Probe {
     final Ticket ticket;
-    final Object outage;
+    final SiblingRule.Siblings siblings;
     long keptUntil;
-    int passed;
-    boolean hasRejectedSibling;
     boolean ended;
     boolean sent;
 
-    Probe(Ticket ticket, Object outage) {
+    Probe(Ticket ticket, SiblingRule.Siblings siblings) {
       this.ticket = ticket;
-      this.outage = outage;
+      this.siblings = siblings;
       keptUntil = ticket.began + TIMEOUT;
     }
 
     boolean isSibling(long askedAt) {
-      return askedAt < ticket.began + SIBLING_AGE;
+      return askedAt < ticket.began + SiblingRule.SIBLING_AGE;
     }
   }
 
@@ -47,20 +39,19 @@ final class Probes {
   /** The probes of the current period that run, or whose report has no answer yet. */
   private final List<Probe> current = new ArrayList<>();
 
+  private final SiblingRule rule = new SiblingRule();
   private long rejectedAt = -NEVER;
-
-  /** The {@link #outage} in which the rejection of a sibling has cancelled a probe. */
-  private @Nullable Object cancelledIn;
-
   private volatile boolean wide;
 
   Probes(Gate gate) {
     this.gate = gate;
   }
 
-  void add(Ticket ticket, long askedAt) {
-    var probe = new Probe(ticket, outage());
-    probe.hasRejectedSibling = rejectedAt >= askedAt;
+  void add(Ticket ticket, Ask ask) {
+    var probe = new Probe(ticket, rule.onProbe(outage(), ask.hasWaitedForProbe));
+    if (rejectedAt >= ask.askedAt) {
+      probe.siblings.onRejected(rejectedAt);
+    }
     ticket.probe = true;
     ticket.period = period();
     current.add(probe);
@@ -92,7 +83,7 @@ final class Probes {
   boolean detain(long askedAt, long until) {
     boolean waits = false;
     for (Probe probe : current) {
-      if (probe.outage.equals(cancelledIn) && probe.isSibling(askedAt)) {
+      if (probe.siblings.mustWait() && probe.isSibling(askedAt)) {
         probe.keptUntil = Math.max(probe.keptUntil, until);
         waits = true;
       }
@@ -103,21 +94,38 @@ final class Probes {
   /** Returns whether a running probe lets one more of its overdue siblings pass. */
   boolean passOverdue(long askedAt) {
     for (Probe probe : current) {
-      if (!probe.ended && probe.isSibling(askedAt) && probe.passed < MAX_PASSED) {
-        probe.passed++;
+      if (!probe.ended && probe.isSibling(askedAt) && probe.siblings.tryPass()) {
         return true;
       }
     }
     return false;
   }
 
-  boolean hasRejectedSibling(Ticket ticket) {
-    return current.stream().anyMatch(probe -> probe.ticket == ticket && probe.hasRejectedSibling);
+  /** Notes a cancellation, and returns whether the rejection of a sibling is blamed for it. */
+  boolean onCancelled(Ticket ticket, long now) {
+    for (Probe probe : current) {
+      if (probe.ticket == ticket) {
+        return probe.siblings.onProbeCancelled(now);
+      }
+    }
+    return false;
   }
 
-  void onRejected(long askedAt, long now) {
+  void onRejected(Ask ask, long now) {
+    // The time limit that ends such a call ends the probes beside it too, so it is no cause.
+    if (ask.interrupted || ask.hasWaitedForProbe) {
+      return;
+    }
     rejectedAt = now;
-    current.forEach(probe -> probe.hasRejectedSibling |= probe.isSibling(askedAt));
+    for (Probe probe : current) {
+      if (probe.isSibling(ask.askedAt)) {
+        probe.siblings.onRejected(now);
+      }
+    }
+  }
+
+  void onClosed() {
+    rule.onClosed();
   }
 
   /** This thread throws a rejection, which can end the probes that it has acquired. */
@@ -128,11 +136,16 @@ final class Probes {
   }
 
   /** {@code reported}: whether the cluster gets a report of this end. */
-  void onEnd(Ticket ticket, boolean reported) {
+  void onEnd(Ticket ticket, Outcome outcome, boolean reported, long now) {
     for (Probe probe : current) {
-      probe.ended |= probe.ticket == ticket;
-      if (probe.ticket == ticket && ticket.cancelled && probe.hasRejectedSibling) {
-        cancelledIn = probe.outage;
+      if (probe.ticket != ticket) {
+        continue;
+      }
+      probe.ended = true;
+      if (ticket.cancelled) {
+        probe.siblings.onProbeCancelled(now);
+      } else if (outcome != Outcome.IGNORED) {
+        probe.siblings.onProbeCounted(outcome == Outcome.SUCCESS);
       }
     }
     current.removeIf(probe -> probe.ticket == ticket && !reported);

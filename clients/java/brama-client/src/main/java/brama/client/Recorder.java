@@ -106,7 +106,7 @@ final class Recorder {
       double draw,
       long now) {
     if (ticket.probe) {
-      gate.probes.onEnd(ticket, !ticket.permit.isEmpty() && !countedSlow);
+      gate.probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
     }
     boolean spoilt = ticket.probe && wasInterrupted(ticket);
     boolean wasSlow = countedSlow || (!spoilt && ticket.isSlow(now));
@@ -269,15 +269,11 @@ final class Recorder {
     }
   }
 
-  private String ruleOf(Cause failure) {
-    return gate.view.ruleOf(failure.errorClass());
-  }
-
   private void extendRun(Item item, Cause failure, boolean picked, long now) {
     View view = gate.view;
     OfflineBreaker breaker = gate.breaker;
     Settings settings = gate.context.settings;
-    item.rule = ruleOf(failure);
+    item.rule = view.ruleFor(failure);
     Run run = runs.computeIfAbsent(item.rule, rule -> new Run());
     run.began = run.failures++ == 0 ? now : run.began;
     run.unpicked += picked ? 0 : 1;
@@ -320,7 +316,11 @@ final class Recorder {
         context.isAlone() || (late && calls.permit.isEmpty())
             ? outcomes.old()
             : outcomes.itemFor(
-                generation, calls.permit, failure == null ? null : ruleOf(failure), failure, now);
+                generation,
+                calls.permit,
+                failure == null ? null : gate.view.ruleFor(failure),
+                failure,
+                now);
     item.add(kind, calls.count, failure, calls.wasSlow);
     dropIfClosed(calls.wasSlow ? 0 : calls.count);
     if (!calls.permit.isEmpty()) {

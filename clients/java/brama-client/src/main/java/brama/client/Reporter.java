@@ -199,8 +199,9 @@ final class Reporter {
         items += taken.size();
         size += Json.write(gate.get(() -> gate.registration.wanted(true, true))).length();
       }
+      FactCounts.trim(taken);
       for (Taken each : taken) {
-        size += Json.write(each.item().put("name", Json.of(gate.name))).length();
+        size += Json.weigh(each.item().put("name", Json.of(gate.name)));
         sending.addAndGet(each.size());
       }
     }

@@ -11,11 +11,16 @@ import org.jspecify.annotations.Nullable;
 /** The kinds of results that are more than a success. */
 enum Results {
   PLAIN,
+  /** A success, although the query or the session has not asked its database yet. */
+  QUERY,
+  /** The HTTP response of a library. Without a rule, it is a success with any status. */
+  RESPONSE,
   /** A success, although an error can still come while the caller reads it. */
   STREAM,
   STAGE,
   /** Work that ends later, and whose end the client cannot see. */
   PENDING,
+  /** The HTTP response of the JDK. */
   HTTP;
 
   /** By name, since a program can lack these libraries. */
@@ -34,6 +39,22 @@ enum Results {
               + "|dev\\.langchain4j\\..*TokenStream|okhttp3\\.(Call|sse\\.EventSource)"
               + "|retrofit2\\.Call");
 
+  private static final Pattern QUERIES =
+      Pattern.compile(
+          "(jakarta|javax)\\.persistence\\.(Query|EntityManager)"
+              + "|org\\.hibernate\\.query\\.CommonQueryContract|org\\.jooq\\.Query"
+              + "|com\\.mongodb\\.client\\.MongoIterable|com\\.querydsl\\.core\\.Fetchable"
+              + "|org\\.springframework\\..*((Jdbc|Database)Client\\$\\w+|\\.RowsFetch)Spec"
+              + "|org\\.jdbi\\..*\\.(ResultIterable|SqlStatement)");
+
+  private static final Pattern RESPONSES =
+      Pattern.compile(
+          "(okhttp3|retrofit2|feign|(jakarta|javax)\\.ws\\.rs\\.core)\\.Response"
+              + "|org\\.apache\\.(hc\\.core5\\.)?http\\.HttpResponse"
+              + "|org\\.springframework\\..*\\.(ResponseEntity|Client(Http)?Response)"
+              + "|(io\\.(vertx|micronaut)|kong|com\\.google\\.api)\\..*\\.Http(Client)?Response"
+              + "|org\\.(asynchttpclient|eclipse\\.jetty\\.client(\\.api)?)\\.Response");
+
   private static final List<Results> ALL = List.of(values());
 
   // A value of a type of this library would keep its class loader alive after a redeployment.
@@ -49,7 +70,7 @@ enum Results {
             return ALL.indexOf(PENDING);
           }
           Stream<Class<?>> parents = Stream.ofNullable(type.getSuperclass());
-          Results own = STREAMS.matcher(type.getName()).matches() ? STREAM : PLAIN;
+          Results own = successByName(type.getName());
           int kind =
               Stream.concat(parents, Stream.of(type.getInterfaces()))
                   .map(this::get)
@@ -63,6 +84,19 @@ enum Results {
     return result == null ? PLAIN : ALL.get(BY_TYPE.get(result.getClass()));
   }
 
+  boolean isResponse() {
+    return this == RESPONSE || this == HTTP;
+  }
+
+  private static Results successByName(String type) {
+    if (STREAMS.matcher(type).matches()) {
+      return STREAM;
+    } else if (RESPONSES.matcher(type).matches()) {
+      return RESPONSE;
+    }
+    return QUERIES.matcher(type).matches() ? QUERY : PLAIN;
+  }
+
   /** Judges a result of the kind {@link #HTTP}. */
   static @Nullable Failure failureOf(Object result) {
     var response = (HttpResponse<?>) result;
@@ -70,14 +104,14 @@ enum Results {
     if (status != 429 && status < 500) {
       return null;
     }
-    return new Failure("HTTP status " + status, String.valueOf(status), retryAfter(response));
+    return HttpResponses.failure(status, retryAfter(response));
   }
 
   /** Is {@link #failureOf} for an adaptive circuit, to which a 403 can mean a quota. */
   static @Nullable Failure failureOrQuotaOf(Object result) {
     var response = (HttpResponse<?>) result;
     return response.statusCode() == 403 && retryAfter(response) != null
-        ? new Failure("HTTP status 403", "403", null)
+        ? HttpResponses.failure(403, null)
         : failureOf(result);
   }
 

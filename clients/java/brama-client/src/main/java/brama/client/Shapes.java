@@ -5,6 +5,7 @@ import java.lang.reflect.Member;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
@@ -15,11 +16,29 @@ import org.jspecify.annotations.Nullable;
 /**
  * Reads the parts of unknown objects. The name {@code statuscode} stands for the public {@code
  * getStatusCode()}, {@code statusCode()} and {@code status_code}. What throws is absent.
+ *
+ * <p>A program's getter can have effects, such as reading a body. So the field behind it is read in
+ * its place: "The search changes no error" in protocol.md.
  */
 final class Shapes {
   /** A getter of a raw body can read it from the network. */
   private static final Pattern RAW_BODY =
       Pattern.compile("body String|\\w+ (void|byte\\[]|ByteBuffer|\\w*InputStream|\\w*Reader)");
+
+  /** These run on any type if nothing is stored. The error's class needs `response` anyway. */
+  private static final Pattern COMMON_GETTER =
+      Pattern.compile(
+          "(http|response)?(status|code|statuscode|headers)|statusline|errorcode|sqlstate"
+              + "|responseheaderfields|retryafter\\w*|response");
+
+  /** The getters of these libraries have no effects, and their fields have other shapes. */
+  private static final Pattern LIBRARY =
+      Pattern.compile(
+          "(java|jdk|software\\.amazon|aws\\.(sdk|smithy)|tools\\.jackson"
+              + "|com\\.(openai|anthropic|stripe|amazonaws|azure|google|fasterxml|mongodb)"
+              + "|io\\.(grpc|reactivex|smallrye|micronaut)|org\\.(springframework|apache\\.(hc|http))"
+              // Stainless generates these types into the package of each SDK.
+              + ")\\..*|.*\\.core\\.Json(Field|Value|Object|String)");
 
   private static final int MAX_ENTRIES = 128;
 
@@ -48,11 +67,28 @@ final class Shapes {
         }
       };
 
+  /** What may be read for each name, in order. */
+  private static final ClassValue<Map<String, List<Member>>> SOURCES =
+      new ClassValue<>() {
+        @Override
+        protected Map<String, List<Member>> computeValue(Class<?> type) {
+          var sources = new HashMap<String, List<Member>>();
+          membersOf(type)
+              .forEach((name, member) -> sources.put(name, sourcesOf(type, name, member)));
+          return sources;
+        }
+      };
+
   private Shapes() {}
 
   /** Returns whether an error is known to have no parts, as those of the JDK. */
   static boolean isBare(Throwable error) {
-    return membersOf(error).isEmpty();
+    return SOURCES.get(error.getClass()).isEmpty();
+  }
+
+  /** Returns whether {@code owner} has a getter or a field of this name, or can have such a key. */
+  static boolean canHave(Object owner, String name) {
+    return owner instanceof Map || SOURCES.get(owner.getClass()).containsKey(name);
   }
 
   /** Returns a getter's result, a field, or the entry of a map. */
@@ -61,11 +97,16 @@ final class Shapes {
       if (owner instanceof Map<?, ?> map) {
         return unwrap(entry(map, name));
       }
-      Member member = membersOf(owner).get(name);
-      return unwrap(
-          member instanceof Field field
-              ? field.get(owner)
-              : member instanceof Method getter ? getter.invoke(owner) : null);
+      Object value = null;
+      for (Member source : SOURCES.get(owner.getClass()).getOrDefault(name, List.of())) {
+        value =
+            unwrap(
+                source instanceof Field field ? field.get(owner) : ((Method) source).invoke(owner));
+        if (value != null && !(value instanceof Integer number && number == 0)) {
+          break;
+        }
+      }
+      return value;
     } catch (Throwable broken) {
       return null;
     }
@@ -74,7 +115,7 @@ final class Shapes {
   /** Returns the result of a method that takes a key. */
   static @Nullable Object lookUp(Object owner, String method, String key) {
     try {
-      return membersOf(owner).get(method + "(key)") instanceof Method lookUp
+      return membersOf(owner.getClass()).get(method + "(key)") instanceof Method lookUp
           ? unwrap(lookUp.invoke(owner, key))
           : null;
     } catch (Throwable broken) {
@@ -82,9 +123,48 @@ final class Shapes {
     }
   }
 
-  private static Map<String, Member> membersOf(Object owner) {
+  /** Returns the public getter of a type whose getters are known to have no effects. */
+  static @Nullable Method getter(Class<?> type, String name) {
+    return membersOf(type).get(name) instanceof Method getter ? getter : null;
+  }
+
+  private static List<Member> sourcesOf(Class<?> type, String name, Member member) {
+    if (!(member instanceof Method getter)
+        || LIBRARY.matcher(member.getDeclaringClass().getName()).matches()) {
+      return List.of(member);
+    }
+    Field field = storageOf(type, name);
+    if (!COMMON_GETTER.matcher(name).matches()) {
+      return field == null ? List.of() : List.of(field);
+    }
+    // A getter that overrides another one, or converts its field, can say something else.
+    return field != null
+            && getter.getDeclaringClass().isAssignableFrom(field.getDeclaringClass())
+            && getter.getReturnType().isAssignableFrom(field.getType())
+        ? List.of(field, getter)
+        : List.of(getter);
+  }
+
+  private static @Nullable Field storageOf(Class<?> type, String name) {
     try {
-      return MEMBERS.get(owner.getClass());
+      for (Class<?> each = type; each != null; each = each.getSuperclass()) {
+        for (Field field : each.getDeclaredFields()) {
+          if (plain(field.getName()).equals(name)
+              && !Modifier.isStatic(field.getModifiers())
+              && field.trySetAccessible()) {
+            return field;
+          }
+        }
+      }
+      return null;
+    } catch (LinkageError | SecurityException unreadable) {
+      return null;
+    }
+  }
+
+  private static Map<String, Member> membersOf(Class<?> type) {
+    try {
+      return MEMBERS.get(type);
     } catch (LinkageError | SecurityException unreadable) {
       return Map.of();
     }
@@ -111,7 +191,9 @@ final class Shapes {
     String owner = member.getDeclaringClass().getName();
     return !Modifier.isStatic(member.getModifiers())
         && !member.getName().startsWith("_")
-        && (!owner.startsWith("java.") || owner.startsWith("java.net.http."));
+        && (!owner.startsWith("java.")
+            || owner.startsWith("java.net.http.")
+            || owner.startsWith("java.sql."));
   }
 
   private static @Nullable String nameOf(Method method) {

@@ -157,7 +157,9 @@ final class Ticket implements Call {
   public Outcome failUnlessLocal(Throwable error) {
     Blame blame = blame(error);
     boolean bySibling =
-        probe && blame == Blame.CANCELLED && gate.get(() -> gate.probes.hasRejectedSibling(this));
+        probe
+            && blame == Blame.CANCELLED
+            && gate.get(() -> gate.probes.onCancelled(this, Clock.read()));
     return blame == Blame.CALLER || bySibling ? endWith(error) : fail(error);
   }
 
@@ -258,8 +260,13 @@ final class Ticket implements Call {
     if (outcome == Outcome.SUCCESS) {
       gate.succeededAt = now;
     }
+    Cause reported =
+        failure == null
+            ? null
+            : failure.reported(gate.report.load() ? Duration.ofNanos(duration(now)) : null);
     try {
-      return gate.get(now, () -> gate.recorder.end(this, was == SLOW, outcome, failure, draw, now));
+      return gate.get(
+          now, () -> gate.recorder.end(this, was == SLOW, outcome, reported, draw, now));
     } finally {
       if (probe) {
         gate.refresh(); // Its siblings can be waiting.

@@ -4,7 +4,7 @@ import java.lang.System.Logger.Level;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** Warns once for each type of result whose end the client cannot see. */
+/** Warns once for each type of result whose failures do not count. */
 final class UnseenWork {
   private static final int MAX_TYPES = 100;
 
@@ -18,17 +18,33 @@ final class UnseenWork {
   }
 
   void note(CircuitName circuit, Object result, Results kind) {
+    if (!warns
+        || kind == Results.STAGE
+        || (kind.isResponse() && HttpResponses.statusOf(result) < 500)) {
+      return;
+    }
     String type = result.getClass().getName();
-    if (warns && !types.contains(type) && types.size() < MAX_TYPES && types.add(type)) {
-      String advice =
-          kind == Results.STREAM
-              ? "Read it to its end inside the guarded call"
-              : "Guard a CompletionStage of its end";
+    if (!types.contains(type) && types.size() < MAX_TYPES && types.add(type)) {
       log.write(
           Level.WARNING,
-          ("a call of %s returns %s, whose end the client cannot see, so its failures do not"
-                  + " count. %s, or use acquire(). BRAMA_WARN_UNSEEN=false turns this warning off")
-              .formatted(circuit, type, advice));
+          "a call of %s returns %s, %s. BRAMA_WARN_UNSEEN=false turns this warning off"
+              .formatted(circuit, type, explain(kind)));
     }
+  }
+
+  private static String explain(Results kind) {
+    if (kind.isResponse()) {
+      return "whose status from 500 counts as a success. Set judgeResult(HttpResponses::failureOf),"
+          + " or recordResult(HttpResponses::isFailure) in Resilience4j";
+    }
+    String advice =
+        switch (kind) {
+          case STREAM -> "Read it to its end inside the guarded call";
+          case QUERY -> "Run the query inside the guarded call";
+          default -> "Guard a CompletionStage of its end";
+        };
+    return "whose end the client cannot see, so its failures do not count. "
+        + advice
+        + ", or use acquire()";
   }
 }

@@ -21,8 +21,8 @@ final class View {
   /** The rules of the offline breaker. */
   record Rules(long failures, double rate, long minCalls, long window, long open) {}
 
-  /** The rule of a class of failures. */
-  record ClassRule(boolean ignored, long holdAfter) {}
+  /** The rule of a class of failures. The node adds {@code implied} ones for wrong requests. */
+  record ClassRule(boolean ignored, long holdAfter, boolean implied) {}
 
   /** The field {@code report}. {@code share} is negative if all calls count. */
   record Reporting(
@@ -117,7 +117,10 @@ final class View {
       Json rule = rules.object(name);
       classes.put(
           name,
-          new ClassRule(rule.is("ignored"), limit(rule, declared ? "max_attempts" : "hold_after")));
+          new ClassRule(
+              rule.is("ignored"),
+              limit(rule, declared ? "max_attempts" : "hold_after"),
+              rule.is("implied")));
     }
   }
 
@@ -134,6 +137,24 @@ final class View {
     boolean isStatus = errorClass.length() == 3 && STATUS.matcher(errorClass).matches();
     String range = isStatus ? errorClass.charAt(0) + "xx" : "";
     return classes.containsKey(range) ? range : "";
+  }
+
+  /** Returns whether a rule of the policy applies. Only such a rule makes a status the class. */
+  boolean hasStatedRule(String errorClass) {
+    ClassRule rule = classes.get(ruleOf(errorClass));
+    return rule != null && !rule.implied();
+  }
+
+  /** Returns the rule of the failure's class, else the implied rule of its answer, or "". */
+  String ruleFor(Cause failure) {
+    String rule = ruleOf(failure.errorClass());
+    Facts facts = failure.facts();
+    if (!rule.isEmpty() || facts == null) {
+      return rule;
+    }
+    String answer = facts.answer();
+    ClassRule ofAnswer = classes.get(answer);
+    return ofAnswer != null && ofAnswer.implied() ? answer : "";
   }
 
   boolean ignores(String errorClass) {

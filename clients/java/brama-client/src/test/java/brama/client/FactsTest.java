@@ -8,7 +8,10 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.net.ConnectException;
 import java.net.SocketTimeoutException;
+import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -81,22 +84,75 @@ final class FactsTest {
     }
   }
 
+  static final class Lazy extends RuntimeException {
+    private final int status = 400;
+    private final Map<String, String> error = Map.of("reason", "stored");
+    final List<String> calls = new ArrayList<>();
+
+    public int getStatus() {
+      calls.add("status");
+      return status;
+    }
+
+    public Object getError() {
+      calls.add("error");
+      return error;
+    }
+
+    public Object getDetails() {
+      calls.add("details");
+      return Map.of("code", "consumed");
+    }
+
+    public String getCode() {
+      calls.add("code");
+      return "computed";
+    }
+  }
+
+  record Entry(Object code) {}
+
+  static final class BulkWrite extends RuntimeException {
+    public final int code = -3;
+    public final List<Entry> writeErrors = List.of(new Entry(11000), new Entry(11000));
+    public Entry writeConcernError;
+  }
+
+  static final class Transaction extends Refusal {
+    public final List<Entry> cancellationReasons =
+        List.of(new Entry("None"), new Entry("ThrottlingError"));
+
+    Transaction() {
+      super(400, "Canceled");
+    }
+  }
+
+  static final class OnAssemblyException extends RuntimeException {}
+
   // The client is not started, so nothing connects or reports.
   private final ClientBuilder client =
       BramaClient.builder().variables(Map.of()).endpoints("127.0.0.1:1");
 
+  private final Json view = Json.of("admit", "all", "generation", 1);
+
   private List<Json> itemsOf(Throwable... errors) {
+    return gateAfter(errors).recorder.take(true, 0).stream().map(Outcomes.Taken::item).toList();
+  }
+
+  private Gate gateAfter(Throwable... errors) {
     var context = new Context(new Settings(client));
     var options = new CircuitBuilder("a", builder -> null);
     var gate = new Gate(context, options.name);
     var circuit = new Guard(gate, new Judge(context, options), null);
-    Stream.of(errors).forEach(error -> circuit.pastCall(Duration.ZERO).fail(error));
-    return gate.recorder.take(true, 0).stream().map(Outcomes.Taken::item).toList();
+    gate.onView(view, true, -Clock.SECOND);
+    Stream.of(errors).forEach(error -> circuit.pastCall(Duration.ofMillis(7)).fail(error));
+    return gate;
   }
 
   private String factsOf(Throwable... errors) {
     return Json.write(itemsOf(errors).get(0).list("facts"))
-        .replaceAll("\"|,\"class\":\"[^\"]*\"|,\"failures\":1", "");
+        .replaceAll("\"|,\"class\":\"[^\"]*\"|,\"failures\":1", "")
+        .replace(FactsTest.class.getName() + "$", "");
   }
 
   @Test
@@ -121,7 +177,9 @@ final class FactsTest {
 
   @Test
   void otherNumbersAreNoStatus() {
-    assertEquals("[]", factsOf(new DatabaseError(), new Refusal(137, ""), new Refusal(600, "")));
+    assertEquals(
+        "[{types:[DatabaseError],number:404},{types:[Refusal],failures:2}]",
+        factsOf(new DatabaseError(), new Refusal(137, ""), new Refusal(600, "")));
   }
 
   @Test
@@ -139,10 +197,98 @@ final class FactsTest {
   }
 
   @Test
-  void aGroupHasTheFactsOnWhichItsMembersAgree() {
+  void onlyACommonGetterWithoutAStoredValueRuns() {
+    var error = new Lazy();
+    assertEquals(
+        List.of("computed", "stored", "Lazy"),
+        FactSearch.inError(error, true).encode().list("codes"));
+    assertEquals(List.of("code"), error.calls);
+  }
+
+  @Test
+  void diagnosticsAndCleanUpAreNoMembers() {
     var missing = new Refusal(404, "");
-    assertEquals(factsOf(missing), factsOf(new CompositeException(missing, new Refusal(404, ""))));
-    assertEquals("[]", factsOf(new CompositeException(missing, new IOException(), missing)));
+    String alone = factsOf(missing);
+    missing.addSuppressed(new IOException("cannot close"));
+    var block = new Exception("#block terminated with an error");
+    assertEquals(alone, factsOf(new CompositeException(missing, block, new OnAssemblyException())));
+    assertEquals(
+        "[{members:[{status:404,codes:[Refusal]},{}]}]",
+        factsOf(new CompositeException(missing, new Exception("down"))));
+  }
+
+  @Test
+  void aChainBeyondTheLimitIsNoWrongRequest() {
+    Throwable error = new ConnectException();
+    for (int i = 0; i < Blame.MAX_CAUSES; i++) {
+      error = new Refusal(404, error);
+    }
+    assertEquals("[]", factsOf(error));
+  }
+
+  @Test
+  void databasesHaveAStateTypesAndANumber() {
+    assertEquals(
+        "[{sqlstate:HY000,types:[java.sql.SQLException,Refusal],number:1366}]",
+        factsOf(new Refusal(400, new SQLException("", "HY000", 1366))));
+    assertEquals(
+        "[{status:400,codes:[ThrottlingError,Canceled,Transaction]}]", factsOf(new Transaction()));
+  }
+
+  @Test
+  void aBulkWriteIsAGroupOfItsNumbers() {
+    var error = new BulkWrite();
+    assertEquals("[{types:[BulkWrite],number:11000}]", factsOf(error));
+    error.writeConcernError = new Entry(64);
+    assertEquals(
+        "[{members:[{types:[BulkWrite],number:11000},{types:[BulkWrite],number:64}]}]",
+        factsOf(error));
+  }
+
+  @Test
+  void theArgumentsOfRedisAreNoReason() {
+    Map.of(
+            "ERR unknown command 'X', with args beginning with: 'key'", "ERR unknown command 'X'",
+            "OOM. channel: [id: 1] command: (SET), params: [key]", "OOM. channel: [id: 1]",
+            "no such command: pay", "no such command: pay")
+        .forEach(
+            (text, reason) ->
+                assertEquals("IOException: " + reason, Blame.textOf(new IOException(text))));
+  }
+
+  @Test
+  void anAdaptiveCircuitGetsDurations() {
+    view.put("report", Json.of("load", true));
+    assertEquals(
+        "[{timeout:true,duration_ms:7}]",
+        factsOf(new SocketTimeoutException(), new ConnectException()));
+    client.classify(error -> Failure.TIMEOUT);
+    assertEquals("[{timeout:true,duration_ms:7}]", factsOf(new Refusal(404, "")));
+  }
+
+  @Test
+  void anImpliedRuleSparesTheOfflineBreakerAndChangesNoClass() {
+    view.put("offline", Json.of("failures", 1));
+    view.put("classes", Json.of("404", Json.of("hold_after", 0, "implied", true)));
+    var missing = new Refusal(404, "");
+    assertEquals(
+        "FactsTest$Refusal", itemsOf(missing).get(0).objects("facts").get(0).text("class"));
+    assertEquals(State.CLOSED, gateAfter(missing, missing).breaker.state);
+    assertEquals(State.OPEN, gateAfter(new Refusal(404, new ConnectException())).breaker.state);
+  }
+
+  @Test
+  void theNewestFactsFitIntoARequest() {
+    Throwable[] groups = new Throwable[1000];
+    Arrays.setAll(
+        groups,
+        i ->
+            new CompositeException(
+                new Refusal(400, "c" + i), new BulkWrite(), new DatabaseError()));
+    var items = gateAfter(groups).recorder.take(true, 0);
+    FactCounts.trim(items);
+    assertFalse(items.get(0).item().has("facts"));
+    assertEquals(1000 % 16, items.get(items.size() - 1).item().list("facts").size());
   }
 
   @Test

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import brama.client.internal.SiblingRule;
 import brama.client.junit.BramaExtension;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -65,6 +66,68 @@ final class SiblingsTest {
     assertEquals(21, siblings.size());
     assertFalse(siblings.removeIf(sibling -> decide(sibling, 7) != null));
     siblings.forEach(sibling -> assertInstanceOf(Rejection.class, decide(sibling, 8)));
+  }
+
+  @Test
+  void threeLateRoundsMakeTheSiblingsOfOneProbeWait() {
+    for (int round = 1; round <= 8; round++) {
+      suspend(round);
+      var probe = (Ticket) decide(ask(2 * round), 2 * round);
+      assertEquals(round % 4 == 0, decide(ask(2 * round), 2 * round) == null, "round " + round);
+      probe.cancelled = true;
+      long late = probe.began + 251 * Clock.MILLI;
+      gate.change(() -> gate.recorder.end(probe, false, Outcome.IGNORED, null, 0, late));
+    }
+  }
+
+  @Test
+  void aRejectionExcusesOnlyOneRoundOfInterruptedProbes() {
+    suspend(1);
+    for (Outcome expected : List.of(Outcome.IGNORED, Outcome.FAILURE)) {
+      Call probe = (Call) decide(ask(0), 0);
+      for (int sibling = 0; sibling < 20; sibling++) {
+        decide(new Decider.Ask(judge, start, 0, SECOND, null), 0);
+      }
+      assertEquals(expected, probe.failUnlessLocal(new InterruptedException()));
+    }
+  }
+
+  @Test
+  void parallelProbesAreOneRoundAndAGoodTrialLasts() {
+    var rule = new SiblingRule();
+    for (int round = 0; round < 3; round++) {
+      for (var siblings : List.of(rule.onProbe(round, false), rule.onProbe(round, false))) {
+        assertFalse(siblings.mustWait());
+        siblings.onRejected(0);
+        assertFalse(siblings.onProbeCancelled(SECOND));
+        siblings.onProbeCounted(false);
+      }
+    }
+    rule.onProbe(3, false).onProbeCounted(true);
+    assertTrue(rule.onProbe(3, false).mustWait());
+    assertFalse(rule.onProbe(4, false).mustWait());
+  }
+
+  @Test
+  void aProbeThatHasWaitedBlamesNothing() {
+    for (boolean hasWaited : new boolean[] {true, false}) {
+      var siblings = new SiblingRule().onProbe(1, hasWaited);
+      siblings.onRejected(0);
+      assertEquals(!hasWaited, siblings.onProbeCancelled(250 * Clock.MILLI));
+    }
+  }
+
+  @Test
+  void theAdviceGrowsBesideAProbeWhileCallersReturn() {
+    suspend(1);
+    decide(ask(0), 0);
+    int[][] secondsAndAdvice = {
+      {0, 500}, {1, 2500}, {12, 500}, {13, 2500}, {16, 8500}, {24, 20_000}
+    };
+    for (int[] step : secondsAndAdvice) {
+      long advice = ((Rejection) decide(ask(step[0]), step[0])).retryAfter().toMillis();
+      assertTrue(advice >= step[1] && advice <= step[1] * 3 / 2, advice + " ms at " + step[0]);
+    }
   }
 
   private void suspend(int revision) {

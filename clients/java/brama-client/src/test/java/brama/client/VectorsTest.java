@@ -4,8 +4,11 @@ import static brama.client.Clock.MILLI;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.io.IOException;
+import java.net.ConnectException;
+import java.net.SocketTimeoutException;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -46,6 +49,56 @@ final class VectorsTest {
   Stream<DynamicTest> callsGiveTheirItems() throws IOException {
     return read("reports.json").stream()
         .map(vector -> DynamicTest.dynamicTest(vector.text("name"), () -> play(vector)));
+  }
+
+  @TestFactory
+  Stream<DynamicTest> errorsGiveTheirFacts() throws IOException {
+    return read("facts.json").stream()
+        .map(vector -> DynamicTest.dynamicTest(vector.text("name"), () -> search(vector)));
+  }
+
+  private static void search(Json vector) {
+    Json facts =
+        Json.parse(Json.write(FactSearch.inError(errorOf(vector.object("error")), true).encode()));
+    removeTypes(facts);
+    assertEquals(vector.object("facts"), facts);
+  }
+
+  private static void removeTypes(Json facts) {
+    facts.map().remove("types");
+    if (facts.has("codes")
+        && facts.list("codes").remove("Refusal")
+        && facts.list("codes").isEmpty()) {
+      facts.map().remove("codes");
+    }
+    facts.objects("members").forEach(VectorsTest::removeTypes);
+  }
+
+  private static Throwable errorOf(Json tree) {
+    Throwable error =
+        switch (tree.text("kind")) {
+          case "plain" -> new IllegalStateException();
+          case "http", "grpc" ->
+              new FactsTest.Refusal((int) tree.integer("status", 0), tree.text("code", ""))
+                  .with("retry-after-ms", String.valueOf(tree.integer("retry_after_ms", -1)));
+          case "sql" -> new SQLException("", tree.text("sqlstate"));
+          case "timeout" -> new SocketTimeoutException();
+          case "network" -> new ConnectException();
+          case "cancelled" -> new InterruptedException();
+          case "rejected" ->
+              new RejectedException(
+                  new Rejection(new CircuitName("", "a"), State.OPEN, null, null));
+          case "group" ->
+              new FactsTest.CompositeException(
+                  tree.objects("members").stream()
+                      .map(VectorsTest::errorOf)
+                      .toArray(Throwable[]::new));
+          default -> throw new IllegalArgumentException("there is no kind " + tree.text("kind"));
+        };
+    if (tree.has("handling")) {
+      error.addSuppressed(errorOf(tree.object("handling")));
+    }
+    return tree.has("cause") ? error.initCause(errorOf(tree.object("cause"))) : error;
   }
 
   private static void play(Json vector) {

@@ -3,6 +3,7 @@ package brama.resilience4j;
 import brama.client.Admission;
 import brama.client.Call;
 import brama.client.Circuit;
+import brama.resilience4j.Probes.Wait;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import java.time.Duration;
@@ -12,10 +13,17 @@ import org.jspecify.annotations.Nullable;
 
 /** Decides about the calls of a breaker. It never lets an event loop wait. */
 final class Gate {
-  /** The answer to a caller. It has a call if the client has admitted it. */
-  record Decision(boolean admitted, @Nullable Call call) {
+  /**
+   * The answer to a caller. It has a call if the client has admitted it. One with a {@code pending}
+   * wait is not final, and does not leave the gate.
+   */
+  record Decision(boolean admitted, @Nullable Call call, @Nullable Wait pending) {
     static final Decision ADMITTED = new Decision(true, null);
     static final Decision REJECTED = new Decision(false, null);
+
+    Decision(boolean admitted, @Nullable Call call) {
+      this(admitted, call, null);
+    }
 
     /** Runs the guarded work, so that the calls inside it share its place or its permit. */
     <T extends @Nullable Object, E extends Throwable> T run(Circuit.Work<T, E> work) throws E {
@@ -35,11 +43,15 @@ final class Gate {
 
   /** Waits for the cluster as the client does, except on an event loop. */
   Decision decide() {
+    return decideAfter(null);
+  }
+
+  private Decision decideAfter(@Nullable Wait last) {
     Phase phase = tracker.current();
-    Decision own = inProcess(phase);
+    Decision own = inProcess(phase, last, false);
     if (own != null) {
-      CompletableFuture<Boolean> probe = awaitedProbe(own, phase);
-      return probe != null && !EventLoops.isCurrent() && await(probe) ? decide() : counted(own);
+      Wait wait = own.pending();
+      return wait != null && await(wait) ? decideAfter(wait) : counted(own);
     } else if (!EventLoops.isCurrent()) {
       return of(circuit.admit());
     }
@@ -53,15 +65,18 @@ final class Gate {
 
   /** Never blocks or fails. Another thread can complete the future. */
   CompletableFuture<Decision> decideAsync() {
-    Phase phase = tracker.current();
-    Decision own = inProcess(phase);
+    return decideAsyncAfter(null);
+  }
+
+  private CompletableFuture<Decision> decideAsyncAfter(@Nullable Wait last) {
+    Decision own = inProcess(tracker.current(), last, true);
     if (own == null) {
       return circuit.admitAsync().thenApply(this::of);
     }
-    CompletableFuture<Boolean> probe = awaitedProbe(own, phase);
-    return probe == null
+    Wait wait = own.pending();
+    return wait == null
         ? CompletableFuture.completedFuture(counted(own))
-        : probe.thenComposeAsync(ended -> decideAsync());
+        : wait.end().thenComposeAsync(ended -> decideAsyncAfter(wait));
   }
 
   /** Gives up a call that is not made, or has no outcome. */
@@ -77,14 +92,14 @@ final class Gate {
   }
 
   /** Returns null if the client decides. A rejection is not counted yet. */
-  private @Nullable Decision inProcess(Phase phase) {
+  private @Nullable Decision inProcess(Phase phase, @Nullable Wait last, boolean isAsync) {
     tracker.noteCall();
     CircuitBreaker standIn = phase.standIn();
     if (standIn != null) {
       if (tracker.awaitsFirstView()) {
         return null;
       }
-      return byStandIn(standIn);
+      return byStandIn(standIn, last, isAsync);
     } else if (phase.state() == State.HALF_OPEN) {
       Call inner = probes.admitNested(this::withoutPermit);
       return inner != null ? new Decision(true, inner) : probes.isFull() ? withoutPlace() : null;
@@ -93,29 +108,23 @@ final class Gate {
   }
 
   /** Resilience4j alone would never close if each rejection cancels its probes. */
-  private Decision byStandIn(CircuitBreaker standIn) {
+  private Decision byStandIn(CircuitBreaker standIn, @Nullable Wait last, boolean isAsync) {
     boolean admitted = standIn.tryAcquirePermission();
     if (standIn.getState() != State.HALF_OPEN) {
       return admitted ? Decision.ADMITTED : Decision.REJECTED;
     } else if (!admitted) {
-      return withoutPlace();
+      return probes.decideSibling(last, isAsync || !EventLoops.isCurrent(), this::withoutPermit);
     }
     Call probe = withoutPermit();
-    probes.add(probe);
+    probes.add(probe, last != null);
     return new Decision(true, probe);
   }
 
-  /** Returns the end of the stand-in's probe that this rejection would cancel, or null. */
-  private @Nullable CompletableFuture<Boolean> awaitedProbe(Decision own, Phase phase) {
-    return own.admitted() || phase.standIn() == null || phase.state() != State.HALF_OPEN
-        ? null
-        : probes.detainSibling();
-  }
-
-  /** Returns whether the probe has ended. An interrupt ends the wait, and stays set. */
-  private static boolean await(CompletableFuture<Boolean> probe) {
+  /** Returns false after an interrupt, which stays set. */
+  private static boolean await(Wait wait) {
     try {
-      return probe.get();
+      wait.end().get();
+      return true;
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
       return false;
@@ -130,15 +139,15 @@ final class Gate {
   }
 
   private Decision withoutPlace() {
-    Call sibling = probes.admitSibling(this::withoutPermit);
-    return sibling == null ? Decision.REJECTED : new Decision(true, sibling);
+    return probes.decideSibling(null, false, this::withoutPermit);
   }
 
   private Decision counted(Decision own) {
-    if (!own.admitted()) {
-      circuit.countRejected();
+    if (own.admitted()) {
+      return own;
     }
-    return own;
+    circuit.countRejected();
+    return Decision.REJECTED;
   }
 
   private Decision of(Admission admission) {
@@ -146,7 +155,7 @@ final class Gate {
     if (!(admission instanceof Call call)) {
       return Decision.REJECTED;
     } else if (call.isProbe()) {
-      probes.add(call);
+      probes.add(call, false);
     }
     return new Decision(true, call);
   }

@@ -3,6 +3,7 @@ package brama.resilience4j;
 import brama.client.Call;
 import brama.client.Circuit;
 import brama.client.Failure;
+import brama.client.HttpResponses;
 import brama.client.Outcome;
 import io.github.resilience4j.circuitbreaker.CallNotPermittedException;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
@@ -37,6 +38,9 @@ final class Outcomes {
   private final Events events;
   private final Probes probes;
 
+  /** The program has a rule for results, so a response that succeeds needs no warning. */
+  private final boolean judgesResults;
+
   /** The longest hold. Null if the thresholds of the configuration are not the circuit's. */
   private final @Nullable Duration longestHold;
 
@@ -54,6 +58,9 @@ final class Outcomes {
     this.tracker = tracker;
     this.events = events;
     this.probes = probes;
+    judgesResults =
+        !config.getRecordResultPredicate().equals(Configs.DEFAULTS.getRecordResultPredicate())
+            || !config.getTransitionOnResult().equals(Configs.DEFAULTS.getTransitionOnResult());
   }
 
   void result(@Nullable Call call, Duration took, @Nullable Object result) {
@@ -119,7 +126,8 @@ final class Outcomes {
     if (pause != null && phase.state() == State.CLOSED) {
       outcome = call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
     } else if (failure == null) {
-      outcome = call.succeedWith(result);
+      boolean isAccepted = judgesResults && HttpResponses.statusOf(result) != 0;
+      outcome = isAccepted ? call.succeed() : call.succeedWith(result);
     } else if (failure instanceof ResultRecordedAsFailureException) {
       // Its message has the result, which is not for the whole fleet.
       Failure recorded = Failure.of("recordResult counts the result as a failure");
@@ -131,6 +139,9 @@ final class Outcomes {
       phase.meter().count(failure != null, took.toNanos());
     }
     boolean counts = outcome != Outcome.IGNORED;
+    if (counts && phase.state() == State.HALF_OPEN) {
+      probes.onCounted(call, failure == null);
+    }
     CircuitBreaker standIn = phase.standIn();
     if (standIn != null) {
       Meter.count(standIn, failure != null, took.toNanos());

@@ -1,9 +1,11 @@
 package brama.resilience4j;
 
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import brama.client.Call;
+import brama.client.internal.SiblingRule;
+import brama.resilience4j.Gate.Decision;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -23,28 +25,32 @@ final class Probes {
   /** The cluster's default probe_timeout. A caller that throws an Error never ends its call. */
   private static final long LIFETIME = SECONDS.toNanos(30);
 
-  // "Siblings" in protocol.md. Those of an event loop cannot wait, so they are overdue at once.
-  private static final long SIBLING_AGE = MILLISECONDS.toNanos(100);
-  private static final int MAX_SIBLINGS = 8;
-  private static final long LONGEST_WAIT_SECONDS = 120;
+  // These bound the wait of a sibling: "Siblings" in protocol.md.
+  private static final long OVERDUE_AFTER = SECONDS.toNanos(30);
+  private static final long LONGEST_WAIT = SECONDS.toNanos(120);
+
+  /** The wait of a sibling, which asks again after {@code end}. That completes under a lock. */
+  record Wait(long askedAt, CompletableFuture<Boolean> end) {}
 
   private static final class Probe {
     final long admitted = System.nanoTime();
+    final Thread thread = Thread.currentThread();
     final Call call;
     final CompletableFuture<Boolean> ended = new CompletableFuture<>();
 
-    /** It is taken for a call inside or beside another probe, and has no place. */
-    final boolean nested;
+    /** Null if it is taken for a call inside or beside another probe, and so has no place. */
+    final SiblingRule.@Nullable Siblings siblings;
 
     /** Its caller has the call, and ends that itself. */
     boolean owned = true;
 
-    int siblings;
-    boolean hasRejectedSibling;
-
-    Probe(Call call, boolean nested) {
+    Probe(Call call, SiblingRule.@Nullable Siblings siblings) {
       this.call = call;
-      this.nested = nested;
+      this.siblings = siblings;
+    }
+
+    boolean hasPlace() {
+      return siblings != null;
     }
   }
 
@@ -55,6 +61,7 @@ final class Probes {
   private final long patience;
 
   private final List<Probe> running = new ArrayList<>();
+  private final SiblingRule rule = new SiblingRule();
 
   /** Lets the calls of a closed breaker pass without the lock. */
   private volatile boolean inUse;
@@ -64,8 +71,8 @@ final class Probes {
   private boolean hasRejected;
   private boolean wide;
 
-  /** A probe was cancelled after the rejection of a sibling. */
-  private boolean admitsSiblings;
+  /** Stands for the current half-open state. */
+  private Object period = new Object();
 
   /** {@code wait} is the time for which the breaker stays open. */
   Probes(CircuitBreakerConfig config, Duration wait) {
@@ -75,8 +82,8 @@ final class Probes {
         Math.max(LIFETIME, Policies.bounded(config.getSlowCallDurationThreshold()).toNanos());
   }
 
-  synchronized void add(Call call) {
-    running.add(new Probe(call, false));
+  synchronized void add(Call call, boolean hasWaited) {
+    running.add(new Probe(call, rule.onProbe(period, hasWaited)));
     inUse = true;
     taken++;
     takenAt = System.nanoTime();
@@ -110,42 +117,60 @@ final class Probes {
       return null;
     }
     Call probe = call.get();
-    add(probe);
+    add(probe, false);
     return probe;
   }
 
-  /** Returns a call that has no place if its rejection would cancel a probe, and else null. */
-  synchronized @Nullable Call admitSibling(Supplier<Call> call) {
-    List<Probe> young = young();
-    for (Probe probe : young) {
-      if (admitsSiblings && probe.siblings < MAX_SIBLINGS) {
-        probe.siblings++;
-        Call sibling = call.get();
-        running.add(new Probe(sibling, true));
-        return sibling;
+  /**
+   * Decides about a call for which no place is left. If its rejection would cancel a probe, it
+   * waits, or passes when it is overdue. {@code last} is its previous wait.
+   */
+  synchronized Decision decideSibling(@Nullable Wait last, boolean canWait, Supplier<Call> call) {
+    long now = System.nanoTime();
+    long askedAt = last == null ? now : last.askedAt();
+    long waited = now - askedAt;
+    boolean overdue = !canWait || waited >= OVERDUE_AFTER || canBeInsideProbe();
+    var unprotected = new ArrayList<SiblingRule.Siblings>();
+    Probe awaited = null;
+    for (Probe probe : running) {
+      if (probe.siblings == null || askedAt - probe.admitted >= SiblingRule.SIBLING_AGE) {
+        continue;
+      } else if (!probe.siblings.mustWait()) {
+        unprotected.add(probe.siblings);
+      } else if (overdue && probe.siblings.tryPass()) {
+        return new Decision(true, addWithoutPlace(call.get()));
+      } else if (awaited == null) {
+        awaited = probe;
       }
     }
-    young.forEach(probe -> probe.hasRejectedSibling = true);
-    return null;
+    if (awaited != null && canWait && waited < LONGEST_WAIT) {
+      long left = (overdue ? LONGEST_WAIT : OVERDUE_AFTER) - waited;
+      var end = awaited.ended.copy().completeOnTimeout(false, left, NANOSECONDS);
+      return new Decision(false, null, new Wait(askedAt, end));
+    } else if (last == null) {
+      unprotected.forEach(siblings -> siblings.onRejected(now));
+    }
+    return Decision.REJECTED;
   }
 
-  /**
-   * Returns the end of the probe for which a further sibling waits, or null. It completes under a
-   * lock.
-   */
-  synchronized @Nullable CompletableFuture<Boolean> detainSibling() {
-    List<Probe> young = young();
-    return admitsSiblings && !young.isEmpty()
-        ? young.get(0).ended.copy().completeOnTimeout(false, LONGEST_WAIT_SECONDS, SECONDS)
-        : null;
-  }
-
-  /** Notes a cancellation, and returns whether the rejection of a sibling has caused it. */
+  /** Notes a cancellation, and returns whether the rejection of a sibling is blamed for it. */
   synchronized boolean onCancelled(Call call) {
     Probe probe = find(call);
-    boolean bySibling = probe != null && probe.hasRejectedSibling;
-    admitsSiblings |= bySibling;
-    return bySibling;
+    return probe != null
+        && probe.siblings != null
+        && probe.siblings.onProbeCancelled(System.nanoTime());
+  }
+
+  /** Notes a success or a failure, before that changes the state. */
+  synchronized void onCounted(Call call, boolean succeeded) {
+    Probe probe = find(call);
+    if (probe != null && probe.siblings != null) {
+      probe.siblings.onProbeCounted(succeeded);
+    }
+  }
+
+  synchronized void onClosed() {
+    rule.onClosed();
   }
 
   /** Returns whether the call runs, and has one of the permitted places. */
@@ -155,14 +180,14 @@ final class Probes {
     }
     synchronized (this) {
       Probe probe = find(call);
-      return probe != null && !probe.nested;
+      return probe != null && probe.hasPlace();
     }
   }
 
   /** Returns whether the call runs inside or beside a probe. */
   synchronized boolean lacksPlace(Call call) {
     Probe probe = find(call);
-    return probe != null && probe.nested;
+    return probe != null && !probe.hasPlace();
   }
 
   /** The breaker has rejected a call inside its own probe, so it must admit such calls. */
@@ -172,12 +197,10 @@ final class Probes {
 
   /** Returns a call if it can be inside a probe, after {@link #widen}. */
   synchronized @Nullable Call admitNested(Supplier<Call> call) {
-    if (isIdle() || !wide || running.stream().allMatch(probe -> probe.nested)) {
+    if (isIdle() || !wide || running.stream().noneMatch(Probe::hasPlace)) {
       return null;
     }
-    Call inner = call.get();
-    running.add(new Probe(inner, true));
-    return inner;
+    return addWithoutPlace(call.get());
   }
 
   /** Keeps a call whose caller does not. Returns false if it is no probe. */
@@ -222,7 +245,7 @@ final class Probes {
       if (probe != null) {
         running.remove(probe);
         probe.ended.complete(true);
-        taken = Math.max(hasCounted || probe.nested ? taken : taken - 1, 0);
+        taken = Math.max(hasCounted || !probe.hasPlace() ? taken : taken - 1, 0);
       }
       return probe != null;
     }
@@ -248,7 +271,7 @@ final class Probes {
         onCancelled(oldest.call);
         abandon(oldest.call);
       }
-      return oldest == null || !oldest.nested;
+      return oldest == null || oldest.hasPlace();
     }
   }
 
@@ -260,14 +283,18 @@ final class Probes {
     taken = 0;
     hasRejected = false;
     wide = false;
-    admitsSiblings = false;
+    period = new Object();
     inUse = false;
   }
 
-  private List<Probe> young() {
-    return running.stream()
-        .filter(probe -> !probe.nested && age(probe.admitted) < SIBLING_AGE)
-        .toList();
+  private Call addWithoutPlace(Call call) {
+    running.add(new Probe(call, null));
+    return call;
+  }
+
+  /** A call inside a probe would wait for itself. */
+  private boolean canBeInsideProbe() {
+    return wide || running.stream().anyMatch(probe -> probe.thread.equals(Thread.currentThread()));
   }
 
   private void expire() {

@@ -218,6 +218,9 @@ final class Tracker {
       if (state == State.HALF_OPEN) {
         probes.clear();
       }
+      if (step == State.CLOSED) {
+        probes.onClosed();
+      }
       // An open breaker shows the calls that opened it.
       meter = step == State.OPEN ? meter : newMeter(step);
       state = step;

@@ -91,9 +91,9 @@ class OfflineTest {
     long began = System.nanoTime();
     assertTrue(breaker.tryAcquirePermission());
     assertFalse(breaker.tryAcquirePermission());
-    // After a stall, the second call is no sibling.
+    breaker.onError(0, NANOSECONDS, new InterruptedException());
+    // After a stall, the second call is no sibling, or the interrupt is late.
     if (System.nanoTime() - began < 100_000_000) {
-      breaker.onError(0, NANOSECONDS, new InterruptedException());
       assertTrue(breaker.tryAcquirePermission());
       breaker.onError(0, NANOSECONDS, new InterruptedException());
       assertEquals(OPEN, breaker.getState());

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import brama.client.BramaClient;
 import brama.client.FanOut;
+import brama.client.HttpResponses;
 import brama.resilience4j.AsyncAdmission;
 import brama.resilience4j.BramaCircuitBreakerRegistry;
 import brama.resilience4j.Sharing;
@@ -40,7 +41,7 @@ class SdksTest {
 
   @Test
   void errorsAndRecordedResponsesHaveAMeaning() throws Exception {
-    config.recordResult(result -> true);
+    config.recordResult(HttpResponses::isFailure);
     CircuitBreaker breaker = breaker("facts", Sharing.ADAPTIVE);
     var missing = WebClientResponseException.create(404, "", new HttpHeaders(), new byte[0], null);
     assertThrows(missing.getClass(), () -> breaker.executeSupplier(Mono.error(missing)::block));
@@ -83,6 +84,21 @@ class SdksTest {
       assertTrue(shop.client().flush() && client.flush());
       assertEquals(0, logs.count("quiet returns"));
       assertEquals(1, logs.count("loud returns"));
+    }
+  }
+
+  @Test
+  void aReturned503WarnsOnlyWithoutARule() {
+    var busy = ResponseEntity.status(503).build();
+    try (var logs = new Logs()) {
+      breaker("missing", Sharing.SHARED).executeSupplier(ResponseEntity.notFound()::build);
+      CircuitBreaker unruled = breaker("unruled", Sharing.SHARED);
+      config.recordResult(result -> false);
+      breaker("lenient", Sharing.SHARED).executeSupplier(() -> busy);
+      unruled.executeSupplier(() -> busy);
+      unruled.executeSupplier(() -> busy);
+      assertTrue(client.flush());
+      assertEquals(1, logs.count("unruled returns"));
     }
   }
 

@@ -1,0 +1,48 @@
+package brama.client;
+
+import java.util.List;
+import java.util.stream.Stream;
+
+/**
+ * Finds the members of a group of errors. The suppressed exceptions of any other error are none:
+ * they come from its clean-up, or from earlier attempts.
+ */
+final class Groups {
+  private Groups() {}
+
+  /** Returns an empty list if the error is no group. */
+  static List<Throwable> membersOf(Throwable error) {
+    if (!isGroup(error)) {
+      return List.of();
+    }
+    for (String name : List.of("exceptions", "causes")) {
+      if (Shapes.part(error, name) instanceof List<?> list) {
+        return list.stream().map(Throwable.class::cast).toList();
+      }
+    }
+    return Stream.of(error.getSuppressed()).filter(each -> !isDiagnostic(each)).toList();
+  }
+
+  /** Returns whether a member is a cancellation or a rejection. A nested group is neither. */
+  static boolean isLeftOut(Throwable member) {
+    return Blame.find(member, Groups::isGroup) == null
+        && (Blame.of(member) == Blame.CANCELLED || Blame.find(member, Groups::isRejection) != null);
+  }
+
+  /** Reactor, RxJava and Mutiny use this name. */
+  private static boolean isGroup(Throwable error) {
+    return error.getClass().getName().endsWith("CompositeException");
+  }
+
+  /** The adapter rejects with the exception of Resilience4j. */
+  private static boolean isRejection(Throwable error) {
+    return error instanceof RejectedException
+        || Blame.typeOf(error).equals("CallNotPermittedException");
+  }
+
+  /** Reactor marks the places of {@code checkpoint()} and {@code block()} with such entries. */
+  private static boolean isDiagnostic(Throwable entry) {
+    return Blame.typeOf(entry).endsWith("OnAssemblyException")
+        || (entry.getClass() == Exception.class && Blame.messageOf(entry).startsWith("#block"));
+  }
+}

@@ -1,0 +1,34 @@
+package brama.client;
+
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+
+/**
+ * The time to retry that grows while a probe runs: "Advice after the open period" in protocol.md.
+ * Needs the gate's lock.
+ */
+final class ProbeAdvice {
+  private static final long SHORTEST = SECOND / 2;
+  private static final long LONGEST = 20 * SECOND;
+
+  /** The advice begins anew if no caller has returned this long after the last advised time. */
+  private static final long GRACE = SECOND;
+
+  private long since;
+  private long advisedUntil = -NEVER;
+
+  /** Returns the advice for one more rejected call. */
+  long retryAt(long now) {
+    if (now > advisedUntil + GRACE) {
+      since = now;
+    }
+    long wait = Math.min(SHORTEST + 2 * Math.max(now - since, 0), LONGEST);
+    long retryAt = now + Clock.between(1, 1.5, wait);
+    advisedUntil = Math.max(advisedUntil, retryAt);
+    return retryAt;
+  }
+
+  void reset() {
+    advisedUntil = -NEVER;
+  }
+}
