@@ -4,8 +4,10 @@ import asyncio
 import json
 import logging
 import os
+import resource
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -41,14 +43,29 @@ class Interpreter:
         self._standalone: set[str] = set()
         self._circuits: dict[str, Declared] = {}
         self._calls: dict[str, tuple[Work, asyncio.Task[object]]] = {}
+        self._shared_loop = asyncio.get_running_loop()
+        # The event loop of each circuit and call.
+        self._loops: dict[str, asyncio.AbstractEventLoop] = {}
 
     def obey(self, command: Command) -> None:
         if command["do"] == "ping":
-            emit("done", id=command["id"])
+            self._shared_loop.call_soon_threadsafe(partial(emit, "done", id=command["id"]))
         elif "id" in command:
             THREADS.submit(answer, getattr(self, command["do"]), command)
         else:
-            getattr(self, command["do"])(command)
+            if "circuit" in command:
+                self._loops |= dict.fromkeys(command["calls"], self._loop_of(command["circuit"]))
+            # All calls of a command belong to one circuit.
+            if loop := self._loops.get(command["calls"][0]):
+                loop.call_soon_threadsafe(getattr(self, command["do"]), command)
+
+    def _loop_of(self, name: str) -> asyncio.AbstractEventLoop:
+        """A guarded `def` can block its loop for a permit, which must delay no other circuit."""
+        if name not in self._loops:
+            declared = self._circuits[name]
+            needs_permits = declared.client not in self._standalone and declared.circuit.state == "half_open"
+            self._loops[name] = start_loop() if needs_permits else self._shared_loop
+        return self._loops[name]
 
     def connect(self, command: Command) -> None:
         if standalone := command["endpoint"] is None:
@@ -85,7 +102,9 @@ class Interpreter:
             if declared.client == command["client"]:
                 del self._circuits[name]
                 for call in declared.calls:
-                    del self._calls[call]
+                    del self._calls[call], self._loops[call]
+                if (loop := self._loops.pop(name, self._shared_loop)) is not self._shared_loop:
+                    loop.call_soon_threadsafe(loop.stop)
 
     def call(self, command: Command) -> None:
         declared = self._circuits[command["circuit"]]
@@ -107,6 +126,12 @@ class Interpreter:
     def cancel(self, command: Command) -> None:
         for _, task in filter(None, map(self._calls.get, command["calls"])):
             task.cancel()
+
+
+def start_loop() -> asyncio.AbstractEventLoop:
+    loop = asyncio.new_event_loop()
+    THREADS.submit(loop.run_forever).add_done_callback(lambda _: loop.close())
+    return loop
 
 
 def seconds(milliseconds: float | None) -> float | None:
@@ -145,11 +170,14 @@ def on_end(call: str, group: list[asyncio.Task[object]], task: asyncio.Task[obje
 
 async def main() -> None:
     logging.getLogger("brama").setLevel(logging.ERROR)
-    interpreter, loop = Interpreter(), asyncio.get_running_loop()
+    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(ValueError):  # Each event loop has three files.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+    interpreter = Interpreter()
 
     def read() -> None:
         for line in sys.stdin:
-            loop.call_soon_threadsafe(interpreter.obey, json.loads(line))
+            interpreter.obey(json.loads(line))
 
     emit("ways", ways={name: way.lacks for name, way in WAYS.items()})
     await asyncio.to_thread(read)
