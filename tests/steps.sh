@@ -11,7 +11,7 @@ clients_but() {
   done
   [[ " $* " == *" rust "* ]] || printf 'crates/client/%s ' src tests examples
 }
-# Only the tests of the scripts read the notes. Several steps read other pages.
+# Only the tests of the scripts and the comparisons read notes. Several steps read other pages.
 notes="ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md"
 pages="$notes README.md docs"
 
@@ -101,6 +101,10 @@ ignores="$notes $(clients_but python)" node_step sdks-page tests/sdks/python/pag
 # These use less than one processor, like the steps that follow `programs`.
 needs=build-node after=programs ignores="$pages $(clients_but)" step light openapi tests/openapi/run --phases coverage
 ignores='' step light scripts tests/scripts/run
+for language in python typescript go java; do
+  needs=build-node after=programs ignores="${pages/CHANGELOG.md /} $(clients_but $language)" \
+    step light $language-comparison tests/released/programs/run $language
+done
 
 long_step() { needs="${needs-build-node}" step long "$@"; }
 in_full() { BRAMA_SIZE=full BRAMA_TEST_TIMEOUT=1h "$@"; }
@@ -114,6 +118,7 @@ long_step dashboard-timed timed tests/dashboard/run
 needs='' long_step fuzzing scripts/fuzz
 long_step openapi-random env EXAMPLES=15 tests/openapi/run
 long_step first-rust-client tests/released-client/run
+long_step whole-comparison tests/released/programs/run --long
 long_step spring-versions clients/java/check spring-versions
 long_step java-25 clients/java/check java-25
 needs=build-faults long_step upgrade-from-release env BUILD=debug scripts/faults upgrade --from release --seconds 1

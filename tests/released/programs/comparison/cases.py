@@ -1,0 +1,105 @@
+"""The cross product of the dimensions, and the part of it that a short run takes."""
+
+import random
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from itertools import combinations, product
+from typing import NamedTuple
+
+# What each way to guard work lacks.
+Ways = Mapping[str, Sequence[str]]
+# Values of some dimensions, each with the name of its dimension.
+Combination = tuple[tuple[str, str], ...]
+
+VALUES = {
+    "timeout": ("no", "yes"),
+    "fallback": ("no", "yes"),
+    "work": ("returns", "fails", "hangs", "later", "cleanup", "getters"),
+    "caller": ("waits", "leaves-early", "leaves-late", "limit", "nested", "group", "many"),
+    "state": ("closed", "open", "half_open"),
+    "policy": ("built-in", "adaptive"),
+    "client": ("standalone", "node"),
+}
+_CANDIDATES = 12
+
+
+class Case(NamedTuple):
+    language: str
+    way: str
+    timeout: str
+    fallback: str
+    work: str
+    caller: str
+    state: str
+    policy: str
+    client: str
+
+    @property
+    def hangs(self) -> bool:
+        return self.work in ("hangs", "cleanup")
+
+    @property
+    def has_siblings(self) -> bool:
+        return self.state == "half_open" and self.caller in ("group", "many")
+
+    def needs(self) -> set[str]:
+        """What the way must not lack."""
+        features = {self.work, self.policy, "cancel" if self.caller.startswith("leaves") else self.caller}
+        return features | {option for option in ("timeout", "fallback") if getattr(self, option) == "yes"}
+
+    def __str__(self) -> str:
+        return " ".join(f"{name}={value}" for name, value in self._asdict().items())
+
+
+class Selector:
+    """Chooses cases by a text such as `way=async-* work=hangs,cleanup`."""
+
+    def __init__(self, text: str) -> None:
+        terms = (term.partition("=") for term in text.split())
+        self._patterns = {name: values.split(",") for name, _, values in terms}
+        if unknown := self._patterns.keys() - set(Case._fields):
+            raise ValueError(f"{min(unknown)} is no dimension")
+
+    def matches(self, case: Case) -> bool:
+        return all(
+            any(fnmatchcase(getattr(case, name), pattern) for pattern in patterns)
+            for name, patterns in self._patterns.items()
+        )
+
+
+def all_cases(language: str, ways: Ways) -> list[Case]:
+    cases = (Case(language, *values) for values in product(sorted(ways), *VALUES.values()))
+    return [case for case in cases if case.needs().isdisjoint(ways[case.way])]
+
+
+def _combinations(case: Case) -> Iterator[Combination]:
+    """The combinations that this case tests."""
+    way, timeout, fallback, work, caller, state, policy, client = values = [*case._asdict().items()][1:]
+    if case.state == "open":
+        # No work runs, so the case cannot stand for one with another state.
+        others = (way, timeout, fallback, work, caller, policy, client)
+        yield from ((state, *pair) for pair in combinations(others, 2))
+        return
+    yield from combinations(values, 3)
+    # The rules for time limits and for siblings each depend on more than three dimensions.
+    if case.hangs and case.caller in ("waits", "leaves-late", "limit"):
+        yield way, timeout, work, caller
+    if case.state == "half_open" and (case.caller, case.work) in (("many", "hangs"), ("group", "returns")):
+        yield way, caller, work, state, client
+        yield way, caller, work, state, timeout, fallback
+
+
+def covering(cases: Sequence[Case]) -> list[Case]:
+    """Few cases that have each triple of values. The choice is greedy, and the same in each run."""
+    having: dict[Combination, list[Case]] = defaultdict(list)
+    for case in cases:
+        for combination in _combinations(case):
+            having[combination].append(case)
+    missing, chosen, chance = set(having), [], random.Random(0)
+    for combination in sorted(having, key=lambda rare: len(having[rare])):
+        if combination in missing:
+            candidates = chance.choices(having[combination], k=_CANDIDATES)
+            chosen.append(max(candidates, key=lambda case: len(missing.intersection(_combinations(case)))))
+            missing.difference_update(_combinations(chosen[-1]))
+    return chosen

@@ -1,0 +1,94 @@
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+
+/** The work of one call. It is public so that the client can call the getters of its error. */
+public final class Work {
+  private final String call;
+  private final String kind;
+  private final CompletableFuture<Void> gate = new CompletableFuture<>();
+
+  Work(String call, String kind) {
+    this.call = call;
+    this.kind = kind;
+  }
+
+  void release() {
+    gate.complete(null);
+  }
+
+  /** Does the work in this thread. */
+  Object run() throws InterruptedException, ExecutionException {
+    if (kind.equals("later")) {
+      return start();
+    }
+    Program.print(Map.of("event", "began", "call", call));
+    if (kind.equals("cleanup")) {
+      gate.join(); // Like the `close` of a socket, this ignores interrupts.
+      return result();
+    }
+    try {
+      gate.get();
+    } catch (InterruptedException error) {
+      throw effect("cancelled", error);
+    }
+    return result();
+  }
+
+  /** Does the work without a thread. */
+  CompletableFuture<Object> start() {
+    Program.print(Map.of("event", "began", "call", call));
+    CompletableFuture<Object> result = gate.thenApply(open -> result());
+    result.exceptionally(error -> result.isCancelled() ? effect("cancelled", null) : null);
+    // The cancellation of a later stage does not reach the clean-up.
+    return kind.equals("cleanup") ? result.copy() : result;
+  }
+
+  private Object result() {
+    return switch (kind) {
+      case "fails", "later" -> throw new WorkError();
+      case "getters" -> throw new GetterError();
+      default -> "value";
+    };
+  }
+
+  private <T> T effect(String name, T value) {
+    Program.print(Map.of("event", "effect", "call", call, "name", name));
+    return value;
+  }
+
+  /** An error without facts. */
+  public static final class WorkError extends RuntimeException {}
+
+  /** An error whose getters have effects, as if they read a stream. */
+  public final class GetterError extends RuntimeException {
+    public int getStatusCode() {
+      return effect("status", 503);
+    }
+
+    public String getCode() {
+      return effect("code", "Busy");
+    }
+
+    public Map<String, List<String>> getHeaders() {
+      return effect("headers", Map.of());
+    }
+
+    public Object getDetails() {
+      return effect("details", Map.of());
+    }
+
+    public Object getData() {
+      return effect("data", Map.of());
+    }
+
+    public Object getBody() {
+      return effect("body", Map.of());
+    }
+
+    public Object getResponse() {
+      return effect("response", Map.of());
+    }
+  }
+}
