@@ -13,6 +13,8 @@
 
 #[path = "released_api/added_by_0_10.rs"]
 mod added_by_0_10;
+#[path = "released_api/added_by_0_11.rs"]
+mod added_by_0_11;
 #[path = "released_api/added_by_0_6.rs"]
 mod added_by_0_6;
 #[path = "released_api/added_by_0_7.rs"]

@@ -9,6 +9,7 @@
 //! depend on time, and prints a note.
 
 mod format_10;
+mod format_11;
 mod format_7;
 mod format_8;
 mod format_9;
@@ -57,6 +58,7 @@ archives! {
     a_cluster_continues_with_the_data_of_0_8_0: "format-8.tar.zst",
     a_cluster_continues_with_the_data_of_0_9_0: "format-9.tar.zst",
     a_cluster_continues_with_the_data_of_0_10_0: "format-10.tar.zst",
+    a_cluster_continues_with_the_data_of_0_11_0: "format-11.tar.zst",
 }
 
 #[test]

@@ -46,8 +46,11 @@ pub(super) fn check_on_slow_clocks(archive: &str) {
         cluster.compare_circuits(node);
         cluster.compare_replies(node, "suspensions");
         cluster.compare_incidents(node);
-        if cluster.format() >= 10 {
+        if !cluster.expected["exempt"].is_null() {
             cluster.check_exemption(node);
+        }
+        if cluster.format() >= 11 {
+            cluster.check_backlogs(node);
         }
     }
     cluster.kill();

@@ -54,6 +54,9 @@ impl Cluster {
             self.check_runs_and_rollouts(2);
             self.check_crowds();
         }
+        if self.format() >= 11 {
+            self.check_offline_probes(3);
+        }
         self.stop();
         if self.format() >= 7 {
             self.check_backup();
