@@ -178,6 +178,8 @@ pub struct Case {
     quick_path: Option<QuickPath>,
     /// Whether the clients see the timeouts. Otherwise they guess them.
     states_timeouts: bool,
+    /// The timeout that they see, as a multiple of the library's timeout, at which calls fail.
+    outer_timeout: f64,
     /// Whether each request guards a function, whose call the same circuit guards.
     pub is_nested: bool,
     /// The parallel calls of each request. The first error cancels the others.

@@ -8,6 +8,7 @@
 //! | limited, stopped | free | `incident_over` | no client has reported for 30 s |
 //! | stopped | limited | `recovery` | a call has an answer |
 //! | stopped | free | `recovery` | the same, if rejections cancel the admitted calls |
+//! | stopped | free | `recovery` | the same, if the window of a rate limit has ended |
 //! | free, limited | limited | the sign | there is a new sign of too much load |
 //! | free, limited | stopped | `nothing_succeeds` | no new call succeeds (`stop.rs`) |
 //! | limited | free | `unused` | the rate is well above the demand |
@@ -34,6 +35,7 @@ mod numbers;
 mod outage;
 mod queue;
 mod ramp;
+mod rate_limit;
 mod refusals;
 mod stop;
 mod streak;
@@ -52,6 +54,7 @@ use self::demand::Demand;
 use self::limit::Limit;
 use self::numbers::PICKS;
 use self::outage::Outage;
+use self::rate_limit::RateLimit;
 use self::refusals::Refusal;
 use self::stop::Refused;
 use self::streak::Streaks;
@@ -78,6 +81,8 @@ const IDLE_MS: u64 = 30_000;
 const TOLERANCE: f64 = 1.05;
 /// The least factor by which a trickle must change to be proposed. A trickle need not be exact.
 const STOP_TOLERANCE: f64 = 1.4;
+/// The most milliseconds by which two stated times differ only by their rounding.
+const STATED_TOLERANCE_MS: u64 = 1000;
 
 /// What the controller knows of the load of one adaptive circuit.
 #[derive(Debug, Default)]
@@ -85,6 +90,9 @@ pub(crate) struct Adaptive {
     traffic: Traffic,
     streaks: Streaks,
     refused: Refused,
+    rate_limit: RateLimit,
+    /// Whether a rate limit is the cause of the last limit or stop.
+    is_throttled: bool,
     phase: Phase,
     waits: Waits,
     /// The successes a second at the last overload of this incident.
@@ -154,7 +162,10 @@ impl Adaptive {
     ) -> bool {
         let last = reporter.as_ref().and_then(|reporter| reporter.reported_at);
         let (from, gap) = (last.unwrap_or(at), last.map(|last| seconds(last, at)));
-        let begun = (reporter.as_mut()).map_or(0.0, |reporter| reporter.load.count(calls, more, gap));
+        let begun = (reporter.as_mut()).map_or(0.0, |reporter| {
+            reporter.load.count(calls, more, gap, self.traffic.latency)
+        });
+        self.rate_limit.count(calls, more, at);
         let new = Tally::of(calls, more, begun, seconds(self.traffic.reported_at, at));
         // A dead dependency fails the calls that are usually ignored too. The trickle must be sized
         // for the time after it, when only some calls can show the recovery.
@@ -282,6 +293,7 @@ impl Adaptive {
             return;
         }
         self.capacity = shed.shedding.capacity.map(|calls| calls as f64);
+        self.is_throttled = shed.shedding.cause == SheddingCause::Throttling;
         if has_changed {
             self.limited_at = now;
         }
@@ -337,6 +349,8 @@ impl Adaptive {
             let mut limit = Limit::new(start.law, start.rate, true, now);
             limit.step(&mut self.capacity, fleet);
             self.capacity = Some(limit.rate);
+            self.is_throttled =
+                start.reason.rule == Rule::Throttled && self.rate_limit.is_cause() != Some(false);
             let phase = self.limited(limit, start.reason.rule, start.baseline);
             return Some((phase, start.reason));
         }
@@ -344,6 +358,7 @@ impl Adaptive {
             let usual_failure_rate = judge.table.usual_failures.highest();
             let hangs;
             (self.capacity, hangs) = stop::cause(current, fleet);
+            self.is_throttled = self.rate_limit.is_cause() == Some(true);
             let reason = Rule::NothingSucceeds.with([
                 ("failures", judge.table.run.length() as f64),
                 ("usual_failure_rate", usual_failure_rate),
@@ -376,7 +391,10 @@ impl Adaptive {
         let searching = shedding.map_or(0.0, |shedding| shedding.share()) * fleet.demand.total;
         limit.rate = limit.rate.max(searching);
         let reason = Rule::Recovery.with([("stopped_for", outage.age(fleet.now)), ("rate", limit.rate)]);
-        match !outage.takes_turns && self.waits.allows(Rule::Recovery, fleet.last_yield(), fleet.now) {
+        // A new window of a rate limit has its whole quota, and the advised jobs return at once.
+        let has_new_window = self.is_throttled && self.rate_limit.has_long_window;
+        let needs_ramp = !outage.takes_turns && !has_new_window;
+        match needs_ramp && self.waits.allows(Rule::Recovery, fleet.last_yield(), fleet.now) {
             true => (self.limited(limit, Rule::Recovery, None), reason),
             false => (Phase::Free, reason),
         }
@@ -400,7 +418,13 @@ impl Adaptive {
     fn admit(&mut self, judge: &mut Judge, demand: &Demand) -> Option<Shed> {
         let (traffic, now) = (&self.traffic, judge.now);
         let fleet = &Fleet { traffic, demand, now };
+        if self.is_stopped() {
+            self.is_throttled = self.rate_limit.is_cause().unwrap_or(self.is_throttled);
+        }
+        let is_throttled = self.is_throttled && judge.circuit.follows_throttling;
         let (cause, tail_ms) = match self.capacity {
+            Some(_) if is_throttled => (SheddingCause::Throttling, OVERLOAD_TAIL_MS),
+            None if is_throttled => (SheddingCause::Throttling, OUTAGE_TAIL_MS),
             Some(_) => (SheddingCause::Overload, OVERLOAD_TAIL_MS),
             None => (SheddingCause::Outage, OUTAGE_TAIL_MS),
         };
@@ -415,6 +439,7 @@ impl Adaptive {
             rate: 0.0,
             is_stopped: self.is_stopped(),
             client_rate: 0.0,
+            retry_at: None,
             wait: self.waits.proposed.take(),
         };
         let (rate, limit) = match &self.phase {
@@ -431,6 +456,9 @@ impl Adaptive {
         };
         shed.shedding.share_ppm =
             ((f64::from(ALL_CALLS) * rate / demand.total) as u32).clamp(1, ALL_CALLS - 1);
+        if is_throttled && (shed.is_stopped || self.rate_limit.blocks()) {
+            shed.retry_at = self.rate_limit.retry_at(now);
+        }
         (shed.limit, self.limited_at) = (Some(limit), now);
         Some(shed.bounded())
     }
@@ -447,6 +475,8 @@ fn are_alike(a: Option<Shed>, b: Option<Shed>) -> bool {
         [shed.shedding.share(), limit.running, limit.rate, limit.share]
     };
     let mut pairs = numbers(a).into_iter().zip(numbers(b));
+    let [a_at, b_at] = [a, b].map(|shed| shed.retry_at.unwrap_or_default());
     (a.is_stopped, a.shedding.cause) == (b.is_stopped, b.shedding.cause)
+        && a_at.min(b_at).ms_until(a_at.max(b_at)) <= STATED_TOLERANCE_MS
         && pairs.all(|(a, b)| a.max(b) <= tolerance * a.min(b))
 }

@@ -7,7 +7,6 @@ use brama_core::ClusterTime;
 use brama_core::controller::observation::ReportedCalls;
 use brama_core::event::incident::{Goodput, LimitEffect};
 use brama_core::machine::ControlledCircuit;
-use brama_core::status::shedding::SheddingCause;
 
 /// The seconds that are just before a limit, with the current one. Each client reports in them.
 const RECENT_SECONDS: usize = 4;
@@ -119,9 +118,7 @@ impl Meter {
             .take_if(|limits| incident.is_none_or(|incident| incident.id != limits.incident));
         let incident = incident?;
         let is_limited = circuit.shed.is_some_and(|(shed, _)| {
-            shed.shedding.cause == SheddingCause::Overload
-                && shed.shedding.rejects_calls()
-                && !circuit.has_mode
+            shed.shedding.capacity.is_some() && shed.shedding.rejects_calls() && !circuit.has_mode
         });
         if is_limited && self.limits.is_none() {
             self.limits = Some(Box::new(Limits {

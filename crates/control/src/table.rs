@@ -4,6 +4,7 @@ pub(crate) mod client;
 mod failure_rate;
 pub(crate) mod load;
 mod room;
+mod timeout;
 pub(crate) mod window;
 
 use std::collections::BTreeMap;

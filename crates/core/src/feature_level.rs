@@ -127,8 +127,14 @@ impl FeatureLevel {
     /// - A lasting suspension is an incident, and incidents have the effect of their limits.
     /// - Bulk commands can select by condition and by idle time.
     pub const ELEVENTH: Self = Self(11);
+    /// Differences to the eleventh level:
+    ///
+    /// - Reports have the [times of their failures](crate::report::FailureTimes).
+    /// - A shedding can have the cause throttling, and the time to retry that the dependency states.
+    /// - With `adaptive`, throttled calls open a circuit only for their stated time.
+    pub const TWELFTH: Self = Self(12);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::ELEVENTH;
+    pub const NEWEST: Self = Self::TWELFTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -154,6 +160,7 @@ impl FeatureLevel {
             Self::NINTH => "Brama 0.9.0 or later",
             Self::TENTH => "Brama 0.10.0 or later",
             Self::ELEVENTH => "Brama 0.11.0 or later",
+            Self::TWELFTH => "Brama 0.12.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -257,6 +264,10 @@ features! {
     records_all_conditions: ELEVENTH,
     /// The controller begins the incidents of suspensions, and measures the effect of limits.
     describes_incidents: ELEVENTH,
+    /// Reports say after which time calls have timed out, and for how long they are throttled.
+    has_failure_times: TWELFTH,
+    /// Throttling is a cause of its own, and its stated time sets advice and open periods.
+    follows_throttling: TWELFTH,
 }
 
 impl Default for FeatureLevel {
@@ -403,6 +414,7 @@ since!(since_8, since_8_or_left_out, super::FeatureLevel::EIGHTH);
 since!(since_9, since_9_or_left_out, super::FeatureLevel::NINTH);
 since!(since_10, since_10_or_left_out, super::FeatureLevel::TENTH);
 since!(since_11, since_11_or_left_out, super::FeatureLevel::ELEVENTH);
+since!(since_12, since_12_or_left_out, super::FeatureLevel::TWELFTH);
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@ mod order;
 
 use serde::{Deserialize, Serialize};
 
-use self::meaning::{Facts, Finding, Group};
+use self::meaning::{Facts, Finding, Group, Meaning};
 pub use self::order::Order;
 use crate::limits::{MAX_CALL_MS, MAX_RUNNING_CALLS};
 use crate::types::ids::Name;
@@ -97,6 +97,19 @@ pub struct ReportDetails {
     /// What the client has seen without a cluster. Events do not have it.
     #[serde(with = "crate::feature_level::since_11_or_left_out")]
     pub offline: Option<Box<OfflineCalls>>,
+    /// The times that the node has found in `facts`. Events do not have them.
+    #[serde(with = "crate::feature_level::since_12_or_left_out")]
+    pub times: FailureTimes,
+}
+
+/// The times of the newest failures of a report item, in milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureTimes {
+    /// How long the last call ran that has timed out. 0: that is not known.
+    pub timed_out_after_ms: u32,
+    /// The time to retry of the last call that a rate limit has refused, or 0 if it states none.
+    /// `None`: there is no such call. A 503 is one only with a code of throttling.
+    pub throttled_for_ms: Option<u32>,
 }
 
 /// The last calls of a client that was offline. They can stand for one probe.
@@ -163,6 +176,32 @@ pub struct Sample {
 }
 
 impl ReportDetails {
+    /// Replaces `facts` by their `findings` and `times`, as a node does before it stores a report.
+    pub fn judge_facts(&mut self) {
+        let saturated = |ms| u32::try_from(ms).unwrap_or(u32::MAX);
+        for group in std::mem::take(&mut self.facts) {
+            let (facts, finding) = (&group.shared, group.shared.judge());
+            if finding.meaning == Meaning::Timeout && facts.duration_ms > 0 {
+                self.times.timed_out_after_ms = saturated(facts.duration_ms);
+            }
+            if finding.meaning == Meaning::Throttled
+                && let Some(ms) = facts.throttled_for_ms()
+            {
+                self.times.throttled_for_ms = Some(saturated(ms));
+            }
+            // Almost every error has types. Unknown ones say nothing, so they stay out of the log.
+            let of_class = group.class.as_deref().map_or(Meaning::Failure, Meaning::of_class);
+            let is_plain = [finding.meaning, of_class] == [Meaning::Failure; 2] && finding.code.is_none();
+            if !is_plain || facts.status > 0 || !facts.codes.is_empty() {
+                self.findings.push(Group {
+                    class: group.class,
+                    failures: group.failures,
+                    shared: finding,
+                });
+            }
+        }
+    }
+
     /// `None` if there is nothing to say: most items have no details.
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))

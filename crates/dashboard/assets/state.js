@@ -56,13 +56,22 @@ export function detail(circuit, now) {
 }
 
 /**
+ * The cause of a shedding in a sentence: `an outage`.
+ * @param {import("./types.js").Shedding} shedding
+ */
+function causeOf({ cause, throttled }) {
+  return throttled ? "throttling" : `an ${cause}`;
+}
+
+/**
  * The measured share and its cause: `admits 45 %, overload`. The limit of an overload takes the
  * place of that word, because a row has no room for both: `admits 45 %, limit 12`.
  * @param {Circuit} circuit
  */
 function admits({ condition, shedding, limit, admitted_share: share }) {
-  if (shedding && shedding.share >= 1) return condition === "down" ? "no success since the outage" : `recovers from an ${shedding.cause}`;
+  if (shedding && shedding.share >= 1) return condition === "down" ? `no success since the ${shedding.throttled ? "throttling" : "outage"}` : `recovers from ${causeOf(shedding)}`;
   const part = `admits ${share === undefined ? "some" : percent(share)}`;
+  if (shedding?.throttled && condition === "down") return `${part}, throttled`;
   if (!limit || shedding?.cause !== "overload") return `${part}, ${shedding?.cause ?? "ramp"}`;
   return `${part}, ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : `limit ${number(fleetCalls(limit))}`}`;
 }
@@ -97,8 +106,8 @@ function limitMeaning(limit) {
  * @param {Circuit} circuit
  * @param {Shedding} shedding
  */
-function sheddingMeaning({ condition, limit, admitted_share: admitted }, { share, reason, capacity }) {
-  if (share >= 1 && condition === "down") return "No call has succeeded since the outage began. All calls pass, and the first success ends the incident.";
+function sheddingMeaning({ condition, limit, admitted_share: admitted }, { share, reason, capacity, throttled }) {
+  if (share >= 1 && condition === "down") return `No call has succeeded since the ${throttled ? "throttling" : "outage"} began. All calls pass, and the first success ends the incident.`;
   if (share >= 1) return "All calls pass again. The incident ends if that lasts for some seconds.";
   const passes = `${admitted === undefined ? "Only some" : percent(admitted)} of the calls pass, because ${reason}.`;
   if (condition === "down") return `${passes} They show when it is back.`;
@@ -125,7 +134,7 @@ export function failures({ failure_count, policy }) {
 export function meaning(circuit, now) {
   const { state, expires_at, policy, probes_in_flight, probe_successes, ramp_ends_at: ramp } = circuit;
   const { condition, mode, shedding } = circuit;
-  if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it would shed calls because of an ${shedding.cause}.` : "");
+  if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it would shed calls because of ${causeOf(shedding)}.` : "");
   if (shedding) return sheddingMeaning(circuit, shedding);
   if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
   if (isSuspended(circuit)) return "Most replicas are suspended, and reject their calls. Each one calls again when its own probe succeeds.";
@@ -200,7 +209,7 @@ export function ruleFigures({ kind, class: name, figure, calls }) {
  */
 export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding, suspended_clients: suspended = 0, calling_clients: calling = 0 }) {
   if (rule === "suspension") return `${number(suspended)} of ${counted(calling, "replica")} stayed suspended`;
-  if (shedding) return `shedding because of an ${shedding.cause}`;
+  if (shedding) return `shedding because of ${causeOf(shedding)}`;
   if (rule === "manual") return "opened by hand";
   return rule === "unknown" ? "not recorded" : ruleFigures({ kind: rule, class: name, figure, calls });
 }
@@ -252,7 +261,7 @@ export function happened(event) {
   if (event.shedding) {
     const { shadow, subtype, shedding } = event;
     const change = subtype === "shedding_started" ? "Began to shed calls" : "Sheds calls";
-    const text = subtype === "shedding_ended" ? "No longer sheds calls" : `${change} because of an ${shedding.cause}`;
+    const text = subtype === "shedding_ended" ? "No longer sheds calls" : `${change} because of ${causeOf(shedding)}`;
     return shadow ? `Without the mode: ${text}` : text;
   }
   if (event.subtype === "condition_updated") return `Became ${event.condition}`;

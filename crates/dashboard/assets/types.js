@@ -75,7 +75,8 @@
  * @typedef {{ total: number, rate: number }} RunningLimit `total`: the calls that the fleet may run at a
  *   time. `rate`: those that one replica may begin in a second, or 0.
  *
- * @typedef {{ share: number, cause: string, reason: string, since: string, capacity?: number }} Shedding
+ * @typedef {{ share: number, cause: string, reason: string, since: string, capacity?: number,
+ *   throttled?: boolean }} Shedding
  *
  * @typedef {{ name: string, role: string, scopes: string[] }} Token
  *

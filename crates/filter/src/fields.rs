@@ -219,6 +219,7 @@ pub(crate) fn sample() -> Event {
                 facts: Vec::new(),
                 offline: None,
                 findings: Vec::new(),
+                times: Default::default(),
             })),
             reporters: 2,
             caller: Caller {

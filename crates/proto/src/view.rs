@@ -12,7 +12,8 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::event::Event;
 use brama_core::machine::Suspension;
-use brama_core::policy::{ClassRule, EffectivePolicy, Window, relevance};
+use brama_core::policy::{ClassRule, EffectivePolicy, Origin, Window, class_entry, relevance};
+use brama_core::status::shedding::SheddingCause;
 use brama_core::{CircuitName, ClusterTime, Machine};
 
 use crate::v1;
@@ -40,6 +41,13 @@ const ENDLESS_RAMP_MS: u64 = 30 * 24 * 3600 * 1000;
 /// The ramp in the status of a shedding circuit is renewed this often, in milliseconds. It ends
 /// after two to three times that, so the Rust client of 0.7.0 recovers without a cluster.
 pub const SHEDDING_LEASE_MS: u64 = 4000;
+
+/// The classes that are wrong requests whatever their code is. A 400 can also be a revoked key.
+#[rustfmt::skip]
+const WRONG_REQUESTS: [&str; 17] = [
+    "404", "405", "406", "409", "410", "411", "412", "413", "414", "415", "416", "422",
+    "ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE",
+];
 
 /// What the clients of a circuit pick.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -125,7 +133,7 @@ pub fn of_machine(
     now: ClusterTime,
     sampling: Option<Sampling>,
 ) -> v1::CircuitView {
-    let view = match machine.status(name).zip(machine.available(name, now)) {
+    let mut view = match machine.status(name).zip(machine.available(name, now)) {
         Some((status, availability)) => v1::CircuitView {
             reason: availability.reason.as_deref().map(str::to_owned),
             status: Some(status_message(&status, now)),
@@ -144,6 +152,12 @@ pub fn of_machine(
         },
         None => missing(&machine.global_config().1),
     };
+    // Programs know a limit by this text in the messages of its rejections.
+    if let Some(shedding) = view.shedding.as_mut().filter(|shedding| shedding.throttled)
+        && view.rejection.as_ref().is_some_and(|rejection| !rejection.down)
+    {
+        shedding.reason = SheddingCause::Overload.reason().to_owned();
+    }
     v1::CircuitView {
         name: Some(name.into()),
         revision: machine.revision(),
@@ -180,10 +194,12 @@ pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Samp
         ClassRule::MaxAttempts(max) => v1::ViewClass {
             ignored: false,
             hold_after: hold_after(*max),
+            implied: false,
         },
         _ => v1::ViewClass {
             ignored: true,
             hold_after: 0,
+            implied: false,
         },
     };
     v1::CircuitView {
@@ -219,11 +235,30 @@ pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Samp
             .classes
             .iter()
             .map(|(name, rule)| (name.to_string(), class(rule)))
+            .chain(spared_classes(policy).map(|name| {
+                (
+                    name.to_owned(),
+                    v1::ViewClass {
+                        implied: true,
+                        ..Default::default()
+                    },
+                )
+            }))
             .collect(),
         report: Some(reporting(status, sampling)),
         offline: Some(offline_rules(policy)),
         ..Default::default()
     }
+}
+
+/// The classes that begin no hold and open no offline breaker: the wrong requests of an adaptive
+/// circuit, unless a user's rule counts them.
+pub fn spared_classes(policy: &EffectivePolicy) -> impl Iterator<Item = &'static str> {
+    let spares = policy.adaptive
+        && policy.failure_count_threshold == 0
+        && policy.origin("max_attempts") == Some(Origin::BuiltIn);
+    (WRONG_REQUESTS.into_iter())
+        .filter(move |class| spares && class_entry(&policy.classes, class, true).is_none())
 }
 
 /// The view of a circuit that is not registered, without `name`, `tag` and `revision`.
@@ -320,8 +355,15 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         offline.map(|rules| rules.encode_to_vec()),
         shedding.as_ref().map(|shedding| shedding.encode_to_vec()),
         limit.map(|limit| limit.encode_to_vec()),
-        // Its time and its reason change too often, and arrive with the next limit.
-        rejection.as_ref().map(|rejection| rejection.down),
+        // Its time and its reason change too often, and arrive with the next limit. But clients do
+        // not count a stated time down, so each second of it makes a new view.
+        rejection.as_ref().map(|rejection| {
+            let is_throttled = shedding.as_ref().is_some_and(|shedding| shedding.throttled);
+            (
+                rejection.down,
+                is_throttled.then_some(rejection.retry_after_ms / 1000),
+            )
+        }),
     )
         .hash(&mut tag);
     if let Some(status) = status {
@@ -428,6 +470,51 @@ fn remaining_ms(now: ClusterTime, end: Option<ClusterTime>) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use brama_core::command::Register;
+    use brama_core::policy::Policy;
+    use brama_core::report::meaning::Meaning;
+    use brama_core::{Batch, Command, FeatureLevel};
+
+    #[test]
+    fn an_adaptive_view_spares_the_wrong_requests_that_no_rule_counts() {
+        let adaptive = || Policy::new().adaptive(true);
+        for (policy, expected) in [
+            (adaptive(), &["404", "409", "NOT_FOUND"][..]),
+            (
+                adaptive().class("404", ClassRule::MaxAttempts(3)),
+                &["409", "NOT_FOUND"],
+            ),
+            (adaptive().class("4xx", ClassRule::Ignored), &["NOT_FOUND"]),
+            (adaptive().max_attempts(5), &[]),
+            (adaptive().failure_count_threshold(9), &[]),
+            (Policy::new(), &[]),
+        ] {
+            let (mut machine, name) = (Machine::new(), CircuitName::new(None, "a").unwrap());
+            let register = Register {
+                policy,
+                ..Register::new(name.clone())
+            };
+            let (level, time) = (FeatureLevel::NEWEST, ClusterTime::from_micros(1));
+            for command in [
+                Command::RaiseFeatureLevel { level },
+                Command::Register(register.into()),
+            ] {
+                machine.apply(
+                    1,
+                    &Batch {
+                        time,
+                        commands: vec![command],
+                        random: 0,
+                    },
+                );
+            }
+            let classes = of_machine(&machine, &name, time, None).classes;
+            let mut spared = vec!["400", "401", "404", "409", "429", "NOT_FOUND"];
+            spared.retain(|name| classes.get(*name).is_some_and(|class| class.implied));
+            assert_eq!(spared, expected);
+        }
+        assert_eq!(WRONG_REQUESTS.map(Meaning::of_class), [Meaning::WrongRequest; 17]);
+    }
 
     #[test]
     fn picked_calls_have_no_more_runs_by_chance_than_all_calls() {

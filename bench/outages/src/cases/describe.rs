@@ -105,6 +105,9 @@ impl fmt::Display for Case {
         let [noise, ignored] = [self.noise, self.ignored].map(|share| 100.0 * share);
         write!(f, "\ncalls    {latency:.3} s, timeout {timeout:.1} s")?;
         f.write_str(if self.states_timeouts { "" } else { " (guessed)" })?;
+        if self.states_timeouts && self.outer_timeout > 1.0 {
+            write!(f, " (the circuit's is {:.1} s)", self.outer_timeout * timeout)?;
+        }
         write!(f, ", {noise:.1} % stray errors, {ignored:.0} % ignored")?;
         if self.ignores_always && ignored > 0.0 {
             write!(f, " also in a fault")?;

@@ -163,6 +163,10 @@ impl Case {
                 0.0
             },
             ignores_always: variants.feature(0.5),
+            outer_timeout: match variants.feature(0.3) {
+                true => variants.log_uniform(1.5, 10.0),
+                false => 1.0,
+            },
             spacing: if dice.feature(0.25) {
                 Spacing::Even
             } else {

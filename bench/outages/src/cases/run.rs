@@ -235,6 +235,8 @@ impl Load for Run<'_> {
     }
 
     fn time_limit(&self, request: &Request) -> Option<f64> {
-        self.case.states_timeouts.then(|| self.case.path(request).1)
+        self.case
+            .states_timeouts
+            .then(|| self.case.outer_timeout * self.case.path(request).1)
     }
 }

@@ -161,7 +161,10 @@ impl Server {
             settles: false,
         };
         match request.body {
-            Body::Report { batch, can_wait } => {
+            Body::Report { mut batch, can_wait } => {
+                for details in batch.items.iter_mut().filter_map(|item| item.details.as_mut()) {
+                    details.judge_facts();
+                }
                 caller.settles = !can_wait && batch.items.iter().any(|item| item.has_failures());
                 let options = BatchOptions {
                     can_wait,

@@ -1,7 +1,9 @@
 //! Decides that nothing succeeds, and whether load is the cause.
 
 use brama_core::ClusterTime;
+use brama_core::controller::decision::Action;
 use brama_core::controller::observation::AdaptiveCalls;
+use brama_core::event::{DecidingRule, RuleKind};
 
 use super::limit::{Law, Limit};
 use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS, SETTLING};
@@ -11,7 +13,7 @@ use super::traffic::Calls;
 use super::{Fleet, after, seconds};
 use crate::Rule;
 use crate::judge::Judge;
-use crate::table::client::Client;
+use crate::table::client::{Client, Run};
 use crate::tuning::{OUTLIER, REPORT_TIME};
 
 /// The shortest run of picked failures that stops a fleet.
@@ -82,7 +84,8 @@ impl Refused {
 }
 
 impl Judge<'_> {
-    /// Opens the circuit of a single client with few calls at `max_attempts`.
+    /// Opens the circuit of a single client with few calls at `max_attempts`. Unless a user has set
+    /// that option, throttled calls count only if they state a long time.
     pub(super) fn opens_for_single_client(&mut self) -> bool {
         let Some((id, client)) = self.present().next() else {
             return false;
@@ -96,8 +99,45 @@ impl Judge<'_> {
         let has_incident = self.circuit.shed.is_some() || self.table.run.has_stopped;
         let may_open = self.circuit.policy.min_reporters <= 1 && !has_incident;
         let rule = (client.met_rule()).filter(|_| is_alone && has_few_calls && may_open);
-        rule.map(|rule| self.open(Some(rule.clone()), Rule::SingleClient))
-            .is_some()
+        let Some((rule, run)) = rule.zip(client.run.as_deref()) else {
+            return false;
+        };
+        let counts_all = self.circuit.sets_max_attempts || rule.kind != RuleKind::MaxAttempts;
+        if counts_all || rule.figure - run.rate_limited as f64 >= rule.threshold {
+            self.open(Some(rule.clone()), Rule::SingleClient);
+            return true;
+        }
+        let is_blocked = run.long_refusals as f64 >= rule.threshold && self.now < run.retry_at;
+        if is_blocked {
+            self.open_for_stated_time(run, rule);
+        }
+        is_blocked
+    }
+
+    /// Opens the circuit until the time that a rate limit has stated, and at most for `expiry`.
+    fn open_for_stated_time(&mut self, run: &Run, met: &DecidingRule) {
+        // With `expiry = never`, the user wants to end each opening.
+        let expiry_ms = self.circuit.policy.opening_ms(1);
+        let Some(expiry_ms) = expiry_ms.filter(|_| self.circuit.follows_throttling) else {
+            return self.open(Some(met.clone()), Rule::SingleClient);
+        };
+        let stated_ms = self.now.ms_until(run.retry_at).max(1);
+        let rule = DecidingRule {
+            kind: RuleKind::RetryAfter,
+            class: None,
+            figure: stated_ms as f64,
+            threshold: expiry_ms as f64,
+            calls: 0,
+        };
+        let action = Action::Open {
+            rule: Some(rule),
+            period_ms: Some(stated_ms.min(expiry_ms)),
+        };
+        let inputs = [
+            ("throttled", run.long_refusals as f64),
+            ("retry_after", stated_ms as f64 / 1000.0),
+        ];
+        self.act(action, Rule::SingleClient.with(inputs));
     }
 
     /// Whether the failures since the last success are neither chance nor those of a few clients.

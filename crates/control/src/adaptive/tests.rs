@@ -88,6 +88,9 @@ impl Bench {
             0
         };
         let more = AdaptiveCalls {
+            rate_limited: 0,
+            retry_after_ms: 0,
+            timed_out_after_ms: 0,
             load: (!matches!(call, Untimed(_))).then_some(Load {
                 running: 0,
                 success_us,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use brama_core::controller::observation::ReportedCalls;
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::MAX_CLASSES;
+use brama_core::status::shedding::MAX_PAUSE_MS;
 use brama_core::{ClusterTime, Name};
 
 use crate::Tuning;
@@ -54,6 +55,12 @@ pub(crate) struct Run {
     by_class: Vec<(Option<Name>, u64)>,
     /// With `adaptive`: the failures that answer a wrong request, such as a 404.
     pub(crate) invalid: u64,
+    /// With `adaptive`: the failures that a rate limit has refused.
+    pub(crate) rate_limited: u64,
+    /// The last of those in a row that have stated a time above [`MAX_PAUSE_MS`].
+    pub(crate) long_refusals: u64,
+    /// The end of the last stated time.
+    pub(crate) retry_at: ClusterTime,
     /// Whether all failures of the last report answer a wrong request.
     pub(crate) ends_invalid: bool,
     /// With `adaptive`: whether a call of the run has timed out.
@@ -136,6 +143,18 @@ impl Client {
         run.failures = run.failures.saturating_add(added);
         let invalid = calls.adaptive.map_or(0, |more| more.invalid.min(added));
         (run.invalid, run.ends_invalid) = (run.invalid.saturating_add(invalid), invalid == added);
+        if let Some(more) = calls
+            .adaptive
+            .filter(|more| more.rate_limited > 0 && calls.class.is_none())
+        {
+            let refusals = more.rate_limited.min(added);
+            run.rate_limited = run.rate_limited.saturating_add(refusals);
+            run.long_refusals = match more.retry_after_ms > MAX_PAUSE_MS {
+                true => run.long_refusals.saturating_add(refusals),
+                false => 0,
+            };
+            run.retry_at = at.plus_ms(more.retry_after_ms);
+        }
         run.has_timeouts |= calls.adaptive.is_some_and(|more| more.timeouts > 0);
         run.probes += u64::from(calls.is_probe);
         run.reason = calls.reason.clone().or(run.reason.take());

@@ -2,6 +2,8 @@
 
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
+use super::timeout::ObservedTimeout;
+
 /// The time constant with which the demand of a client decays, in seconds.
 pub(crate) const DEMAND_TIME: f64 = 1.0;
 /// The demand of a client covers at least this many calls, however rarely it calls.
@@ -17,7 +19,9 @@ pub(crate) struct ClientLoad {
     /// The part of `calls` that has ended. The rest is only the client's claim.
     pub(crate) ended: f64,
     pub(crate) running: u32,
+    /// The time after which the client's calls fail. 0: that is not known.
     pub(crate) timeout_ms: u64,
+    observed: ObservedTimeout,
     /// The seconds that the client's last success took. 0: it states none.
     pub(crate) latency: f64,
     /// The mean seconds that the client's calls take beyond the latency of the fleet, as on a slow
@@ -27,12 +31,28 @@ pub(crate) struct ClientLoad {
 
 impl ClientLoad {
     /// Counts a report, and returns the change of the client's running calls. `gap`: the seconds
-    /// since its previous report. `None`: this is its first.
-    pub(crate) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, gap: Option<f64>) -> f64 {
+    /// since its previous report. `None`: this is its first. `fleet_latency`: the seconds that the
+    /// fleet's successes take.
+    pub(crate) fn count(
+        &mut self,
+        calls: &ReportedCalls,
+        more: &AdaptiveCalls,
+        gap: Option<f64>,
+        fleet_latency: f64,
+    ) -> f64 {
         let load = more.load.unwrap_or_default();
         let begun = f64::from(load.running) - f64::from(self.running);
-        (self.running, self.timeout_ms) = (load.running, load.timeout_ms);
+        self.running = load.running;
         self.latency = load.success_us as f64 / 1e6;
+        self.observed.pass(gap.unwrap_or(0.0));
+        if calls.summary.successes > 0 {
+            self.observed.on_success(self.latency);
+        }
+        if more.timeouts > 0 && more.timed_out_after_ms > 0 {
+            self.observed
+                .on_timeout(more.timed_out_after_ms, load.timeout_ms, fleet_latency);
+        }
+        self.timeout_ms = self.observed.or_stated(load.timeout_ms);
         let Some(gap) = gap else { return 0.0 };
         let all = &calls.summary;
         let ended = (all.successes + all.failures + all.ignored) as f64;

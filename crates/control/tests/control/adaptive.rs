@@ -144,7 +144,7 @@ fn with_the_errors_of_callers_ignored_a_quota_and_a_refused_key_still_count() {
     let policy = policy.class("401", off).class("429", off);
     for (class, successes, cause) in [
         ("418", 0, None),
-        ("429", 1, Some(SheddingCause::Overload)),
+        ("429", 1, Some(SheddingCause::Throttling)),
         ("401", 0, Some(SheddingCause::Outage)),
     ] {
         let (mut fleet, mut calls) = (Fleet::established(12, policy.clone()), 0);

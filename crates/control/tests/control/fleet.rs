@@ -13,6 +13,7 @@ use brama_core::controller::decision::Action;
 use brama_core::event::EventKind;
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::Policy;
+use brama_core::report::meaning::{Facts, Group};
 use brama_core::report::{Outcome, ReportDetails};
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Summary};
 
@@ -39,6 +40,8 @@ pub(crate) struct Fleet {
     pub(crate) name: CircuitName,
     pub(crate) reason: Option<Arc<str>>,
     pub(crate) class: Option<&'static str>,
+    /// The facts of the failures that have a class.
+    pub(crate) facts: Option<Facts>,
     sequences: BTreeMap<u128, u64>,
 }
 
@@ -55,6 +58,7 @@ impl Fleet {
             judgements: 0,
             follows: false,
             class: None,
+            facts: None,
             probes: Vec::new(),
             name: CircuitName::new(None, "a").unwrap(),
             reason: None,
@@ -239,10 +243,16 @@ impl Fleet {
 
     pub(crate) fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {
         let class = self.class.filter(|_| summary.failures > 0);
-        let details = class.map(|class| ReportDetails {
+        let mut details = class.map(|class| ReportDetails {
+            facts: Vec::from_iter(self.facts.clone().map(|shared| Group {
+                class: Some(class.into()),
+                failures: summary.failures,
+                shared,
+            })),
             classes: [(class.into(), summary.failures)].into_iter().collect(),
             ..Default::default()
         });
+        details.iter_mut().for_each(ReportDetails::judge_facts);
         self.report_with(id, permit, summary, details.map(Box::new));
     }
 

@@ -12,3 +12,4 @@ mod search;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
 mod size;
+mod throttling;

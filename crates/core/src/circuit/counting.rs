@@ -352,7 +352,8 @@ impl Circuit {
                 self.failure_count = self.failure_count.saturating_add(counted);
             }
             if counted == missing || retry_after.is_some() {
-                let opened = self.open(retry_after, reason.cloned(), Cause::Probe, rules);
+                let stated = retry_after.or_else(|| more.as_ref()?.throttled_period(rules));
+                let opened = self.open(stated, reason.cloned(), Cause::Probe, rules);
                 return Some((opened, Summary::default()));
             }
         }

@@ -9,6 +9,8 @@ use crate::types::ids::Name;
 pub(super) struct Meanings {
     pub(super) timeouts: u64,
     pub(super) throttled: u64,
+    /// The part of `throttled` that a rate limit has refused. The others only state a time to retry.
+    pub(super) rate_limited: u64,
     pub(super) wrong: u64,
     /// That of the last failure with facts, or else of the last class.
     pub(super) last: Option<Finding>,
@@ -21,6 +23,8 @@ pub(super) struct Failures<'a> {
     pub(super) classes: &'a [(Name, u64)],
     pub(super) findings: &'a [Group<Finding>],
     pub(super) has_retry_after: bool,
+    /// Whether the facts show a rate limit.
+    pub(super) has_rate_limit: bool,
 }
 
 impl Meanings {
@@ -60,6 +64,13 @@ impl Meanings {
             counts.add(group.shared.meaning, group.failures, failures.total);
             last = group.shared.meaning;
         }
+        let by_class = (failures.classes.iter())
+            .filter(|(class, _)| Meaning::of_class(class) == Meaning::Throttled)
+            .fold(0, |sum: u64, (_, count)| sum.saturating_add(*count));
+        counts.rate_limited = match failures.has_rate_limit {
+            true => counts.throttled,
+            false => counts.throttled.min(by_class),
+        };
         counts.last = Some(Finding {
             meaning: last,
             code: failures

@@ -13,8 +13,11 @@ use crate::feature_level::FeatureLevel;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::relevance::has_rate_rules;
 use crate::policy::{EffectivePolicy, Expiry};
-use crate::report::{Load, Order, Sample, Summary};
+use crate::report::{FailureTimes, Load, Order, Sample, Summary};
 use crate::types::ids::Name;
+
+/// The shortest open period after a throttled probe, in milliseconds.
+const MIN_THROTTLED_MS: u64 = 1000;
 
 /// Who sends a report.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +40,7 @@ pub(super) struct RuleInput<'a> {
     /// See [`ReportDetails::calls_per_pick`](crate::report::ReportDetails).
     pub(super) calls_per_pick: u64,
     retry_after_ms: Option<u64>,
+    times: FailureTimes,
     pub(super) reporter: Reporter,
     pub(super) has_reason: bool,
     /// Only with `adaptive`, or if the item has facts.
@@ -146,6 +150,8 @@ impl<'a> RuleInput<'a> {
                 .filter(|_| level.has_fleet_protocol()),
             calls_per_pick: details.map_or(0, |details| details.calls_per_pick.into()),
             retry_after_ms: details.and_then(|details| details.retry_after_ms),
+            times: (details.filter(|_| level.has_failure_times()))
+                .map_or_else(FailureTimes::default, |details| details.times),
             reporter,
             has_reason: item.reason.is_some(),
             meanings: Meanings::default(),
@@ -159,6 +165,7 @@ impl<'a> RuleInput<'a> {
                 classes: input.ended().classes,
                 findings,
                 has_retry_after: input.retry_after_ms.is_some(),
+                has_rate_limit: input.times.throttled_for_ms.is_some(),
             };
             input.meanings = Meanings::of(&failures, policy, level.has_status_ranges());
         }
@@ -280,10 +287,28 @@ impl<'a> RuleInput<'a> {
                 .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
             timeouts: self.meanings.timeouts,
             throttled: self.meanings.throttled,
+            rate_limited: self.meanings.rate_limited,
+            retry_after_ms: self.stated_ms().or(self.retry_after_ms).unwrap_or(0),
+            timed_out_after_ms: self.times.timed_out_after_ms,
             invalid: self.meanings.wrong,
             spared: self.spared(rules),
             slow_ms: rules.policy.slow_call_duration_ms,
         }
+    }
+
+    /// The time to retry that a rate limit has stated, in milliseconds.
+    fn stated_ms(&self) -> Option<u64> {
+        self.times.throttled_for_ms.filter(|ms| *ms > 0).map(u64::from)
+    }
+
+    /// The open period after a probe that a rate limit has refused, unless a user's rule counts it.
+    pub(super) fn throttled_period(&self, rules: Rules<'_>) -> Option<Expiry> {
+        let applies = rules.spares_wrong_requests
+            && rules.rule_set.window.is_none()
+            && self.ended().failures_count == FailuresCount::Generally
+            && self.meanings.rate_limited > 0;
+        let stated_ms = self.stated_ms().filter(|_| applies)?.max(MIN_THROTTLED_MS);
+        Some(Expiry::Ms(stated_ms.min(rules.policy.opening_ms(1)?)))
     }
 
     /// Whether it reports failures or slow calls.

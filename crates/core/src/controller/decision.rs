@@ -14,7 +14,7 @@ use crate::event::incident::{LimitEffect, SuspendedFleet};
 use crate::event::{DecidingRule, RuleKind};
 use crate::feature_level::FeatureLevel;
 use crate::policy::deployment::ReleaseChoice;
-use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding};
+use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use crate::types::ids::CircuitId;
 use crate::types::time::ClusterTime;
 
@@ -74,6 +74,7 @@ pub enum Action {
         /// `None`: the rule of the wait. If a success has ended the wait, nothing happens.
         rule: Option<DecidingRule>,
         /// The open period, unless a layer of the policy sets one. `None`: that of the policy.
+        /// From feature level 12 on, it always applies to a rule of the kind `retry_after`.
         period_ms: Option<u64>,
     },
     /// Says who probes in the next half-open state, or in the current one.
@@ -108,6 +109,11 @@ impl Action {
             Self::BeginSuspensionIncident(_) | Self::EndSuspensionIncident | Self::Measure(_) => {
                 FeatureLevel::ELEVENTH
             }
+            Self::Shed { shed, .. }
+                if shed.shedding.cause == SheddingCause::Throttling || shed.retry_at.is_some() =>
+            {
+                FeatureLevel::TWELFTH
+            }
             _ => FeatureLevel::NINTH,
         }
     }
@@ -131,6 +137,10 @@ pub struct Shed {
     /// Set if all calls pass because a limit did not help.
     #[serde(with = "crate::feature_level::since_11_or_left_out")]
     pub wait: Option<LimitWait>,
+    /// If all calls are throttled: when the dependency accepts calls again, by its own word. It sets
+    /// the advice of rejections, and delays no call.
+    #[serde(with = "crate::feature_level::since_12")]
+    pub retry_at: Option<ClusterTime>,
 }
 
 /// How long the controller tries no further limit. Only the controllers of other nodes read it.

@@ -75,6 +75,13 @@ pub struct AdaptiveCalls {
     pub timeouts: u64,
     /// The failures with which the dependency has asked for fewer calls.
     pub throttled: u64,
+    /// The part of `throttled` that a rate limit has refused. A 503 that only states a time to retry
+    /// is not among them.
+    pub rate_limited: u64,
+    /// The time to retry of the last of those, in milliseconds. 0: it states none.
+    pub retry_after_ms: u64,
+    /// How long the last of `timeouts` ran, in milliseconds. 0: that is not known.
+    pub timed_out_after_ms: u32,
     /// The failures with which the dependency has answered a wrong request, such as a 404.
     pub invalid: u64,
     /// The part of `invalid` that does not count for `max_attempts`: all of it, or none.

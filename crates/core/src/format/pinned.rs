@@ -57,7 +57,7 @@ use crate::tables::session::Session;
 use crate::types::ids::{CircuitId, ClusterId, PermitId};
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 11] = [
+const LEVELS: [(FeatureLevel, &str); 12] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -69,6 +69,7 @@ const LEVELS: [(FeatureLevel, &str); 11] = [
     (FeatureLevel::NINTH, include_str!("pinned/level_9")),
     (FeatureLevel::TENTH, include_str!("pinned/level_10")),
     (FeatureLevel::ELEVENTH, include_str!("pinned/level_11")),
+    (FeatureLevel::TWELFTH, include_str!("pinned/level_12")),
 ];
 
 #[test]
@@ -438,6 +439,7 @@ fn report_details() -> ReportDetails {
         facts: Vec::new(),
         offline: None,
         findings: Vec::new(),
+        times: Default::default(),
     }
 }
 

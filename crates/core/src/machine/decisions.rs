@@ -26,6 +26,10 @@ pub struct ControlledCircuit<'a> {
     pub policy: EffectivePolicy,
     /// Whether no layer of the policy sets the open periods.
     pub has_built_in_expiry: bool,
+    /// Whether a layer of the policy sets `max_attempts`. It then counts failures of any meaning.
+    pub sets_max_attempts: bool,
+    /// Whether the feature level has the cause throttling, and openings for a stated time.
+    pub follows_throttling: bool,
     /// Set while a rule is met.
     pub waiting: Option<Waiting>,
     /// The end of its grace period.
@@ -100,6 +104,8 @@ impl Machine {
             probe_order: fleet.probe_order.as_ref(),
             period_ms: fleet.period_ms.filter(|_| resolved.has_built_in_expiry),
             has_built_in_expiry: resolved.has_built_in_expiry,
+            sets_max_attempts: resolved.sets_max_attempts,
+            follows_throttling: self.state.feature_level.follows_throttling(),
             policy: resolved.policy,
         })
     }

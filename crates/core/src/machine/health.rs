@@ -8,7 +8,7 @@ use crate::report::Totals;
 use crate::selector::Selector;
 use crate::status::condition::Condition;
 use crate::status::mode::Mode;
-use crate::status::shedding::{Rejection, RunningLimit, Shedding};
+use crate::status::shedding::{Rejection, RunningLimit, Shedding, stated_retry_after_ms};
 use crate::status::state::StateName;
 use crate::types::ids::CircuitName;
 use crate::types::time::ClusterTime;
@@ -49,13 +49,17 @@ impl<'a> CircuitHealth<'a> {
         let shedding = self.shedding().filter(|_| self.admitted_share() < 1.0)?;
         let is_down = self.0.has_trickle();
         let is_of_incident = |at: ClusterTime| at.plus_ms(BEFORE_INCIDENT_MS) >= shedding.since;
+        let usual_ms = match is_down {
+            true => shedding.stop_retry_after_ms(now),
+            false => shedding.limit_retry_after_ms(),
+        };
+        let stated_ms = (self.0.shed()).and_then(|shed| stated_retry_after_ms(shed.retry_at?, now));
+        // A client that spreads the time also shortens it, so its jobs would return too early.
+        let spreads = !is_down && stated_ms.is_none();
         Some(Rejection {
             is_down,
-            retry_after_ms: match is_down {
-                true => shedding.stop_retry_after_ms(now),
-                false => shedding.limit_retry_after_ms(),
-            },
-            backlog: (self.0.shed().filter(|_| !is_down)).and_then(|shed| shedding.backlog(shed.client_rate)),
+            retry_after_ms: usual_ms.max(stated_ms.unwrap_or(0)),
+            backlog: (self.0.shed().filter(|_| spreads)).and_then(|shed| shedding.backlog(shed.client_rate)),
             reason: (self.0.last_reason.clone())
                 .filter(|_| self.last_failure_at().is_some_and(is_of_incident)),
         })

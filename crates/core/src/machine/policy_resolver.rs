@@ -39,7 +39,7 @@ pub(super) struct ResolvedPolicy {
     /// See [`Rules::has_built_in_expiry`].
     pub(super) has_built_in_expiry: bool,
     /// Whether a layer sets `max_attempts` to a number.
-    sets_max_attempts: bool,
+    pub(super) sets_max_attempts: bool,
 }
 
 impl ResolvedPolicy {

@@ -1,13 +1,21 @@
 //! What a failure means for the adaptive policy.
 //!
 //! Clients report [`Facts`]. The node that takes a report gives them a [`Meaning`], and only that
-//! enters the log. So [`CODES`] can change with any release, and no other code is ever stored.
+//! enters the log. So the tables can change with any release. A stored code is a name from the
+//! tables or a SQLSTATE, and never other text of a client.
 //!
 //! The state machine judges a failure without facts by [`Meaning::of_class`], which changes only
 //! with a feature level.
 
+mod answers;
+mod codes;
+mod databases;
+#[cfg(test)]
+mod tests;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::codes::CODES;
 use crate::types::ids::Name;
 use crate::types::named_enum::named_enum;
 
@@ -15,89 +23,10 @@ use crate::types::named_enum::named_enum;
 pub const MAX_FACTS: usize = 16;
 /// The most codes in one entry.
 pub const MAX_CODES: usize = 4;
-
-/// The known codes. Most say something else than their usual status, or come without one. A code
-/// that providers use with several meanings, such as `invalid_request_error`, does not belong here.
-pub const CODES: [(Meaning, &[&str]); 4] = [
-    (
-        Meaning::WrongRequest,
-        &[
-            "ALREADY_EXISTS",
-            "FAILED_PRECONDITION",
-            "INVALID_ARGUMENT",
-            "NOT_FOUND",
-            "OUT_OF_RANGE",
-            "card_declined",
-            "card_error",
-            "expired_card",
-            "incorrect_cvc",
-            "incorrect_number",
-            "resource_missing",
-            "context_length_exceeded",
-            "model_not_found",
-            "not_found_error",
-            "ConditionalCheckFailedException",
-            "NoSuchKey",
-            "ResourceNotFoundException",
-            "ValidationException",
-            "channel_not_found",
-        ],
-    ),
-    (
-        Meaning::Throttled,
-        &[
-            "RESOURCE_EXHAUSTED",
-            "rate_limit",
-            "rate_limit_exceeded",
-            "rate_limit_error",
-            "rate_limited",
-            "userRateLimitExceeded",
-            "AbuseRateLimitError",
-            "RateLimitExceededException",
-            "BandwidthLimitExceeded",
-            "EC2ThrottledException",
-            "LimitExceededException",
-            "PriorRequestNotComplete",
-            "ProvisionedThroughputExceededException",
-            "RequestLimitExceeded",
-            "RequestThrottled",
-            "RequestThrottledException",
-            "ServerBusy",
-            "SlowDown",
-            "ThrottledException",
-            "Throttling",
-            "ThrottlingException",
-            "TooManyRequests",
-            "TooManyRequestsException",
-        ],
-    ),
-    (
-        Meaning::Timeout,
-        &["DEADLINE_EXCEEDED", "RequestTimeout", "RequestTimeoutException"],
-    ),
-    (
-        Meaning::Failure,
-        &[
-            "insufficient_quota",
-            "billing_error",
-            "billing_hard_limit_reached",
-            "billing_not_active",
-            "overloaded_error",
-            "authentication_error",
-            "invalid_api_key",
-            "api_key_expired",
-            "API_KEY_INVALID",
-            "keyInvalid",
-            "invalid_client",
-            "AccessDeniedException",
-            "ExpiredToken",
-            "ExpiredTokenException",
-            "InvalidSignatureException",
-            "InvalidToken",
-            "UnrecognizedClientException",
-        ],
-    ),
-];
+/// The most names of types in one entry.
+pub const MAX_TYPES: usize = 16;
+/// The most members of a group of errors.
+pub const MAX_MEMBERS: usize = 8;
 
 named_enum! {
     /// What a failure says about the dependency.
@@ -153,6 +82,16 @@ pub struct Facts {
     pub network: bool,
     /// The time to retry, in milliseconds.
     pub retry_after_ms: Option<u64>,
+    /// The SQLSTATE. Empty: there is none.
+    pub sqlstate: String,
+    /// The qualified names of the errors' types, the innermost first, and each before its bases.
+    pub types: Vec<String>,
+    /// The driver's own number of the error. 0: there is none.
+    pub number: u32,
+    /// For a group of errors, the facts of each member. Members have no members.
+    pub members: Vec<Facts>,
+    /// How long the call ran, in milliseconds. 0: it is not known.
+    pub duration_ms: u64,
 }
 
 /// What the cluster makes of a failure.
@@ -160,8 +99,21 @@ pub struct Facts {
 pub struct Finding {
     /// What the failure means.
     pub meaning: Meaning,
-    /// Its code, as [`CODES`] spells it.
+    /// Its code as the tables spell it, or its SQLSTATE.
     pub code: Option<Name>,
+}
+
+impl Finding {
+    fn named(meaning: Meaning, code: &'static str) -> Self {
+        Self {
+            meaning,
+            code: Some(Name::new_static(code)),
+        }
+    }
+
+    fn unnamed(meaning: Meaning) -> Self {
+        Self { meaning, code: None }
+    }
 }
 
 /// The failures of a report item that have one class, and the same facts or the same finding.
@@ -176,105 +128,98 @@ pub struct Group<T> {
 }
 
 impl Facts {
-    /// The first of these decides: a timeout, an error of the network, a known code, the status,
-    /// and a time to retry.
+    /// What the failure means. A group has the finding of its first member of the gravest meaning,
+    /// so it is a wrong request only if all members are.
     pub fn judge(&self) -> Finding {
-        let known = self
-            .codes
-            .iter()
-            .take(MAX_CODES)
-            .find_map(|code| known_code(code));
-        let of_status = Meaning::of_status(self.status);
-        // Providers use 400 for any refusal, so a time to retry says more.
-        let is_vague = of_status == Meaning::Failure || self.status == 400;
-        let (meaning, code) = match known {
-            _ if self.timeout => (Meaning::Timeout, None),
-            _ if self.network => (Meaning::Failure, None),
-            Some((meaning, code)) => (meaning, Some(Name::new_static(code))),
-            None if is_vague && self.retry_after_ms.is_some() => (Meaning::Throttled, None),
-            None => (of_status, None),
+        let unread = (self.members.len() > MAX_MEMBERS).then(|| Finding::unnamed(Meaning::Failure));
+        let members = self.members.iter().take(MAX_MEMBERS).map(Self::judge_chain);
+        let gravest = members.chain(unread).min_by_key(|finding| match finding.meaning {
+            Meaning::Timeout => 0,
+            Meaning::Failure => 1,
+            Meaning::Throttled => 2,
+            Meaning::WrongRequest => 3,
+        });
+        gravest.unwrap_or_else(|| self.judge_chain())
+    }
+
+    /// If the dependency throttles explicitly, the time that it states, or 0 if it states none.
+    ///
+    /// A server's error with a time to retry is [`Meaning::Throttled`] too, but it can be an
+    /// outage. So it is explicit only with a throttling code. A group has its longest time.
+    pub fn throttled_for_ms(&self) -> Option<u64> {
+        let chains = match self.members.len() {
+            0 => std::slice::from_ref(self),
+            1..=MAX_MEMBERS => self.members.as_slice(),
+            _ => return None,
         };
-        Finding { meaning, code }
-    }
-}
-
-/// Ignores case and underscores, because SDKs spell one code as `NotFound` and as `not_found`.
-fn known_code(code: &str) -> Option<(Meaning, &'static str)> {
-    fn letters(text: &str) -> impl Iterator<Item = u8> {
-        text.bytes()
-            .filter(|byte| *byte != b'_')
-            .map(|byte| byte.to_ascii_lowercase())
-    }
-    if code.len() > crate::limits::MAX_CLASS_BYTES {
-        return None;
-    }
-    CODES.iter().find_map(|(meaning, codes)| {
-        let known = codes.iter().find(|known| letters(known).eq(letters(code)))?;
-        Some((*meaning, *known))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `facts`: a status, codes, and the words `timeout`, `network` and `retry`.
-    fn judged(facts: &str) -> String {
-        let words = || facts.split(' ');
-        let Finding { meaning, code } = Facts {
-            status: words().find_map(|word| word.parse().ok()).unwrap_or(0),
-            codes: words().skip(1).map(str::to_owned).collect(),
-            timeout: words().any(|word| word == "timeout"),
-            network: words().any(|word| word == "network"),
-            retry_after_ms: words().any(|word| word == "retry").then_some(1000),
-        }
-        .judge();
-        format!("{} {}", meaning.name(), code.unwrap_or_default())
-            .trim()
-            .to_owned()
-    }
-
-    #[test]
-    fn facts_decide_in_their_order() {
-        for (facts, expected) in [
-            ("404 timeout NOT_FOUND", "timeout"),
-            ("404 network NOT_FOUND", "failure"),
-            ("402 lost_card CardError", "wrong_request card_error"),
-            ("402", "failure"),
-            (
-                "429 insufficient_quota RateLimitError retry",
-                "failure insufficient_quota",
-            ),
-            ("400 ThrottlingException", "throttled ThrottlingException"),
-            (
-                "400 UnrecognizedClientException",
-                "failure UnrecognizedClientException",
-            ),
-            ("401 invalid_request_error", "failure"),
-            ("400 account_4711", "wrong_request"),
-            ("400 retry", "throttled"),
-            ("403 retry", "throttled"),
-            ("403", "failure"),
-            ("404 retry", "wrong_request"),
-            ("0 not_found", "wrong_request NOT_FOUND"),
-            ("0 ENOTFOUND", "failure"),
-            ("0 a b c d not_found", "failure"),
-        ] {
-            assert_eq!(judged(facts), expected, "{facts}");
-        }
-    }
-
-    #[test]
-    fn no_code_hides_another_and_the_manual_has_each() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/concepts/adaptive.md");
-        let page = std::fs::read_to_string(page).unwrap();
-        for (meaning, codes) in CODES {
-            let start = format!("| `{}` |", meaning.name());
-            let row = page.lines().find(|line| line.starts_with(&start)).unwrap();
-            assert!(row.ends_with(&format!("| `{}` |", codes.join("`, `"))), "{row}");
-            for code in codes {
-                assert_eq!(known_code(code), Some((meaning, *code)));
+        let mut longest = None;
+        for chain in chains {
+            let Finding { meaning, code } = chain.judge_chain();
+            match meaning {
+                Meaning::WrongRequest => {}
+                Meaning::Throttled if code.is_some() || !chain.is_server_error() => {
+                    longest = longest.max(Some(chain.retry_after_ms.unwrap_or(0)));
+                }
+                _ => return None,
             }
         }
+        longest
+    }
+
+    /// The first of these decides: a timeout, an error of the network, a database's number or
+    /// SQLSTATE, a known code, the status, a known type, and a time to retry.
+    fn judge_chain(&self) -> Finding {
+        if self.timeout {
+            return Finding::unnamed(Meaning::Timeout);
+        }
+        if self.network {
+            return Finding::unnamed(Meaning::Failure);
+        }
+        let by_codes = self
+            .code_names()
+            .filter_map(|code| codes::find(code, self.status).or_else(|| databases::find_code(code)));
+        let by_types = self
+            .type_names()
+            .filter(|_| self.status == 0)
+            .filter_map(databases::find_type);
+        databases::find_reply(self)
+            .into_iter()
+            .chain(by_codes)
+            .chain(by_types)
+            .find(|finding| finding.meaning != Meaning::WrongRequest || !self.is_server_error())
+            .unwrap_or_else(|| Finding::unnamed(self.judge_status()))
+    }
+
+    fn judge_status(&self) -> Meaning {
+        let meaning = match self.status {
+            // SDKs raise "not modified" as an error, although it is a proper answer.
+            304 => Meaning::WrongRequest,
+            status => Meaning::of_status(status),
+        };
+        // Providers use 400 for any refusal, so a time to retry says more.
+        let is_vague = meaning == Meaning::Failure || self.status == 400;
+        if is_vague && self.retry_after_ms.is_some() {
+            Meaning::Throttled
+        } else {
+            meaning
+        }
+    }
+
+    /// Whether the server blames itself, by its HTTP status or else by a gRPC code.
+    fn is_server_error(&self) -> bool {
+        match self.status {
+            0 => self
+                .code_names()
+                .any(|code| codes::spells(code, "UNAVAILABLE") || codes::spells(code, "INTERNAL")),
+            status => status >= 500,
+        }
+    }
+
+    fn code_names(&self) -> impl Iterator<Item = &str> {
+        self.codes.iter().take(MAX_CODES).map(String::as_str)
+    }
+
+    fn type_names(&self) -> impl Iterator<Item = &str> {
+        self.types.iter().take(MAX_TYPES).map(String::as_str)
     }
 }

@@ -25,6 +25,10 @@ const BACKLOG_LOAD: f64 = 0.75;
 /// A backlog lasts at most `min(FACTOR * time to retry, LONGEST)`. So no advice exceeds a minute.
 const BACKLOG_FACTOR: u64 = 30;
 const LONGEST_BACKLOG_MS: u64 = 50_000;
+/// If all calls are throttled, the advice is `min(rest of the stated time, LONGEST) + MARGIN`. The
+/// margin lets a call of the trickle end the stop first.
+const LONGEST_STATED_MS: u64 = 60_000;
+const STATED_MARGIN_MS: u64 = 1000;
 /// With `adaptive`, a client that decides alone probes at least this often, in milliseconds.
 pub const MAX_PAUSE_MS: u64 = 3000;
 
@@ -90,6 +94,12 @@ impl Shedding {
     }
 }
 
+/// The advice for a dependency that throttles until `retry_at`, in milliseconds. `None`: that time
+/// has passed.
+pub(crate) fn stated_retry_after_ms(retry_at: ClusterTime, now: ClusterTime) -> Option<u64> {
+    (now < retry_at).then(|| now.ms_until(retry_at).min(LONGEST_STATED_MS) + STATED_MARGIN_MS)
+}
+
 /// What a caller learns whose call a shedding rejects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -150,15 +160,28 @@ named_enum! {
         Outage = "outage",
         /// The dependency answers fewer calls than it gets.
         Overload = "overload",
+        /// A rate limit of the dependency refuses calls. The API and the clients show this cause as
+        /// an overload: see [`SheddingCause::shown`].
+        Throttling = "throttling",
     }
 }
 
 impl SheddingCause {
+    /// The cause in the API and in metrics, whose readers know only `outage` and `overload`.
+    #[must_use]
+    pub const fn shown(self) -> Self {
+        match self {
+            Self::Throttling => Self::Overload,
+            other => other,
+        }
+    }
+
     /// The cause in words, for rejected callers and for people.
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Outage => "the dependency has failed almost all calls",
             Self::Overload => "the dependency is overloaded",
+            Self::Throttling => "the dependency throttles calls",
         }
     }
 }

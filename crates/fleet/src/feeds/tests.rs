@@ -73,6 +73,7 @@ impl Node {
             rate: 10.0,
             is_stopped,
             client_rate: 0.0,
+            retry_at: None,
             wait: None,
         };
         self.decide(Action::Shed { shed, lease_ms: 1000 });

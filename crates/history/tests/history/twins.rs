@@ -362,6 +362,7 @@ fn item(
         facts: Vec::new(),
         offline: None,
         findings: Vec::new(),
+        times: Default::default(),
     };
     ReportItem {
         name: name(circuit),

@@ -16,7 +16,9 @@ const MAX_CIRCUITS: usize = 1024;
 
 /// The milliseconds until a call is due. `None`: the fleet is not stopped.
 fn due_in_ms(circuit: CircuitHealth<'_>, now: ClusterTime) -> Option<(u64, Rejection)> {
-    let rejection = circuit.rejection(now).filter(|rejection| rejection.is_down)?;
+    let mut rejection = circuit.rejection(now).filter(|rejection| rejection.is_down)?;
+    // A time that the dependency states can be wrong, so it delays no call.
+    rejection.retry_after_ms = circuit.shedding()?.stop_retry_after_ms(now);
     let silence_ms = circuit.last_failure_at().map_or(u64::MAX, |at| at.ms_until(now));
     Some((rejection.retry_after_ms.saturating_sub(silence_ms), rejection))
 }

@@ -139,7 +139,7 @@ fn write(
         ["scope", "circuit", "cause"],
         rows().filter_map(|(scope, name, circuit)| {
             let shedding = circuit.shedding()?;
-            Some(([scope, name, shedding.cause.name()], shedding.share()))
+            Some(([scope, name, shedding.cause.shown().name()], shedding.share()))
         }),
     )?;
     let limits =

@@ -158,6 +158,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             facts: _,
             offline: _,
             findings: _,
+            times: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);

@@ -66,10 +66,11 @@ impl From<&Shedding> for v1::Shedding {
     fn from(shedding: &Shedding) -> Self {
         Self {
             share: shedding.share(),
-            cause: shedding.cause.name().to_owned(),
+            cause: shedding.cause.shown().name().to_owned(),
             reason: shedding.cause.reason().to_owned(),
             since: Some(timestamp(shedding.since)),
             capacity: shedding.capacity,
+            throttled: shedding.cause == SheddingCause::Throttling,
         }
     }
 }
@@ -165,7 +166,7 @@ pub fn trigger_text(trigger: &Trigger) -> String {
         Trigger::Manual => return "opened manually".to_owned(),
         // The first share is a guess, and says little about the share that clients then admit.
         Trigger::Shedding(shedding) => {
-            return format!("{}, {}", shedding.cause.name(), shedding.cause.reason());
+            return format!("{}, {}", shedding.cause.shown().name(), shedding.cause.reason());
         }
         Trigger::Suspension(fleet) => {
             return format!(

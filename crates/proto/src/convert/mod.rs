@@ -10,6 +10,7 @@ mod deployment;
 mod effects;
 mod entries;
 mod event;
+mod facts;
 mod from_proto;
 mod incident;
 mod layers;

@@ -7,11 +7,13 @@ use brama_core::limits::{
     MAX_CLASS_BYTES, MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES,
     MAX_METADATA_VALUE_BYTES,
 };
-use brama_core::report::meaning::{Facts, Finding, Group, MAX_FACTS};
-use brama_core::report::{CallResults, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample};
+use brama_core::report::{
+    CallResults, FailureTimes, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample,
+};
 use brama_core::types::text::cut;
 use brama_core::{Metadata, Name, Refusal, Summary};
 
+use super::facts::{facts_message, facts_of};
 use super::{circuit_name, metadata_message, permit_id, reason, within};
 use crate::v1;
 use crate::view::calls_per_pick;
@@ -61,7 +63,7 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
     let permit = permit_id(&item.permit_id)?;
     ReportItem::check_permit(permit, &summary)?;
     let needs_listed = item.order.is_empty() && item.sample.is_none() && !listed.follows_from_summary();
-    let details = ReportDetails {
+    let mut details = ReportDetails {
         sample: item.sample.as_ref().map(sample_of),
         classes: report_classes(&item.classes),
         retry_after_ms: item.retry_after_ms,
@@ -73,8 +75,9 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         results: item.results.as_deref().map(call_results),
         consecutive: item.consecutive.as_ref().map(summary_of),
         shares_events: false,
-        facts: Vec::new(),
-        findings: findings(item.facts),
+        facts: facts_of(item.facts),
+        findings: Vec::new(),
+        times: FailureTimes::default(),
         offline: item.offline.map(|calls| {
             Box::new(OfflineCalls {
                 probe_age_ms: calls.probe_age_ms,
@@ -90,8 +93,9 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
             success_us: load.success_us,
             timeout_ms: load.timeout_ms,
         }),
-    }
-    .boxed();
+    };
+    details.judge_facts();
+    let details = details.boxed();
     if let Some(details) = &details {
         details.validate(&summary)?;
     }
@@ -104,38 +108,6 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         metadata: report_metadata(&item.metadata),
         details,
     })
-}
-
-/// Gives facts their meanings. No fact is refused, because the failures must count.
-fn findings(mut facts: Vec<v1::FailureFacts>) -> Vec<Group<Finding>> {
-    facts.retain(|entry| entry.failures > 0);
-    let newest = facts.drain(facts.len().saturating_sub(MAX_FACTS)..);
-    let judge = |entry: v1::FailureFacts| Group {
-        class: class_name(&entry.class),
-        failures: entry.failures,
-        shared: Facts {
-            status: entry.status,
-            codes: entry.codes,
-            timeout: entry.timeout,
-            network: entry.network,
-            retry_after_ms: entry.retry_after_ms,
-        }
-        .judge(),
-    };
-    newest.map(judge).collect()
-}
-
-fn facts_message(group: &Group<Facts>) -> v1::FailureFacts {
-    let facts = &group.shared;
-    v1::FailureFacts {
-        class: group.class.as_deref().unwrap_or_default().to_owned(),
-        failures: group.failures,
-        status: facts.status,
-        codes: facts.codes.clone(),
-        timeout: facts.timeout,
-        network: facts.network,
-        retry_after_ms: facts.retry_after_ms,
-    }
 }
 
 /// Also appends the outcomes to `order`.

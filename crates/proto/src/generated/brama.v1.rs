@@ -661,6 +661,9 @@ pub struct Shedding {
     /// The calls a second that the dependency answered when it was last overloaded.
     #[prost(uint64, optional, tag = "5")]
     pub capacity: ::core::option::Option<u64>,
+    /// The overload is that of a rate limit: the dependency throttles calls. From feature level 12 on.
+    #[prost(bool, tag = "6")]
+    pub throttled: bool,
 }
 /// The time from the first opening of a circuit until it closes or is removed. A failed probe does
 /// not begin another one. The shedding of an adaptive circuit is an incident, too, and so is a
@@ -1468,7 +1471,7 @@ pub struct OfflineCalls {
 }
 /// Failures with the same facts. The adaptive policy judges them by these in place of their class,
 /// unless the policy has a rule for that class.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FailureFacts {
     /// The class under which the item counts them. Empty: they have none.
     #[prost(string, tag = "1")]
@@ -1491,6 +1494,42 @@ pub struct FailureFacts {
     /// The time to retry. honor_retry_after does not read it.
     #[prost(uint64, optional, tag = "7")]
     pub retry_after_ms: ::core::option::Option<u64>,
+    /// The SQLSTATE of a database. Empty: there is none.
+    #[prost(string, tag = "8")]
+    pub sqlstate: ::prost::alloc::string::String,
+    /// The qualified names of the error's types and of their bases, the innermost error first. The node
+    /// reads 16, and keeps none.
+    #[prost(string, repeated, tag = "9")]
+    pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The driver's own number of the error. It counts only beside a known type. 0: there is none.
+    #[prost(uint32, tag = "10")]
+    pub number: u32,
+    /// The members of a group of errors. It is a wrong request only if all of them are.
+    #[prost(message, repeated, tag = "11")]
+    pub members: ::prost::alloc::vec::Vec<MemberFacts>,
+    /// How long the last of these calls ran. 0: that is not known.
+    #[prost(uint64, tag = "12")]
+    pub duration_ms: u64,
+}
+/// One member of a group of errors. The fields are those of FailureFacts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberFacts {
+    #[prost(uint32, tag = "1")]
+    pub status: u32,
+    #[prost(string, repeated, tag = "2")]
+    pub codes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub timeout: bool,
+    #[prost(bool, tag = "4")]
+    pub network: bool,
+    #[prost(uint64, optional, tag = "5")]
+    pub retry_after_ms: ::core::option::Option<u64>,
+    #[prost(string, tag = "6")]
+    pub sqlstate: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "7")]
+    pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "8")]
+    pub number: u32,
 }
 /// What a client measures of its calls. 0 stands for a value that it does not know.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -11102,6 +11141,7 @@ pub struct ViewRejection {
     #[prost(bool, tag = "1")]
     pub down: bool,
     /// When to try again. It is no countdown. Under a limit, it grows with the excess of the demand.
+    /// While all calls are throttled, it follows their stated time, and the node renews the view.
     #[prost(uint64, tag = "2")]
     pub retry_after_ms: u64,
     /// The last failure. It can be private, so it belongs in no message of an error.
@@ -11157,6 +11197,10 @@ pub struct ViewClass {
     /// As in CircuitView, for the failures of this class. They do not count for that of the view.
     #[prost(uint32, tag = "2")]
     pub hold_after: u32,
+    /// No user has set this rule: it spares a wrong request of an adaptive circuit. It must not change
+    /// the class that a client gives to a failure.
+    #[prost(bool, tag = "3")]
+    pub implied: bool,
 }
 /// When a client reports the outcomes of a circuit.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

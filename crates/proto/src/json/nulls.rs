@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::schema::{Kind, MessageType, Shape};
 
 /// The requests that report calls, and the messages that no other request contains.
-const REPORTS: [&str; 11] = [
+const REPORTS: [&str; 12] = [
     "ReportRequest",
     "SuccessRequest",
     "FailureRequest",
@@ -20,6 +20,7 @@ const REPORTS: [&str; 11] = [
     "Sample",
     "Load",
     "FailureFacts",
+    "MemberFacts",
     "OfflineCalls",
     "Session",
 ];

@@ -114,6 +114,7 @@ fn shedding() -> Scenario {
             rate: 30.0,
             is_stopped,
             client_rate: 0.0,
+            retry_at: None,
             wait: None,
         },
         lease_ms: 1000,

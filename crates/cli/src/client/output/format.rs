@@ -215,6 +215,9 @@ pub(crate) fn admitted(circuit: &v1::Circuit) -> Option<String> {
 pub(crate) fn shedding(shedding: &v1::Shedding, measured: Option<f64>, is_down: bool) -> String {
     let cause = unicode::escape_text(&shedding.cause);
     let share = match (shedding.share >= 1.0, measured, is_down) {
+        (true, _, true) if shedding.throttled => {
+            return "admits all calls, but the dependency has throttled the last ones".to_owned();
+        }
         (true, _, true) => return format!("admits all calls, but none has succeeded since the {cause}"),
         (true, _, false) => return format!("admits all calls again after an {cause}"),
         (false, Some(measured), _) => share(measured),
@@ -224,8 +227,13 @@ pub(crate) fn shedding(shedding: &v1::Shedding, measured: Option<f64>, is_down: 
     let capacity = shedding
         .capacity
         .map(|calls| format!(", capacity about {calls} calls/s"));
+    let throttles = if shedding.throttled {
+        " while the dependency throttles"
+    } else {
+        ""
+    };
     format!(
-        "admits {share} of the calls ({cause}{})",
+        "admits {share} of the calls ({cause}{}){throttles}",
         capacity.unwrap_or_default()
     )
 }

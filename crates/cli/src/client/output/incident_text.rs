@@ -16,7 +16,10 @@ pub(crate) fn start_text(incident: &v1::Incident) -> String {
 
 /// `5 failures in a row, "connection refused"`.
 pub(crate) fn why(incident: &v1::Incident) -> String {
-    let trigger = convert::trigger_text(&convert::incident(incident).trigger);
+    let trigger = match incident.shedding.as_ref().filter(|shedding| shedding.throttled) {
+        Some(shedding) => format!("{}, {}", shedding.cause, shedding.reason),
+        None => convert::trigger_text(&convert::incident(incident).trigger),
+    };
     let reason = incident.reason.as_ref().map(|reason| format!(", {reason:?}"));
     let code = incident
         .code

@@ -4,6 +4,7 @@ use crate::circuit::rules::{MetRule, RuleEffect};
 use crate::circuit::{Circuit, Rules, State, Transition};
 use crate::controller::decision::{Action, Waiting};
 use crate::event::{DecidingRule, RuleKind};
+use crate::policy::Expiry;
 
 impl Circuit {
     /// The wait that needs a decision.
@@ -76,7 +77,11 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        self.controlled_mut()?.period_ms = period_ms;
+        // A stated time holds for this opening only, and begins no series of short periods.
+        let is_stated =
+            rules.level.follows_throttling() && rule.is_some_and(|rule| rule.kind == RuleKind::RetryAfter);
+        let stated = period_ms.filter(|_| is_stated).map(Expiry::Ms);
+        self.controlled_mut()?.period_ms = period_ms.filter(|_| !is_stated);
         let opened = match rule.cloned() {
             Some(rule) => {
                 let met = MetRule {
@@ -84,7 +89,7 @@ impl Circuit {
                     reporters: Vec::new(),
                     needs_worst: false,
                 };
-                Some(self.open_by(met, None, self.last_reason.clone().as_ref(), rules, effect))
+                Some(self.open_by(met, stated, self.last_reason.clone().as_ref(), rules, effect))
             }
             None => self.open_after_wait(rules, effect),
         };

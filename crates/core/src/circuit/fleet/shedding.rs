@@ -1,8 +1,8 @@
 //! The part of the state machine in the option `adaptive`. It stores what the controller admits,
 //! and ends that with its lease. While deciding clients report, `max_attempts` opens nothing here.
 //!
-//! Silence is no recovery: after the stop for an outage, only an answer ends the incident. Until
-//! then, the end of the shedding only lets all calls pass.
+//! Silence is no recovery: after a stop for an outage or for throttling, only an answer ends the
+//! incident. Until then, the end of the shedding only lets all calls pass.
 
 use super::{Controlled, FleetState};
 use crate::circuit::rule_input::RuleInput;
@@ -145,9 +145,10 @@ impl Circuit {
             fleet.probe_order = None;
         }
         let stops = shed.is_stopped && !was_stopped;
-        if shed.shedding.cause != SheddingCause::Outage {
+        let has_new_cause = (fleet.outage.as_ref()).is_some_and(|last| last.cause != shed.shedding.cause);
+        if shed.shedding.cause == SheddingCause::Overload {
             fleet.outage = None;
-        } else if stops && rules.level.outages_await_success() {
+        } else if (stops || has_new_cause) && rules.level.outages_await_success() {
             fleet.outage = Some(Box::new(shed.shedding.lifted()));
         }
         if stops {

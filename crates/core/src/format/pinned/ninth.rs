@@ -4,9 +4,9 @@ use super::*;
 use crate::command::ClientName;
 use crate::controller::decision::{Action, Decision, LimitWait, ProbeOrder, Shed};
 use crate::policy::deployment::ReleaseChoice;
-use crate::report::Load;
 use crate::report::Outcome::{Failure, Success};
 use crate::report::meaning::{Finding, Group, Meaning};
+use crate::report::{FailureTimes, Load};
 use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
 
 pub(super) fn circuits() -> Vec<Circuit> {
@@ -62,6 +62,13 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             summary: Summary::of(Success),
             details: ReportDetails {
                 load: Some(load),
+                times: match level.has_failure_times() {
+                    true => FailureTimes {
+                        timed_out_after_ms: 700,
+                        throttled_for_ms: Some(45_000),
+                    },
+                    false => FailureTimes::default(),
+                },
                 findings: Vec::from_iter(level.has_meanings().then(|| Group {
                     class: Some("400".into()),
                     failures: 2,
@@ -106,7 +113,10 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
     let shed = Shed {
         shedding: Shedding {
             share_ppm: 450_000,
-            cause: SheddingCause::Overload,
+            cause: match level.follows_throttling() {
+                true => SheddingCause::Throttling,
+                false => SheddingCause::Overload,
+            },
             since: TIME,
             capacity: Some(300),
         },
@@ -120,6 +130,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         rate: 310.0,
         is_stopped: true,
         client_rate: if level.has_shed_details() { 31.0 } else { 0.0 },
+        retry_at: level.follows_throttling().then_some(TIME),
         wait: level.has_shed_details().then_some(LimitWait {
             sign: 2,
             seconds: 240,

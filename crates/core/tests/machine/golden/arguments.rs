@@ -105,21 +105,22 @@ impl<'a> Arguments<'a> {
         let facts = Facts {
             status: self.number("status")?.unwrap_or(0),
             codes: self.text("code").map(str::to_owned).into_iter().collect(),
+            retry_after_ms: self.duration("stated")?,
             ..Facts::default()
         };
         let with_facts = classes.first().filter(|_| facts != Facts::default()).into_iter();
-        let findings = with_facts
+        let facts = with_facts
             .map(|(class, failures)| Group {
                 class: Some(class.clone()),
                 failures: *failures,
-                shared: facts.judge(),
+                shared: facts.clone(),
             })
             .collect();
         let offline = OfflineCalls {
             probe_age_ms: self.duration("probe_age")?,
             failure_age_ms: self.duration("failure_age")?,
         };
-        let details = ReportDetails {
+        let mut details = ReportDetails {
             classes,
             retry_after_ms: self.duration("retry_after")?,
             sample: self.text("sample").map(sample).transpose()?,
@@ -129,10 +130,12 @@ impl<'a> Arguments<'a> {
             shares_events: false,
             calls_per_pick: 0,
             load: None,
-            facts: Vec::new(),
+            facts,
             offline: (offline != OfflineCalls::default()).then(|| Box::new(offline)),
-            findings,
+            findings: Vec::new(),
+            times: Default::default(),
         };
+        details.judge_facts();
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))
     }
 

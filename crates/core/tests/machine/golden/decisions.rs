@@ -18,7 +18,7 @@ pub(crate) fn run(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<
     let decisions = vec![Decision {
         circuit: script.machine.circuit_id(&circuit).ok_or("not found")?,
         generation: arguments.number("generation")?.unwrap_or(status.generation),
-        action: action(arguments)?,
+        action: action(arguments, script.now())?,
     }];
     let term = arguments.number("term")?.unwrap_or(TERM);
     let events = script.apply(Command::Decide { term, decisions })?;
@@ -29,7 +29,7 @@ pub(crate) fn run(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<
     })
 }
 
-fn action(arguments: &mut Arguments<'_>) -> Result<Action> {
+fn action(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Action> {
     let client = arguments.number("client")?.ok_or("client is missing");
     Ok(match arguments.required("the action")? {
         "suspend" => Action::Suspend {
@@ -53,7 +53,7 @@ fn action(arguments: &mut Arguments<'_>) -> Result<Action> {
             next_period_ms: arguments.duration("next_period")?,
         }),
         "shed" => Action::Shed {
-            shed: shed(arguments)?,
+            shed: shed(arguments, now)?,
             lease_ms: arguments.duration("lease")?.unwrap_or(20_000),
         },
         "end_shedding" => Action::EndShedding,
@@ -67,8 +67,8 @@ fn action(arguments: &mut Arguments<'_>) -> Result<Action> {
 }
 
 /// `share=0.5`. `capacity=30` makes it an overload, `running=2` adds a limit, and `stop=true` makes
-/// it a stop.
-fn shed(arguments: &mut Arguments<'_>) -> Result<Shed> {
+/// it a stop. `throttled=true retry_in=40s` is that of a rate limit.
+fn shed(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Shed> {
     let share: f64 = arguments.number("share")?.ok_or("share is missing")?;
     let (running, capacity) = (arguments.number("running")?, arguments.number("capacity")?);
     let limit = RunningLimit {
@@ -81,9 +81,13 @@ fn shed(arguments: &mut Arguments<'_>) -> Result<Shed> {
     Ok(Shed {
         client_rate: arguments.number("client_rate")?.unwrap_or(0.0),
         wait: None,
+        retry_at: arguments.duration("retry_in")?.map(|ms| now.plus_ms(ms)),
         shedding: Shedding {
             share_ppm: (share * f64::from(ALL_CALLS)) as u32,
-            cause: capacity.map_or(SheddingCause::Outage, |_| SheddingCause::Overload),
+            cause: match arguments.number("throttled")? {
+                Some(true) => SheddingCause::Throttling,
+                _ => capacity.map_or(SheddingCause::Outage, |_| SheddingCause::Overload),
+            },
             since: ClusterTime::ZERO,
             capacity,
         },

@@ -153,6 +153,7 @@ impl Item {
             facts: Vec::new(),
             offline: None,
             findings: Vec::new(),
+            times: Default::default(),
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
     }

@@ -187,6 +187,7 @@ fn reports_are_converted_with_all_fields() {
         facts: Vec::new(),
         offline: None,
         findings: Vec::new(),
+        times: Default::default(),
     };
     assert_eq!(item.details.as_deref(), Some(&details));
     assert_eq!(v1::ReportItem::from(item), super::item());
@@ -296,6 +297,7 @@ fn single_outcomes_are_converted_to_reports() {
         facts: Vec::new(),
         offline: None,
         findings: Vec::new(),
+        times: Default::default(),
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));
 }

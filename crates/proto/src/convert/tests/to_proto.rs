@@ -174,6 +174,7 @@ fn details() -> EventDetails {
             facts: Vec::new(),
             offline: None,
             findings: Vec::new(),
+            times: Default::default(),
         })),
         late: true,
         reporters: 17,

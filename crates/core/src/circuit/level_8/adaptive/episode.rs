@@ -146,6 +146,7 @@ impl Episode {
             rate: self.allowed as f64 / CALL as f64,
             is_stopped: matches!(self.phase, Phase::Stopped { .. }),
             client_rate: 0.0,
+            retry_at: None,
             wait: None,
         }
     }

@@ -117,7 +117,7 @@ fn shed() -> impl Strategy<Value = Action> {
         max_call_ms: 2000,
         total: 20.0,
     });
-    let causes = select(&SheddingCause::ALL[..]);
+    let causes = select(vec![SheddingCause::Outage, SheddingCause::Overload]);
     let lease = select(vec![100, 1000, 20_000]);
     (1_u32..900_000, causes, weighted(0.7, limit), 0..4, lease).prop_map(
         |(share_ppm, cause, limit, draw, lease_ms)| {
@@ -133,6 +133,7 @@ fn shed() -> impl Strategy<Value = Action> {
                 rate: 30.0,
                 is_stopped: draw == 0,
                 client_rate: 0.0,
+                retry_at: None,
                 wait: None,
             };
             Action::Shed { shed, lease_ms }

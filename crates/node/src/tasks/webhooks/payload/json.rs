@@ -117,6 +117,9 @@ pub(super) fn incident_json(incident: &Incident) -> Value {
     if let Some(shedding) = message.shedding {
         json["shedding"] =
             json!({"share": shedding.share, "cause": shedding.cause, "capacity": shedding.capacity});
+        if shedding.throttled {
+            json["shedding"]["throttled"] = json!(true);
+        }
     }
     json
 }

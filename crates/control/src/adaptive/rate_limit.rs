@@ -1,0 +1,73 @@
+//! Finds that a rate limit refuses the calls, and until when it says so.
+
+use brama_core::ClusterTime;
+use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::status::shedding::MAX_PAUSE_MS;
+
+/// The weight that the earlier failures keep with each new one.
+const KEPT: f64 = 0.7;
+/// The share of the recent failures that a cause needs. It is above a half, so that a mix of two
+/// causes does not change the status with each call.
+const MOST: f64 = 0.75;
+/// After so many refusals without a success, the rate limit refuses all calls.
+const BLOCKING_RUN: u64 = 10;
+
+/// What the recent failures say about a rate limit.
+#[derive(Debug, Default)]
+pub(super) struct RateLimit {
+    /// The moving shares of its refusals, and of other failures. Both begin at 0.
+    refused: f64,
+    failed: f64,
+    /// The refusals since the last success.
+    run: u64,
+    /// The ends of the times that the last reports of that run have stated, the newest first.
+    stated: [ClusterTime; 3],
+    /// Whether the last run has stated a time above [`MAX_PAUSE_MS`], as a quota for each minute does.
+    pub(super) has_long_window: bool,
+}
+
+impl RateLimit {
+    /// Counts the calls of a report.
+    pub(super) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, at: ClusterTime) {
+        if calls.is_late || calls.is_suspended {
+            return;
+        }
+        let all = &calls.summary;
+        if all.successes > 0 {
+            self.run = 0;
+            self.stated = Default::default();
+        }
+        let failures = all.failures.saturating_sub(more.invalid) as f64;
+        if failures > 0.0 {
+            let weight = 1.0 - KEPT.powf(failures);
+            let share = (more.rate_limited as f64 / failures).min(1.0);
+            self.refused += weight * (share - self.refused);
+            self.failed += weight * (1.0 - share - self.failed);
+        }
+        let refusals = more.rate_limited.min(all.trailing_failures);
+        if refusals > 0 {
+            self.has_long_window =
+                (self.has_long_window && self.run > 0) || more.retry_after_ms > MAX_PAUSE_MS;
+            self.run = self.run.saturating_add(refusals);
+            self.stated.rotate_right(1);
+            self.stated[0] = at.plus_ms(more.retry_after_ms);
+        }
+    }
+
+    /// Whether it causes the failures. `None`: they are too few, or have several causes.
+    pub(super) fn is_cause(&self) -> Option<bool> {
+        (self.refused.max(self.failed) >= MOST).then_some(self.refused > self.failed)
+    }
+
+    /// Whether it refuses all calls until a long window ends.
+    pub(super) fn blocks(&self) -> bool {
+        self.has_long_window && self.run >= BLOCKING_RUN
+    }
+
+    /// When calls are accepted again. It is the median, so that one wrong time changes nothing.
+    pub(super) fn retry_at(&self, now: ClusterTime) -> Option<ClusterTime> {
+        let mut ends: Vec<_> = self.stated.into_iter().filter(|end| *end > now).collect();
+        ends.sort_unstable();
+        ends.get(ends.len().saturating_sub(1) / 2).copied()
+    }
+}

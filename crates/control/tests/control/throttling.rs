@@ -1,0 +1,94 @@
+//! An adaptive circuit in front of a rate limit.
+
+use std::time::Duration;
+
+use brama_core::policy::Policy;
+use brama_core::report::meaning::Facts;
+use brama_core::status::shedding::{Rejection, SheddingCause};
+
+use crate::fleet::Fleet;
+
+fn adaptive() -> Policy {
+    Policy::new().adaptive(true)
+}
+
+/// Gives the next failures this status, and this time to retry.
+fn answer(fleet: &mut Fleet, status: &'static str, seconds: u64) {
+    fleet.class = Some(status);
+    fleet.facts = Some(Facts {
+        status: status.parse().unwrap(),
+        retry_after_ms: Some(1000 * seconds),
+        ..Facts::default()
+    });
+}
+
+fn rejection(fleet: &Fleet) -> Option<Rejection> {
+    fleet.machine.health(&fleet.name).unwrap().rejection(fleet.now)
+}
+
+fn cause(fleet: &Fleet) -> SheddingCause {
+    fleet.status().shedding.unwrap().cause
+}
+
+#[test]
+fn five_refusals_open_the_circuit_of_a_single_client_only_for_a_long_stated_time() {
+    let with_expiry = || adaptive().expiry(Duration::from_secs(20));
+    for (policy, status, seconds, periods) in [
+        (adaptive(), "429", 1, &[][..]),
+        (adaptive(), "429", 3, &[]),
+        (adaptive(), "429", 9, &[9000]),
+        (adaptive(), "429", 3600, &[60_000]),
+        (with_expiry(), "429", 9, &[9000]),
+        (with_expiry(), "429", 45, &[20_000]),
+        (adaptive().max_attempts(5), "429", 1, &[60_000]),
+        (adaptive(), "503", 1, &[60_000]),
+    ] {
+        let mut fleet = Fleet::new(1, policy);
+        answer(&mut fleet, status, seconds);
+        fleet.fail([1; 5]);
+        assert_eq!(fleet.periods(), periods, "{status} for {seconds} s");
+    }
+}
+
+#[test]
+fn a_single_client_that_is_always_throttled_is_stopped() {
+    for mut fleet in [Fleet::new(1, adaptive()), Fleet::established(1, adaptive())] {
+        answer(&mut fleet, "429", 1);
+        fleet.run(8000, |_| false);
+        assert!(rejection(&fleet).unwrap().is_down);
+        assert_eq!(cause(&fleet), SheddingCause::Throttling);
+    }
+}
+
+#[test]
+fn a_throttled_fleet_is_advised_to_return_after_the_stated_time() {
+    let mut fleet = Fleet::established(6, adaptive());
+    for left in (30..=45).rev() {
+        answer(&mut fleet, "429", left);
+        fleet.run(1000, |_| false);
+    }
+    answer(&mut fleet, "429", 3600);
+    fleet.fail([1]);
+    let rejected = rejection(&fleet).unwrap();
+    assert!(
+        rejected.is_down && (29_000..=32_000).contains(&rejected.retry_after_ms),
+        "{rejected:?}"
+    );
+    assert_eq!(cause(&fleet), SheddingCause::Throttling);
+    // The stated time was wrong.
+    fleet.call(1, true);
+    assert_eq!(rejection(&fleet), None);
+}
+
+#[test]
+fn a_503_with_a_time_to_retry_is_an_outage_also_after_throttling() {
+    for first in ["503", "429"] {
+        let mut fleet = Fleet::established(6, adaptive());
+        for status in [first, "503"] {
+            answer(&mut fleet, status, 40);
+            fleet.run(6000, |_| false);
+        }
+        assert_eq!(cause(&fleet), SheddingCause::Outage);
+        assert!(rejection(&fleet).unwrap().retry_after_ms <= 5000);
+    }
+}
