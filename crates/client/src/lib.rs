@@ -94,7 +94,9 @@ pub use brama_core::policy::{
     InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window,
 };
 pub use brama_core::report::meaning::{Finding, Meaning};
-pub use brama_core::report::{CallResults, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample};
+pub use brama_core::report::{
+    CallResults, FailureTimes, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample,
+};
 pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::status::condition::Condition;
 pub use brama_core::status::mode::{Mode as CircuitMode, ModeStatus, ReplacedMode, UnderlyingState};

@@ -133,9 +133,14 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
     let otherwise = match &arguments.fallback {
         Some(fallback) => {
             let names = names(&sig.inputs)?;
-            quote!(return #fallback(#(#names,)* __brama_not_made) #wait)
+            quote!({
+                let (__brama_not_made, __brama_fallback) = __brama_refusal.begin_fallback();
+                return __brama_fallback.end(#fallback(#(#names,)* __brama_not_made) #wait);
+            })
         }
-        None => quote!(return ::core::result::Result::Err(::core::convert::From::from(__brama_not_made))),
+        None => quote!(
+            return ::core::result::Result::Err(::core::convert::From::from(__brama_refusal.into_error()))
+        ),
     };
     let classify_error = match on_error {
         Some(path) => quote!(#path(__brama_error)),
@@ -178,7 +183,7 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
             #timeout
             let mut __brama_permit = match #acquire {
                 ::core::result::Result::Ok(__brama_permit) => __brama_permit,
-                ::core::result::Result::Err(__brama_not_made) => #otherwise,
+                ::core::result::Result::Err(__brama_refusal) => #otherwise,
             };
             #[allow(clippy::blocks_in_conditions, clippy::let_and_return, clippy::unused_unit)]
             let __brama_result: #returned = #run;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use brama_core::command::Caller;
 use brama_core::policy::EffectivePolicy;
-use brama_core::report::meaning::Facts;
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
 use parking_lot::Mutex;
@@ -169,26 +168,25 @@ impl ClientState {
     pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Outcomes {
         let may_be_timeout = class::may_be_timeout(&failure.reason);
         let error_type = failure.error_type;
-        let (mut facts, own_class) = (
-            facts::of_reason(&failure.reason),
-            class::of_reason(&failure.reason),
-        );
+        let own_class = class::of_reason(&failure.reason);
+        let mut facts = facts::of_failure(&failure.reason, own_class.as_deref(), error_type);
         let failure = self.hooks.describe(circuit, failure);
-        let advised = failure.advised.or(failure.retry_after);
+        let advised = failure
+            .advised
+            .or(failure.retry_after.filter(|time| !time.is_zero()));
         facts.retry_after_ms =
             (advised.and_then(|time| time.as_millis().try_into().ok())).or(facts.retry_after_ms);
-        // The facts replace the class, so they need what that says.
-        match own_class.as_deref().map(|class| (class, class.parse())) {
-            Some(("timeout", _)) => facts = Facts::default(),
-            Some((_, Ok(status))) if facts.status == 0 => facts.status = status,
-            Some((code, Err(_))) => facts.codes = vec![code.to_owned()],
-            _ => {}
-        }
         if self.reasons == Reasons::Type {
             facts.codes.clear();
+            facts.members.iter_mut().for_each(|member| member.codes.clear());
         }
-        let has_facts = facts != Facts::default() && failure.class == own_class;
-        let reason = self.reason(&failure.reason, error_type.or(failure.class.as_deref()));
+        let has_facts = facts::are_worth_sending(&facts)
+            && failure.class == own_class
+            && own_class != Some(class::TIMEOUT);
+        let reason = self.reason(
+            facts::database::without_values(&failure.reason),
+            error_type.or(failure.class.as_deref()),
+        );
         Outcomes {
             reason,
             facts: has_facts.then(|| Box::new(facts)),

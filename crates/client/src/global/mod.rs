@@ -1,5 +1,6 @@
 //! The client of the process, which functions behind `#[circuit_breaker]` use.
 
+mod refusal;
 #[cfg(feature = "testing")]
 pub(crate) mod scope;
 
@@ -20,10 +21,12 @@ use crate::calls::running::Running;
 use crate::client::Client;
 use crate::client::circuit::Circuit;
 use crate::client::standalone;
+use crate::global::refusal::Refusal;
 use crate::logic::Registration;
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
+use crate::process::time;
 use crate::types::call_error::{CallError, NotMade};
 use crate::types::error::Error;
 
@@ -101,10 +104,14 @@ pub async fn acquire(
     policy: impl FnOnce() -> Option<Policy>,
     follows_deployment: bool,
     limit: Option<Duration>,
-) -> Result<OwnedPermit, NotMade> {
+) -> Result<OwnedPermit, Refusal> {
     match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
         Acquired::Permit(permit) => Ok(permit),
-        Acquired::NotClosed(circuit) => circuit.try_acquire_within(limit).await.map(Permit::into_owned),
+        Acquired::NotClosed(circuit) => {
+            let began = time::now();
+            let permit = circuit.try_acquire_within(limit).await.map(Permit::into_owned);
+            permit.map_err(|not_made| Refusal::new(not_made, &circuit, began))
+        }
     }
 }
 
@@ -118,10 +125,13 @@ pub fn acquire_blocking(
     identifier: &str,
     policy: impl FnOnce() -> Option<Policy>,
     follows_deployment: bool,
-) -> Result<OwnedPermit, NotMade> {
+) -> Result<OwnedPermit, Refusal> {
     match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
         Acquired::Permit(permit) => Ok(permit),
-        Acquired::NotClosed(circuit) => wait_for_permit(client, &circuit),
+        Acquired::NotClosed(circuit) => {
+            let began = time::now();
+            wait_for_permit(client, &circuit).map_err(|not_made| Refusal::new(not_made, &circuit, began))
+        }
     }
 }
 
@@ -183,7 +193,6 @@ pub trait ErrorOutcome {
 
 impl ErrorOutcome for Classified {
     fn complete<T, E>(self, mut permit: OwnedPermit, result: &Result<T, E>) {
-        crate::calls::unseen::check::<T>(&mut permit);
         permit.end(self.ending_of(result));
     }
 }
@@ -196,10 +205,11 @@ impl ErrorOutcome for Failure {
 
 /// The code of `#[circuit_breaker]` calls this after the body.
 pub fn complete<T, E, O: ErrorOutcome>(
-    permit: OwnedPermit,
+    mut permit: OwnedPermit,
     result: &Result<T, E>,
     on_error: impl FnOnce(&E) -> O,
 ) {
+    crate::calls::unseen::check::<T>(&mut permit);
     match result {
         Ok(_) => permit.success(),
         Err(error) => on_error(error).complete(permit, result),

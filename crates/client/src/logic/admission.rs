@@ -210,7 +210,7 @@ impl CircuitLogic {
                         deadline,
                     };
                 }
-                Err(Need::Permit) => self.refuse(self.view.rejection(StateName::HalfOpen, now), began),
+                Err(Need::Permit) => self.refuse(self.view.rejection(StateName::HalfOpen, now), began, now),
                 Err(Need::Probe) => match wait.until_probe_ends(now) {
                     Some(until) => return Next::Wait(until),
                     None if self.probes.passes_overdue() => Ok(Ok(Call::overdue_sibling(now))),
@@ -241,6 +241,12 @@ impl CircuitLogic {
         })
     }
 
+    /// The fallback of a rejected call that began at this time begins, or has failed.
+    #[cfg(feature = "macros")]
+    pub(crate) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
+        self.probes.on_fallback(began, has_failed);
+    }
+
     /// The cluster has answered the request of a waiting call. `pause`: the shortest time until the
     /// next request after a refusal.
     pub fn on_permit(
@@ -255,7 +261,7 @@ impl CircuitLogic {
             let call = self.admit(admission.generation, HeldPermit::of(&admission), now);
             return Next::Decided(self.after_wait(Ok(call), wait, now));
         }
-        match self.refuse(admission.into(), wait.began) {
+        match self.refuse(admission.into(), wait.began, now) {
             Ok(verdict) => Next::Decided(verdict),
             Err(_) => self.poll(wait, false, now),
         }
@@ -275,7 +281,7 @@ impl CircuitLogic {
     /// A request for a permit has ended without an answer. If the cluster may have granted the
     /// permit, it is returned, so that another caller can get it.
     pub fn on_no_answer(&mut self, permit: PermitId, why: NoAnswer, now: Instant) {
-        self.probes.end_request(why == NoAnswer::Cancelled);
+        self.probes.end_request(why == NoAnswer::Cancelled, now);
         self.probes
             .on_no_answer(why, self.settings.unreachable_after, now);
         self.effects.wakes = true;
@@ -317,7 +323,7 @@ impl CircuitLogic {
     }
 
     fn end_request(&mut self, admission: &Admission, pause: Duration, now: Instant) {
-        self.probes.end_request(false);
+        self.probes.end_request(false, now);
         self.probes.end_unanswered();
         if self.phase == Phase::HalfOpen {
             self.offline.drop_breaker();
@@ -343,7 +349,7 @@ impl CircuitLogic {
                 Some(_) => self.offline_decision(began, now),
                 None if self.offline.is_suspended => self.by_local_breaker(began, now),
                 None => match self.reject_by_load(inside, now) {
-                    Some(rejection) => self.refuse(rejection, began),
+                    Some(rejection) => self.refuse(rejection, began, now),
                     None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
                 },
             },
@@ -437,7 +443,7 @@ impl CircuitLogic {
             } else if !self.settings.is_standalone && rejection.cause != RejectionCause::Ramp {
                 rejection.cause = RejectionCause::Offline;
             }
-            return self.refuse(rejection, began);
+            return self.refuse(rejection, began, now);
         }
         if admission.state == StateName::Closed
             && self.phase == Phase::Offline
@@ -446,7 +452,7 @@ impl CircuitLogic {
             && self.view.shedding.is_none()
             && let Some(rejection) = self.view.reject_by_ramp(self.random.random(), now)
         {
-            return self.refuse(rejection, began);
+            return self.refuse(rejection, began, now);
         }
         let permit = HeldPermit::LocalBreaker {
             number: self.offline.number,
@@ -457,9 +463,12 @@ impl CircuitLogic {
     }
 
     /// Rejects a call, unless it may wait for the probe of a sibling.
-    fn refuse(&mut self, rejection: Rejection, began: Instant) -> Result<Verdict, Need> {
-        if rejection.state == StateName::HalfOpen && self.probes.on_refused_call(began) {
-            return Err(Need::Probe);
+    fn refuse(&mut self, mut rejection: Rejection, began: Instant, now: Instant) -> Result<Verdict, Need> {
+        if rejection.state == StateName::HalfOpen {
+            if self.probes.on_refused_call(began, now) {
+                return Err(Need::Probe);
+            }
+            self.advise(&mut rejection, now);
         }
         self.count_rejection(&rejection, began);
         Ok(Err(rejection))
@@ -467,9 +476,18 @@ impl CircuitLogic {
 
     /// Rejects a call with the reason of the view.
     fn reject(&mut self, state: StateName, now: Instant) -> Rejection {
-        let rejection = self.view.rejection(state, now);
+        let mut rejection = self.view.rejection(state, now);
+        let has_expired = self.phase == Phase::Open && self.view.retry_at.is_some_and(|at| at <= now);
+        if state == StateName::HalfOpen || has_expired {
+            self.advise(&mut rejection, now);
+        }
         self.count_rejection(&rejection, now);
         rejection
+    }
+
+    /// Sets the time to retry of a call that is rejected after the open period.
+    fn advise(&mut self, rejection: &mut Rejection, now: Instant) {
+        rejection.retry_after = Some(self.advice.next(now).max(self.probes.rest_of_pause(now)));
     }
 
     fn count_rejection(&mut self, rejection: &Rejection, now: Instant) {

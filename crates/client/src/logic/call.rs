@@ -15,7 +15,7 @@ use brama_core::report::Outcome;
 use super::admission::Inside;
 use super::circuit::CircuitLogic;
 use super::outcomes::Outcomes;
-use super::probes::Abort;
+use super::siblings::ProbeEnd;
 use crate::outcome::class;
 use crate::outcome::ending::{CallOutcome, Ending};
 
@@ -241,41 +241,51 @@ impl CircuitLogic {
     pub fn end(
         &mut self,
         mut call: Call,
-        ending: Ending<Outcomes>,
+        mut ending: Ending<Outcomes>,
         stalled: impl Fn() -> Stalled,
         now: Instant,
     ) -> CallOutcome {
         let was_slow = self.end_watch(call, &stalled, now);
+        let is_dropped = matches!(ending, Ending::Dropped);
+        let drop_limit = self
+            .settings
+            .drop_limit
+            .filter(|_| is_dropped && !call.permit.counts_only_in_totals());
+        if let Some(limit) = drop_limit.filter(|limit| call.age(now) >= Some(*limit)) {
+            let reason = format!("dropped after more than {limit:?} without a result");
+            ending = Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None));
+        }
         if let Some((place, took)) = call.place.and_then(|place| Some((place, call.age(now)?))) {
             if let Place::Own(turn) = place {
                 self.load.end(turn, took, &mut self.random);
             }
-            match &ending {
+            match &mut ending {
                 Ending::Success => self.load.on_success(took),
-                Ending::Failure(failure) if failure.class == Some(class::TIMEOUT) => {
-                    self.load.on_timeout(took);
+                Ending::Failure(failure) => {
+                    if failure.class == Some(class::TIMEOUT) {
+                        if !is_dropped {
+                            self.load.on_timeout(took);
+                        }
+                        failure.facts.get_or_insert_default().timeout = true;
+                    }
+                    if let Some(facts) = &mut failure.facts {
+                        facts.duration_ms = took.as_millis().try_into().unwrap_or(u64::MAX);
+                    }
                 }
                 _ => {}
             }
         }
-        let drop_limit = self
-            .settings
-            .drop_limit
-            .filter(|_| !call.permit.counts_only_in_totals());
-        let ending = match (ending, drop_limit.zip(call.age(now))) {
-            (Ending::Dropped, Some((limit, age))) if age >= limit => {
-                let reason = format!("dropped after more than {limit:?} without a result");
-                Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None))
-            }
-            (ending, _) => ending,
-        };
         if call.is_probe() {
             self.effects.wakes = true;
-            self.probes.end(match ending {
-                Ending::Dropped => Some(Abort::Cancelled),
-                Ending::Rejected => Some(Abort::Rejected),
-                _ => None,
-            });
+            let end = match ending {
+                Ending::Success => ProbeEnd::Success,
+                Ending::Failure(_) if is_dropped => ProbeEnd::CancelledAsFailure,
+                Ending::Failure(_) => ProbeEnd::Failure,
+                Ending::Ignored => ProbeEnd::Ignored,
+                Ending::Rejected => ProbeEnd::Rejected,
+                Ending::Dropped => ProbeEnd::Cancelled,
+            };
+            self.probes.end(end, call.admitted_at.unwrap_or(now), now);
         }
         let (outcome, mut result) = match ending {
             Ending::Success => (CallOutcome::Success, Outcomes::from(Outcome::Success)),

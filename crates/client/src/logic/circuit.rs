@@ -10,6 +10,7 @@ use brama_proto::v1;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use super::advice::Advice;
 use super::backlog::Backlog;
 use super::call::WatchedCalls;
 use super::hold::Holds;
@@ -154,6 +155,7 @@ pub struct CircuitLogic {
     pub(super) own_rate: OwnRate,
     pub(super) load: LoadMeter,
     pub(super) backlog: Backlog,
+    pub(super) advice: Advice,
     pub(super) watched_calls: WatchedCalls,
 }
 
@@ -193,6 +195,7 @@ impl CircuitLogic {
             pending: PendingOutcomes::default(),
             load: LoadMeter::default(),
             backlog: Backlog::default(),
+            advice: Advice::new(seed),
             own_rate: OwnRate::default(),
             watched_calls: WatchedCalls::default(),
         }

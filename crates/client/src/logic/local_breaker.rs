@@ -284,6 +284,7 @@ impl LocalBreaker {
             && let Some(policy) = policy
             // The failures can be those of a class.
             && !policy.classes.values().any(|rule| *rule != ClassRule::Ignored)
+            && !view.rules.classes.values().any(|rule| rule.implied)
         {
             let failures = circuit.failure_count.min(policy.max_attempts.saturating_sub(1));
             let run = Summary::of_failures(failures.into());

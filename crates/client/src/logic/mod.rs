@@ -26,6 +26,7 @@
 //! for what programs are shown.
 
 mod admission;
+mod advice;
 mod backlog;
 mod call;
 mod circuit;
@@ -47,6 +48,7 @@ mod rate_sample;
 mod record;
 mod registration;
 mod schedule;
+mod siblings;
 pub(crate) mod status_views;
 #[cfg(test)]
 pub(crate) mod tests;

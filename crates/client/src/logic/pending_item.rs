@@ -104,11 +104,12 @@ impl PendingItem {
         self.facts.len() >= MAX_FACTS && outcomes.facts.as_deref().is_some_and(is_new)
     }
 
-    /// The place of the failures whose facts differ at most in the length of the time to retry.
+    /// The place of the failures whose facts differ at most in the lengths of their times.
     fn group_of(&self, class: Option<&Name>, facts: &Facts) -> Option<usize> {
         let flags = |facts: &Facts| {
             (
                 facts.status,
+                facts.number,
                 facts.timeout,
                 facts.network,
                 facts.retry_after_ms.is_some(),
@@ -118,6 +119,9 @@ impl PendingItem {
             group.class.as_ref() == class
                 && flags(&group.shared) == flags(facts)
                 && group.shared.codes == facts.codes
+                && group.shared.sqlstate == facts.sqlstate
+                && group.shared.types == facts.types
+                && group.shared.members == facts.members
         })
     }
 

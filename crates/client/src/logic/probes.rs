@@ -11,7 +11,7 @@
 //! client notices that once, and then treats the calls beside its probes differently until the
 //! circuit changes its state:
 //!
-//! - `try_join!` cancels the probe when its *sibling* is rejected. So siblings wait for the probe.
+//! - `try_join!` cancels the probe when its [sibling](super::siblings) is rejected. So these wait.
 //!   When they are overdue, [`MAX_OVERDUE`] of them pass, and the others wait for their whole time.
 //! - A probe fails when a call that it has moved to another task is rejected. The client cannot
 //!   recognize that call, so it admits all calls while its probe runs.
@@ -21,12 +21,12 @@ use std::time::{Duration, Instant};
 use brama_core::command::PermitId;
 use rand::Rng;
 
+use super::siblings::{ProbeEnd, SIBLING_AGE, Siblings};
+
 /// The first pause after the cluster refused a permit. It doubles up to [`MAX_PAUSE`], so that a
 /// thousand processes that wait for one probe do not keep the cluster busy.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// A call that begins before a probe has this age is its sibling.
-const SIBLING_AGE: Duration = Duration::from_millis(100);
 /// The siblings of one probe that pass without a permit.
 const MAX_OVERDUE: u8 = 8;
 
@@ -39,14 +39,6 @@ pub enum NoAnswer {
     MayBeApplied,
     /// Its call was dropped.
     Cancelled,
-}
-
-/// Why a probe has no result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Abort {
-    Cancelled,
-    /// A half-open circuit has rejected a call inside it.
-    Rejected,
 }
 
 #[derive(Debug, Default)]
@@ -68,10 +60,9 @@ pub(super) struct Probes {
     admitted_at: Option<Instant>,
     /// Set while the report of a probe has no answer: whether it is in the batch in flight.
     report: Option<bool>,
-    /// What the client has rejected beside its current probes.
+    /// Whether the client has rejected a call beside its current probes.
     has_rejected: bool,
-    has_rejected_sibling: bool,
-    siblings_wait: bool,
+    siblings: Siblings,
     /// The overdue siblings that have passed beside the newest probe.
     passed: u8,
     lends: bool,
@@ -86,7 +77,8 @@ impl Probes {
             self.asked_at.get_or_insert(now);
         }
         if may_begin && self.requests + self.running == 0 {
-            (self.has_rejected, self.has_rejected_sibling) = (false, false);
+            self.has_rejected = false;
+            self.siblings.forget_rejections();
         }
         self.requests += u32::from(may_begin);
         may_begin
@@ -118,9 +110,11 @@ impl Probes {
         (self.asked_at, self.offline_at, self.is_wanted) = (None, None, false);
     }
 
-    pub(super) fn end_request(&mut self, is_cancelled: bool) {
+    pub(super) fn end_request(&mut self, is_cancelled: bool, now: Instant) {
         self.requests = self.requests.saturating_sub(1);
-        self.siblings_wait |= is_cancelled && self.has_rejected_sibling;
+        if is_cancelled && self.requests + self.running == 0 {
+            self.siblings.on_probe_end(ProbeEnd::Cancelled, now, now);
+        }
     }
 
     /// The cluster has refused a permit. `free_in`: when it expects to have one again.
@@ -143,6 +137,11 @@ impl Probes {
 
     pub(super) fn pause_until(&mut self, until: Instant) {
         self.paused_until = Some(until);
+    }
+
+    pub(super) fn rest_of_pause(&self, now: Instant) -> Duration {
+        self.paused_until
+            .map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
     }
 
     /// A permit may be free again.
@@ -182,12 +181,13 @@ impl Probes {
         passes
     }
 
-    pub(super) fn end(&mut self, abort: Option<Abort>) {
-        self.siblings_wait |= abort == Some(Abort::Cancelled) && self.has_rejected_sibling;
-        self.lends |= abort == Some(Abort::Rejected) && self.has_rejected;
+    pub(super) fn end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
+        self.siblings.on_probe_end(end, admitted_at, now);
+        self.lends |= end == ProbeEnd::Rejected && self.has_rejected;
         self.running = self.running.saturating_sub(1);
         if self.running == 0 {
-            (self.has_rejected, self.has_rejected_sibling) = (false, false);
+            self.has_rejected = false;
+            self.siblings.forget_rejections();
         }
     }
 
@@ -207,8 +207,9 @@ impl Probes {
     }
 
     /// The circuit has another state.
-    pub(super) fn on_transition(&mut self) {
-        (self.siblings_wait, self.lends) = (false, false);
+    pub(super) fn on_transition(&mut self, is_closed: bool) {
+        self.siblings.on_transition(is_closed);
+        self.lends = false;
     }
 
     /// Whether all calls count as inside a probe.
@@ -218,15 +219,35 @@ impl Probes {
 
     /// Whether a call that began at this time waits for the answer to the report of a probe.
     pub(super) fn awaits_report(&self, began: Instant) -> bool {
-        self.siblings_wait && self.report.is_some() && self.was_young_at(began)
+        self.siblings.wait() && self.report.is_some() && self.was_young_at(began)
     }
 
     /// A call that began at this time gets no permit. Returns whether it waits for a probe.
-    pub(super) fn on_refused_call(&mut self, began: Instant) -> bool {
-        let is_sibling = self.requests > 0 || (self.running > 0 && self.was_young_at(began));
+    pub(super) fn on_refused_call(&mut self, began: Instant, now: Instant) -> bool {
         self.has_rejected |= self.running > 0;
-        self.has_rejected_sibling |= is_sibling;
-        self.siblings_wait && (is_sibling || self.awaits_report(began))
+        if self.siblings.wait() {
+            return self.requests > 0 || self.is_sibling(began) || self.awaits_report(began);
+        }
+        if self.is_sibling(began) {
+            self.siblings.on_rejection(began, now);
+        }
+        false
+    }
+
+    /// The fallback of a rejected call that began at this time begins, or has failed.
+    #[cfg(feature = "macros")]
+    pub(super) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
+        if self.is_sibling(began) {
+            self.siblings.on_fallback(has_failed);
+        }
+    }
+
+    fn is_sibling(&self, began: Instant) -> bool {
+        if self.is_running() {
+            self.was_young_at(began)
+        } else {
+            self.requests > 0
+        }
     }
 
     fn was_young_at(&self, time: Instant) -> bool {

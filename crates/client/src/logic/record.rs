@@ -274,10 +274,18 @@ impl CircuitLogic {
         let Some(breaker) = self.offline.breaker(now).filter(|_| is_same_breaker) else {
             return self.follow_run(call, kind);
         };
+        let is_spared =
+            permit.is_none() && !has_retry_after && self.view.rules.spares(outcomes.class.as_ref());
+        let outcomes = if is_spared {
+            Outcome::Ignored.into()
+        } else {
+            outcomes
+        };
         let transition = breaker.report(outcomes, generation, permit);
         if transition != Transition::None {
             self.obeyed_state = Some(breaker.state());
-            self.probes.on_transition();
+            self.probes.on_transition(transition == Transition::Closed);
+            self.advice.reset();
         }
         if transition == Transition::Opened && !has_retry_after {
             self.follow_own_breaker(now, now);

@@ -199,6 +199,7 @@ impl CircuitLogic {
         let mut breaker = LocalBreaker::new(&self.name, &self.view, own.as_ref(), defaults, seed, now);
         if let Some((ends_at, reason)) = opening {
             breaker.suspend(ends_at, reason);
+            self.advice.reset();
         }
         self.watched_calls.set_limit(breaker.slow_call_duration(), now);
         self.offline.set_breaker(breaker);
@@ -247,7 +248,11 @@ impl CircuitLogic {
         let is_new_generation = self.view.generation != self.generation;
         if is_new_generation {
             self.end_own_runs();
-            self.probes.on_transition();
+            self.probes
+                .on_transition(self.view.state == Some(StateName::Closed));
+            if self.view.state != Some(StateName::HalfOpen) {
+                self.advice.reset();
+            }
         }
         let view = &self.view;
         // A hold and a suspension last only while the policy keeps the circuit closed.

@@ -188,7 +188,13 @@ impl Rules {
         class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
     }
 
-    /// The name of that rule. All statuses of a range share it, and so have one count.
+    /// Whether failures of this class are wrong requests that no rule of the user counts.
+    pub(super) fn spares(&self, class: Option<&Name>) -> bool {
+        self.class(class).is_some_and(|rule| rule.implied)
+            && self.offline.is_none_or(|rules| rules.rate == 0.0)
+    }
+
+    /// The name of a class's rule. All statuses of a range share it, and so have one count.
     pub(super) fn rule_name(&self, class: Option<&Name>) -> Option<Name> {
         let class = class?;
         let (name, _) = class_entry(&self.classes, class, true)?;

@@ -1,9 +1,12 @@
-//! Finds the facts of a failure: its status, its codes and its time to retry.
+//! Finds the facts of a failure: "Facts" in docs/internals/protocol.md.
 //!
 //! The errors of Rust have no common fields, so this reads their texts. `Display` has the facts of
 //! most libraries. `Debug` also has their fields, but only an error that implements `Error` is
 //! known to have it.
 
+pub(crate) mod database;
+
+use std::any::type_name;
 use std::cell::Cell;
 use std::fmt::{self, Debug, Write};
 
@@ -16,6 +19,17 @@ use crate::outcome::search::causes;
 
 /// The bytes of a text that are read.
 const MAX_TEXT: usize = 8192;
+const MAX_TYPE_BYTES: usize = 128;
+/// How the names of types begin that say nothing about an error.
+const GENERAL_TYPES: [&str; 7] = [
+    "core::",
+    "alloc::",
+    "std::",
+    "dyn ",
+    "anyhow::",
+    "eyre::",
+    "brama_client::",
+];
 const STATUS_KEYS: [&str; 6] = [
     "status",
     "status_code",
@@ -50,20 +64,114 @@ thread_local! {
 }
 
 /// Reads the fields of an error, for the failure that gets this reason.
-pub(crate) fn remember(error: &(impl Debug + ?Sized), reason: &str) {
+pub(crate) fn remember<E: Debug + ?Sized>(error: &E, reason: &str) {
     let (mut text, mut facts) = (BoundedText::default(), Facts::default());
     catch("Debug", || write!(text, "{error:?}").ok());
-    read_fields(&text.0.replace("r#", ""), &mut facts);
+    let fields = text.0.replace("r#", "");
+    read_fields(&fields, &mut facts);
+    database::sqlstate_in_fields(&fields)
+        .unwrap_or_default()
+        .clone_into(&mut facts.sqlstate);
+    facts.types.extend(variant(type_name::<E>(), &fields));
     let found = (facts != Facts::default()).then(|| (reason.to_owned(), facts));
     let _ = OF_LAST_ERROR.try_with(|last| last.set(found));
 }
 
-/// The facts of the failure with this reason.
-pub(crate) fn of_reason(reason: &str) -> Facts {
+/// The facts of the failure with this reason. `class`: the class that the reason has by itself.
+pub(crate) fn of_failure(reason: &str, class: Option<&str>, error_type: Option<&str>) -> Facts {
     let of_error = OF_LAST_ERROR.try_with(Cell::take).ok().flatten();
-    let mut facts =
+    let of_fields =
         (of_error.filter(|(own, _)| own == reason)).map_or_else(Facts::default, |(_, facts)| facts);
-    let reason = cut(reason, MAX_TEXT);
+    let (before_answer, answer) = database::answer_in_text(reason).unzip();
+    let mut facts = joined(of_fields, of_text(before_answer.unwrap_or(reason)));
+    let mut is_grpc = false;
+    // The facts replace the class, so they need what that says.
+    match class.map(|class| (class, class.parse())) {
+        Some(("timeout", _)) => facts.timeout = true,
+        Some((_, Ok(status))) if facts.status == 0 => facts.status = status,
+        Some((code, Err(_))) => {
+            is_grpc = true;
+            facts.codes = vec![code.to_owned()];
+            // A status before the code belongs to an error around it.
+            if let Some((_, inner)) = reason.split_once("code: '") {
+                facts.status = of_text(inner).status;
+            }
+        }
+        _ => {}
+    }
+    // A response can quote the database of its server. So a text displaces no error of a server,
+    // and other statuses only with a SQLSTATE.
+    let displaces = |answer: &Facts| {
+        !is_grpc && (facts.status == 0 || (facts.status < 500 && !answer.sqlstate.is_empty()))
+    };
+    if !facts.sqlstate.is_empty() {
+        facts.status = 0;
+        facts.codes.clear();
+    } else if let Some(answer) = answer.filter(displaces) {
+        facts = Facts {
+            timeout: facts.timeout,
+            network: facts.network,
+            ..answer
+        };
+    } else if is_grpc || facts.status > 0 {
+        facts.types.clear();
+        return facts;
+    }
+    let name = error_type.and_then(specific_type);
+    if facts.members.is_empty() && facts.types.first().map(String::as_str) != name {
+        facts.types.extend(name.map(str::to_owned));
+    }
+    facts
+}
+
+/// Whether the facts say more than that the call has failed.
+pub(crate) fn are_worth_sending(facts: &Facts) -> bool {
+    *facts
+        != Facts {
+            network: facts.network,
+            ..Facts::default()
+        }
+}
+
+/// The name of a type without its parameters. `None`: it is a general one.
+fn specific_type(name: &str) -> Option<&str> {
+    let name = name.trim_start_matches('&').split('<').next()?;
+    let is_general = !name.contains(':') || GENERAL_TYPES.iter().any(|start| name.starts_with(start));
+    (!is_general && name.len() <= MAX_TYPE_BYTES).then_some(name)
+}
+
+/// The qualified name of an enum's variant, with which its derived `Debug` begins.
+fn variant(error_type: &str, fields: &str) -> Option<String> {
+    let error_type = specific_type(error_type)?;
+    let name = fields.split(['(', '{']).next()?.trim_end();
+    let is_variant = name.starts_with(|first: char| first.is_ascii_uppercase())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && !error_type.ends_with(name);
+    is_variant
+        .then(|| format!("{error_type}::{name}"))
+        .filter(|name| name.len() <= MAX_TYPE_BYTES)
+}
+
+/// Adds the facts of an error's text to those of its fields. If they name different statuses, the
+/// higher one counts, so that a wrong request hides no error of the server.
+fn joined(mut facts: Facts, of_text: Facts) -> Facts {
+    if (1..of_text.status).contains(&facts.status) {
+        facts.codes.clear();
+    }
+    if !(1..facts.status).contains(&of_text.status) {
+        of_text.codes.iter().for_each(|code| add_code(code, &mut facts));
+    }
+    Facts {
+        status: facts.status.max(of_text.status),
+        timeout: facts.timeout || of_text.timeout,
+        network: facts.network || of_text.network,
+        retry_after_ms: facts.retry_after_ms.or(of_text.retry_after_ms),
+        ..facts
+    }
+}
+
+fn of_text(reason: &str) -> Facts {
+    let (reason, mut facts) = (cut(reason, MAX_TEXT), Facts::default());
     read_fields(reason, &mut facts);
     for cause in causes(reason) {
         facts.timeout |= cause == "timeout" || cause.ends_with("timed out");
@@ -77,7 +185,6 @@ pub(crate) fn of_reason(reason: &str) -> Facts {
             add_code(cause, &mut facts);
         }
     }
-    facts.network &= facts.status > 0 || !facts.codes.is_empty();
     facts
 }
 
@@ -85,24 +192,38 @@ pub(crate) fn of_reason(reason: &str) -> Facts {
 /// phrases. The last status is that of the innermost error.
 fn read_fields(text: &str, facts: &mut Facts) {
     let (mut key, mut rest) = ("", text);
+    // So many codes belong to the errors around the current one.
+    let mut outer_codes = 0;
     while let Some(start) = rest.bytes().position(is_in_word) {
         let length = rest[start..].bytes().take_while(|byte| is_in_word(*byte)).count();
         let (word, after) = rest[start..].split_at(length);
+        let before = &rest[..start];
         rest = after;
+        // The words of a URL are neither names nor values.
+        if before.ends_with(['/', '?', '&']) {
+            key = "";
+            continue;
+        }
+        let is_message = before.ends_with('"') && after.starts_with(' ');
         let follows = |keys: &[&str]| keys.iter().any(|known| known.eq_ignore_ascii_case(key));
         match word.parse::<u32>() {
             Ok(ms) if follows(&["retry-after-ms"]) => facts.retry_after_ms = Some(ms.into()),
+            Ok(0) if follows(&["retry_after"]) => {}
             Ok(seconds) if follows(&["retry-after", "retry_after"]) => {
                 facts.retry_after_ms.get_or_insert(1000 * u64::from(seconds));
             }
-            Ok(status @ 400..600) if follows(&STATUS_KEYS) || has_phrase(word, after) => {
-                facts.status = status
+            Ok(status @ (304 | 400..600)) if follows(&STATUS_KEYS) || has_phrase(word, after) => {
+                if facts.status != 0 && facts.status != status {
+                    facts.codes.drain(..std::mem::take(&mut outer_codes));
+                }
+                facts.status = status;
             }
             Ok(_) => {}
             Err(_) if WRAPPERS.contains(&word) => continue,
+            Err(_) if word == "source" || word == "cause" => outer_codes = facts.codes.len(),
             Err(_) if TIMEOUTS.contains(&word) => facts.timeout = true,
             Err(_) if NETWORK_ERRORS.contains(&word) => facts.network = true,
-            Err(_) if follows(&CODE_KEYS) && word != "None" => add_code(word, facts),
+            Err(_) if follows(&CODE_KEYS) && word != "None" && !is_message => add_code(word, facts),
             Err(_) => {}
         }
         key = word;
@@ -147,57 +268,4 @@ impl Write for BoundedText {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn texts_give_their_status_and_codes() {
-        for (text, status, codes) in [
-            ("http status: 404", 404, ""),
-            ("charge: 402 Payment Required", 402, ""),
-            ("502 Bad Gateway: upstream: status code 429", 429, ""),
-            (
-                "requests: Slow down (code: rate_limit_exceeded)",
-                0,
-                "rate_limit_exceeded",
-            ),
-            (
-                "service error: ThrottlingException: Rate exceeded",
-                0,
-                "ThrottlingException",
-            ),
-            (
-                r#"HTTP 402: {"error":{"code":"expired_card","type":"card_error"}}"#,
-                402,
-                "expired_card card_error",
-            ),
-            ("order 404 of Zoë has failed: exit status: 127", 0, ""),
-        ] {
-            let facts = of_reason(text);
-            assert_eq!(
-                (facts.status, facts.codes.join(" ").as_str()),
-                (status, codes),
-                "{text}"
-            );
-        }
-    }
-
-    #[test]
-    fn the_network_counts_only_against_an_answer() {
-        assert!(of_reason("404 Not Found: Connection refused (os error 111)").network);
-        assert_eq!(of_reason("Connection refused (os error 111)"), Facts::default());
-    }
-
-    #[test]
-    fn the_fields_of_an_error_belong_only_to_its_own_reason() {
-        let error = format_args!(
-            r#"E {{ status: StatusCode(403), "retry-after": H1("2"), {:9000} }}"#,
-            ""
-        );
-        remember(&error, "service error");
-        let facts = of_reason("service error");
-        assert_eq!((facts.status, facts.retry_after_ms), (403, Some(2000)));
-        remember(&error, "service error");
-        assert_eq!(of_reason("another error"), Facts::default());
-    }
-}
+mod tests;

@@ -7,6 +7,7 @@ use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{
     MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_REASON_BYTES,
 };
+use brama_core::report::meaning::Facts;
 use brama_core::report::{Order, Outcome, Summary};
 use brama_core::types::text::cut;
 use brama_core::{CircuitName, Metadata, Name, Refusal, check_reason};
@@ -118,13 +119,27 @@ impl Item {
                     + 5 * order.encoded().len()
             };
             let results = details.results.as_ref();
-            // A class and four codes have at most 64 bytes each.
-            384 * details.facts.len()
+            details
+                .facts
+                .iter()
+                .map(|group| 96 + facts_bytes(&group.shared))
+                .sum::<usize>()
                 + bytes(&details.classes, &details.order)
                 + results.map_or(0, |results| 64 + bytes(&results.classes, &results.order))
         });
         200 + name + metadata + details + item.reason.as_ref().map_or(0, |reason| reason.len())
     }
+}
+
+/// An upper estimate of the bytes of facts in a request.
+fn facts_bytes(facts: &Facts) -> usize {
+    let names: usize = facts
+        .codes
+        .iter()
+        .chain(&facts.types)
+        .map(|name| name.len() + 4)
+        .sum();
+    64 + names + facts.members.iter().map(facts_bytes).sum::<usize>()
 }
 
 /// Merges items without changing their effect. Also returns, for each given item, the index of the

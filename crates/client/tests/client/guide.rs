@@ -12,7 +12,8 @@ const GUIDE: &str = concat!(
     include_str!("../../../../docs/service/rust.md"),
     include_str!("../../REFERENCE.md")
 );
-const PROGRAMS: [&str; 4] = [
+const PROGRAMS: [&str; 5] = [
+    include_str!("../../../../tests/sdks/rust/src/databases.rs"),
     include_str!("../../examples/quickstart.rs"),
     include_str!("../../examples/reqwest.rs"),
     include_str!("guide.rs"),

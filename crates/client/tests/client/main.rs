@@ -17,6 +17,7 @@ mod edges;
 mod facts;
 mod failover;
 mod fake;
+mod fallbacks;
 mod fleet;
 mod guide;
 mod hooks;

@@ -2,8 +2,9 @@ use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 
 use super::*;
+use crate::logic::local_breaker::LocalBreaker;
 use crate::logic::tests::{Test, closed, status, view};
-use crate::logic::{Ending, Registration, Source};
+use crate::logic::{Ending, Outcomes, Registration, Source};
 
 fn half_open() -> Test {
     let mut circuit = closed(1, 1);
@@ -185,6 +186,105 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
             circuit.on_status(&status(StateName::Closed, 4, 4));
         }
         assert!(!verdict(circuit.poll(&mut sibling)).unwrap().is_probe());
+    }
+}
+
+/// A probe runs beside other calls, and ends after `ms`. Returns how many of them have waited.
+fn round(circuit: &mut Test, siblings: usize, ms: u64, ending: Ending<Outcomes>) -> usize {
+    let (call, wait) = (probe(circuit), circuit.wait());
+    let waiting = (0..siblings)
+        .filter(|_| matches!(other_call(circuit, &mut { wait }), Next::Wait(_)))
+        .count();
+    circuit.pass(ms);
+    circuit.finish(call, ending);
+    report(circuit);
+    waiting
+}
+
+#[test]
+fn after_three_late_cancellations_siblings_wait_for_one_probe() {
+    for (is_offline, siblings) in [(false, 2), (false, 49), (true, 2), (true, 49)] {
+        let mut circuit = half_open();
+        if is_offline {
+            circuit.logic.go_offline(circuit.now);
+        }
+        let waiting =
+            [251, 700, 700, 700, 250, 700, 700].map(|ms| round(&mut circuit, siblings, ms, Ending::Dropped));
+        assert_eq!(waiting, [0, 0, 0, siblings, 0, siblings, siblings]);
+    }
+}
+
+#[test]
+fn late_rounds_count_across_openings_but_not_closings() {
+    for (between, waiting) in [(StateName::Open, 2), (StateName::Closed, 0)] {
+        let mut circuit = half_open();
+        circuit.logic.settings.drop_limit = Some(Duration::from_millis(500));
+        for generation in [4, 6, 8] {
+            assert_eq!(round(&mut circuit, 2, 700, Ending::Dropped), 0);
+            circuit.on_status(&status(between, generation, generation));
+            circuit.on_status(&status(StateName::HalfOpen, generation + 1, generation + 1));
+        }
+        // The circuit can need several successes.
+        for _ in 0..2 {
+            assert_eq!(round(&mut circuit, 2, 400, Ending::Success), waiting);
+        }
+    }
+}
+
+#[test]
+fn advice_grows_after_the_open_period_and_delays_no_admission() {
+    let ms = |rejection: Rejection| u64::try_from(rejection.retry_after.unwrap().as_millis()).unwrap();
+    let mut circuit = closed(1, 1);
+    for generation in [2, 4] {
+        circuit.on_status(&status(StateName::Open, generation, generation));
+        let rest = ms(circuit.reject());
+        circuit.pass(rest - 7);
+        assert_eq!(ms(circuit.reject()), 7);
+        circuit.pass(7);
+        assert!((500..750).contains(&ms(circuit.reject())));
+        circuit.on_status(&status(StateName::HalfOpen, generation + 1, generation + 1));
+        probe(&mut circuit);
+        for (pause, least) in [
+            (500, 1500),
+            (1500, 4500),
+            (4500, 13_500),
+            (13_500, 20_000),
+            (32_000, 500),
+        ] {
+            circuit.pass(pause);
+            let mut wait = circuit.wait();
+            let advice = ms(verdict(other_call(&mut circuit, &mut wait)).unwrap_err());
+            assert!((least..least * 3 / 2).contains(&advice), "{advice}");
+        }
+    }
+}
+
+#[test]
+fn offline_an_adaptive_circuit_opens_for_no_404() {
+    let adaptive = || Policy::new().adaptive(true);
+    for (policy, class, opens) in [
+        (adaptive(), "404", false),
+        (adaptive(), "400", true),
+        (adaptive(), "503", true),
+        (adaptive().max_attempts(5), "404", true),
+        (Policy::new(), "404", true),
+    ] {
+        let mut circuit = Test::new(OnUnreachable::LocalBreaker);
+        let mut machine = LocalBreaker::new(
+            &circuit.logic.name,
+            &Default::default(),
+            Some(&policy),
+            None,
+            1,
+            circuit.now,
+        );
+        circuit.update(view(&machine.status().unwrap()), Source::Stream);
+        circuit.logic.go_offline(circuit.now);
+        for _ in 0..5 {
+            let call = circuit.admit();
+            circuit.fail(call, Outcomes::failure("", Some(class.into()), None));
+        }
+        assert_eq!(circuit.decide().unwrap().is_err(), opens, "{class} {policy:?}");
     }
 }
 
