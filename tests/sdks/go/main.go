@@ -29,6 +29,8 @@ type request struct {
 	target
 	Op, Circuit string
 	Stream      bool
+	Statement   string
+	Command     []any
 }
 
 type driver struct {
@@ -70,6 +72,9 @@ func (d *driver) run(ctx context.Context, r *request) (answer, error) {
 				streams = append(streams, name)
 			}
 		}
+		for name, database := range databases {
+			apis[name] = database.api
+		}
 		return answer{"apis": apis, "streams": streams}, nil
 	case "register":
 		return answer{}, d.circuit(r).Register(ctx)
@@ -86,6 +91,9 @@ func (d *driver) circuit(r *request) *brama.Circuit {
 }
 
 func (d *driver) call(ctx context.Context, r *request) (answer, error) {
+	if database, isKnown := databases[r.Library]; isKnown {
+		return database.call(ctx, d.circuit(r), r)
+	}
 	library, isKnown := libraries[r.Library]
 	if !isKnown {
 		return nil, fmt.Errorf("there is no library %q", r.Library)
@@ -97,12 +105,16 @@ func (d *driver) call(ctx context.Context, r *request) (answer, error) {
 		web := &http.Client{Transport: &http.Transport{}, Timeout: time.Duration(r.TimeoutMs) * time.Millisecond}
 		d.instances[r.target] = library.connect(r.URL, web)
 	}
-	switch err := d.instances[r.target](ctx, d.circuit(r), r.Stream); {
+	return resultOf(d.instances[r.target](ctx, d.circuit(r), r.Stream)), nil
+}
+
+func resultOf(err error) answer {
+	switch {
 	case err == nil:
-		return answer{"result": "ok"}, nil
+		return answer{"result": "ok"}
 	case errors.Is(err, brama.ErrRejected):
-		return answer{"result": "rejected"}, nil
+		return answer{"result": "rejected"}
 	default:
-		return answer{"result": "error", "text": err.Error()}, nil
+		return answer{"result": "error", "text": err.Error()}
 	}
 }

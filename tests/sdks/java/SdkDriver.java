@@ -20,6 +20,7 @@ public final class SdkDriver {
 
   private final Map<String, Circuit> circuits = new HashMap<>();
   private final Map<Target, Libraries.Caller> callers = new HashMap<>();
+  private final Databases databases = new Databases();
   private final BramaClient client = BramaClient.create();
 
   private SdkDriver() {}
@@ -36,13 +37,19 @@ public final class SdkDriver {
 
   private Map<String, ?> answer(JsonNode request) {
     return switch (request.path("op").asText()) {
-      case "libraries" -> Map.of("apis", Libraries.APIS, "streams", Libraries.STREAMS);
+      case "libraries" -> Map.of("apis", apis(), "streams", Libraries.STREAMS);
       case "register" -> register(request.path("circuit").asText());
       case "call" -> call(request);
       case "flush" ->
           client.flush(Duration.ofSeconds(30)) ? Map.of() : Map.of("error", "no node answers");
       default -> Map.of("error", "there is no such request");
     };
+  }
+
+  private static Map<String, String> apis() {
+    var all = new HashMap<>(Libraries.APIS);
+    all.putAll(Databases.APIS);
+    return all;
   }
 
   private Map<String, ?> register(String name) {
@@ -54,14 +61,17 @@ public final class SdkDriver {
 
   private Map<String, ?> call(JsonNode request) {
     String url = request.path("url").asText();
-    if (!url.matches("http://127\\.0\\.0\\.1:\\d+(/.*)?")) {
-      return Map.of("error", "the URL must begin with http://127.0.0.1:");
+    if (!url.matches("(http://|(postgres|redis)://[\\w:.-]+@)127\\.0\\.0\\.1:\\d+(/.*)?")) {
+      return Map.of("error", "the URL must have the host 127.0.0.1");
     }
     Duration timeout = Duration.ofMillis(request.path("timeout_ms").asLong());
+    String library = request.path("library").asText();
     Libraries.Caller caller =
-        callers.computeIfAbsent(
-            new Target(request.path("library").asText(), url, timeout),
-            target -> Libraries.create(target.library(), url, timeout));
+        Databases.APIS.containsKey(library)
+            ? databases.caller(request)
+            : callers.computeIfAbsent(
+                new Target(library, url, timeout),
+                target -> Libraries.create(target.library(), url, timeout));
     Circuit circuit = circuits.get(request.path("circuit").asText());
     try {
       Object result = circuit.call(() -> caller.call(request.path("stream").asBoolean()));

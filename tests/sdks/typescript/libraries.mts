@@ -1,10 +1,18 @@
 /** One guarded call with each library. A process loads only those that it uses. */
 
 import { type Circuit, guardFetch } from "../src/index.js";
+import { DATABASES } from "./databases.mjs";
 
-export type Caller = (circuit: Circuit, stream: boolean) => Promise<unknown>;
+/** A call has the field that its API needs. */
+export interface Work {
+  stream: boolean;
+  statement: string;
+  command: [string, ...string[]];
+}
 
-interface Library {
+export type Caller = (circuit: Circuit, work: Work) => Promise<unknown>;
+
+export interface Library {
   readonly api: string;
   readonly streams?: true;
   create(url: string, timeout: number): Promise<Caller>;
@@ -14,6 +22,7 @@ const KEY = "dummy";
 const CHAT = { model: "model", max_tokens: 1, messages: [{ role: "user" as const, content: "Hello" }] };
 
 export const LIBRARIES: Record<string, Library> = {
+  ...DATABASES,
   stripe: {
     api: "stripe",
     async create(url, timeout) {
@@ -56,7 +65,7 @@ export const LIBRARIES: Record<string, Library> = {
       async function* chunks(): AsyncGenerator {
         yield* await completions.create({ ...CHAT, stream: true });
       }
-      return async (circuit, stream) => {
+      return async (circuit, { stream }) => {
         if (stream) for await (const _chunk of await circuit.call(chunks));
         else await circuit.call(() => completions.create(CHAT));
       };
@@ -74,7 +83,7 @@ export const LIBRARIES: Record<string, Library> = {
         maxRetries: 0,
         openTelemetry: false,
       });
-      return (circuit, stream) =>
+      return (circuit, { stream }) =>
         circuit.call<unknown>(() => (stream ? messages.stream(CHAT).finalMessage() : messages.create(CHAT)));
     },
   },

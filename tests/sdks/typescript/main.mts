@@ -4,30 +4,29 @@ import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
 
 import { Client, RejectedError } from "../src/index.js";
-import { type Caller, LIBRARIES } from "./libraries.mjs";
+import { type Caller, LIBRARIES, type Work } from "./libraries.mjs";
 
 /** Each request has some of these fields. */
-interface Request {
+interface Request extends Work {
   op: string;
   circuit: string;
   library: string;
   url: string;
   timeout_ms: number;
-  stream: boolean;
 }
 
 const ADAPTIVE = { policy: { adaptive: true } };
 const client = new Client({ timeout: 30_000 });
 const callers = new Map<string, Caller>();
 
-async function call({ circuit, library, url, timeout_ms: timeout, stream }: Request): Promise<object> {
-  assert.match(url, /^http:\/\/127\.0\.0\.1:\d+(\/|$)/);
+async function call({ circuit, library, url, timeout_ms: timeout, ...work }: Request): Promise<object> {
+  assert.match(url, /^(http|postgres|redis):\/\/([\w:-]+@)?127\.0\.0\.1:\d+(\/|$)/);
   const key = `${library} ${url} ${timeout}`;
   const caller = callers.get(key) ?? (await LIBRARIES[library]?.create(url, timeout));
   assert(caller, `there is no library ${library}`);
   callers.set(key, caller);
   try {
-    await caller(client.circuit(circuit, ADAPTIVE), stream);
+    await caller(client.circuit(circuit, ADAPTIVE), work);
     return { result: "ok" };
   } catch (error) {
     return error instanceof RejectedError ? { result: "rejected" } : { result: "error", text: String(error) };

@@ -3,8 +3,9 @@
 import json
 import sys
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from typing import Any
+from urllib.parse import urlsplit
 
 import anthropic
 import boto3
@@ -15,6 +16,8 @@ import stripe
 
 import brama
 import brama.httpx
+
+from . import databases
 
 Json = dict[str, Any]
 # Makes one guarded call, perhaps as a stream.
@@ -74,19 +77,25 @@ class Driver:
         self._client = client
 
     def libraries(self) -> Json:
-        apis = {name: api for name, (api, _) in _LIBRARIES.items()}
+        apis = {name: api for name, (api, _) in [*_LIBRARIES.items(), *databases.LIBRARIES.items()]}
         return {"apis": apis, "streams": ["openai", "anthropic"]}
 
     def register(self, circuit: str) -> Json:
         self._client.circuit(circuit, brama.Policy(adaptive=True)).register()
         return {}
 
-    def call(self, circuit: str, library: str, url: str, timeout_ms: int, stream: bool = False) -> Json:
-        if not url.startswith("http://127.0.0.1:"):
-            return {"error": "the URL must begin with http://127.0.0.1:"}
-        call = _LIBRARIES[library][1](url, timeout_ms / 1000)
+    def call(self, circuit: str, library: str, url: str, **request: Any) -> Json:
+        if urlsplit(url).hostname != "127.0.0.1":
+            return {"error": "the host must be 127.0.0.1"}
+        guard = self._client.circuit(circuit)
+        if library in databases.LIBRARIES:
+            query = request.get("statement") or request["command"]
+            call = partial(guard.call, databases.LIBRARIES[library][1], url, query)
+        else:
+            sdk = _LIBRARIES[library][1](url, request["timeout_ms"] / 1000)
+            call = partial(sdk, guard, request.get("stream", False))
         try:
-            call(self._client.circuit(circuit), stream)
+            call()
         except brama.Rejected:
             return {"result": "rejected"}
         except Exception as error:

@@ -1,14 +1,10 @@
-"""Runs the examples of docs/service/sdks.md as one program, and checks what the page says."""
+"""Checks docs/service/sdks.md."""
 
-import logging
+import asyncio
 import os
-import re
-import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack
-from importlib import import_module
-from logging.handlers import BufferingHandler
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +12,8 @@ from conformance.expect import until
 from judge.apis import APIS, Answer
 from judge.server import serving
 
-from .servers import start_servers, start_worker
+from .examples import counting, error_of, load, warning_of
+from .servers import start_worker
 
 _MESSAGES = [{"role": "user", "content": "Hello"}]
 _QUESTION = {"model": "model", "max_tokens": 1, "messages": _MESSAGES}
@@ -28,11 +25,7 @@ _answers = deque[Answer]()
 
 def _error_of(call: Callable[[], object], *answers: Answer) -> str:
     _answers.extend(answers)
-    try:
-        call()
-    except Exception as error:
-        return type(error).__name__
-    return ""
+    return error_of(call)
 
 
 def _check_sdks(page: Any) -> None:
@@ -55,22 +48,50 @@ def _check_sdks(page: Any) -> None:
 
 
 def _check_streams(page: Any) -> None:
-    logging.getLogger("brama").addHandler(log := BufferingHandler(1000))
-    before = page.model.status()
-    _answers.extend(2 * [_OPENAI["stream"]])
-    assert list(page.answer(_MESSAGES)) == [next(page.answer(_MESSAGES))] == ["Hello"]
-    assert _error_of(lambda: list(page.answer(_MESSAGES)), _OPENAI["stream_error"]) == "APIError"
-    after = page.model.status()
-    for total in ("successes", "failures", "ignored"):
-        assert getattr(after, total) == getattr(before, total) + 1, (before, after)
+    with counting(page.model, successes=1, failures=1, ignored=1):
+        _answers.extend(2 * [_OPENAI["stream"]])
+        assert list(page.answer(_MESSAGES)) == [next(page.answer(_MESSAGES))] == ["Hello"]
+        assert _error_of(lambda: list(page.answer(_MESSAGES)), _OPENAI["stream_error"]) == "APIError"
 
-    for _ in range(2):
-        _answers.append(_OPENAI["stream"])
-        page.model.call(page.ai.chat.completions.create, **_QUESTION, stream=True).close()
-        page.model.call(page.claude.messages.stream, **_QUESTION)
-        page.model.call(page.ai.chat.completions.create, **_QUESTION)
-    warned = re.findall(r"end of a returned (\w+)", " ".join(record.getMessage() for record in log.buffer))
-    assert warned == ["Stream", "MessageStreamManager"], warned
+    with warning_of("Stream", "MessageStreamManager"):
+        for _ in range(2):
+            _answers.append(_OPENAI["stream"])
+            page.model.call(page.ai.chat.completions.create, **_QUESTION, stream=True).close()
+            page.model.call(page.claude.messages.stream, **_QUESTION)
+            page.model.call(page.ai.chat.completions.create, **_QUESTION)
+
+
+def _check_aiohttp(page: Any, url: str) -> None:
+    async def fetch() -> None:
+        async with page.aiohttp.ClientSession() as session:
+            assert await page.fetch(session, url)
+
+    with counting(page.search, successes=1, failures=2):
+        asyncio.run(fetch())
+        for status, meaning in ((404, "wrong_request"), (503, "failure")):
+            assert _error_of(lambda: asyncio.run(fetch()), Answer(status)) == "ClientResponseError"
+            assert page.search.status().data["last_meaning"] == meaning
+
+
+def _check_failed_calls(page: Any) -> None:
+    with counting(page.model, failures=2, successes=1), counting(page.second_model, successes=1):
+        _answers.extend([_OPENAI["overloaded"], APIS["anthropic"]["ok"]])
+        assert page.ask_any(_MESSAGES) == page.ask_any(_MESSAGES) == "Hello"
+        assert _error_of(lambda: page.ask_any(_MESSAGES), _OPENAI["invalid"]) == "BadRequestError"
+    ask = page.ask_again.retry_with(sleep=lambda _: None)
+    with counting(page.model, failures=4, successes=2):
+        assert _error_of(lambda: ask(_MESSAGES), _OPENAI["overloaded"]) == ""
+        assert _error_of(lambda: ask(_MESSAGES), *3 * [_OPENAI["overloaded"]]) == "InternalServerError"
+        assert ask(_MESSAGES) == "Hello"
+
+
+def _check_rejected_calls(page: Any) -> None:
+    page.model.open(expiry=600)
+    texts, pauses = page.answer(_MESSAGES), list[float]()
+    assert _error_of(lambda: next(texts)) == "Rejected"
+    assert _error_of(lambda: page.ask_any(_MESSAGES), APIS["anthropic"]["ok"]) == ""
+    assert error_of(page.ask_again.retry_with(sleep=pauses.append), _MESSAGES) == "Rejected"
+    assert pauses == [2, 2]
 
 
 def _check_jobs(page: Any) -> None:
@@ -85,29 +106,17 @@ def _check_jobs(page: Any) -> None:
         return bool(page.model.status().rejected)
 
     until(is_rejected_and_returns, patience=_PATIENCE)
-    page.model.open(expiry=600)
-    texts = page.answer(_MESSAGES)
-    assert _error_of(lambda: next(texts)) == "Rejected"
 
 
-def main() -> None:
-    examples = re.findall(r"```python\n(.*?)```", Path("docs/service/sdks.md").read_text("utf-8"), re.DOTALL)
-    with ExitStack() as owner:
-        folder = start_servers(owner).folder
-        url = owner.enter_context(serving(lambda: _answers.popleft() if _answers else _OPENAI["ok"]))
-        os.environ.update(OPENAI_BASE_URL=url, ANTHROPIC_BASE_URL=url, AWS_ENDPOINT_URL=url)
-        (folder / "examples.py").write_text("\n".join(examples))
-        sys.path.insert(0, str(folder))
-        page: Any = import_module("examples")
-        page.stripe.api_base, page.stripe.api_key, page.stripe.enable_telemetry = url, "test", False
-        owner.enter_context(page.client)
-        page.model.register()
-        _check_sdks(page)
-        _check_streams(page)
-        start_worker(owner, folder, "examples", processes=1)
-        _check_jobs(page)
-    print(f"the {len(examples)} examples of docs/service/sdks.md work")
-
-
-if __name__ == "__main__":
-    main()
+def check(owner: ExitStack, folder: Path) -> None:
+    url = owner.enter_context(serving(lambda: _answers.popleft() if _answers else _OPENAI["ok"]))
+    os.environ.update(OPENAI_BASE_URL=url, ANTHROPIC_BASE_URL=url, AWS_ENDPOINT_URL=url)
+    page = load(owner, folder, "sdks")
+    page.stripe.api_base, page.stripe.api_key, page.stripe.enable_telemetry = url, "test", False
+    _check_sdks(page)
+    _check_streams(page)
+    _check_aiohttp(page, url)
+    _check_failed_calls(page)
+    start_worker(owner, folder, page.__name__, processes=1)
+    _check_jobs(page)
+    _check_rejected_calls(page)

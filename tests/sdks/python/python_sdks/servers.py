@@ -2,22 +2,20 @@
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from conformance.cluster import Cluster
-from conformance.expect import until
-from conformance.ports import reserve
+from judge.database_servers import start_redis
 
 
 def start_servers(owner: ExitStack) -> Cluster:
     """Starts a node and Redis. The variables of this process then name them."""
-    cluster, port = Cluster(owner, nodes=1), reserve(owner)
-    _start(owner, cluster.folder, "redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "")
-    until(lambda: _listens(port))
+    cluster, port = Cluster(owner, nodes=1), start_redis(owner)
+    # The servers must also end if a signal ends this process.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     for name in [name for name in os.environ if name.startswith("BRAMA_")]:
         del os.environ[name]
     url = f"redis://127.0.0.1:{port}"
@@ -38,15 +36,8 @@ def start_worker(owner: ExitStack, folder: Path, module: str, processes: int) ->
 def _start(owner: ExitStack, folder: Path, *command: str) -> None:
     process = subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, start_new_session=True)
     owner.enter_context(process)
-    # A signal for our own group does not reach the new one, so it must close `owner`.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
 
     @owner.callback
     def kill_with_children() -> None:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-
-
-def _listens(port: int) -> bool:
-    with socket.socket() as connection:
-        return connection.connect_ex(("127.0.0.1", port)) == 0

@@ -1,5 +1,7 @@
 //! The driver of the Rust client. tests/sdks/README.md specifies its commands.
 
+mod databases;
+
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -24,12 +26,16 @@ struct Call {
     library: String,
     url: String,
     timeout_ms: u64,
+    #[serde(default)]
+    statement: String,
+    #[serde(default)]
+    command: Vec<String>,
 }
 
 impl Call {
     async fn make(self, client: &Client, web: &reqwest::Client) -> anyhow::Result<Value> {
         ensure!(
-            self.url.starts_with("http://127.0.0.1:"),
+            reqwest::Url::parse(&self.url)?.host_str() == Some("127.0.0.1"),
             "{} is not on the loopback",
             self.url
         );
@@ -59,6 +65,8 @@ impl Call {
                         .await,
                 )
             }
+            "tokio-postgres" | "postgres-anyhow" => self.postgres(&circuit).await,
+            "redis" | "redis-pipeline" => self.redis(&circuit, timeout).await,
             other => bail!("{other} is no library of this driver"),
         })
     }
@@ -82,7 +90,11 @@ fn main() -> anyhow::Result<()> {
     let run = async |command| {
         match command {
             Command::Libraries => {
-                let apis = json!({ "reqwest": "plain", "HttpStatus": "plain", "ureq": "plain" });
+                let apis = json!({
+                    "reqwest": "plain", "HttpStatus": "plain", "ureq": "plain",
+                    "tokio-postgres": "postgres", "postgres-anyhow": "postgres",
+                    "redis": "redis", "redis-pipeline": "redis",
+                });
                 return Ok(json!({ "apis": apis, "streams": [] }));
             }
             Command::Register { circuit } => drop(

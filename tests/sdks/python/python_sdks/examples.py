@@ -1,0 +1,55 @@
+"""Makes a module of the examples on a page of the manual."""
+
+import logging
+import re
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from importlib import import_module, invalidate_caches
+from logging.handlers import BufferingHandler
+from pathlib import Path
+from typing import Any
+
+import brama
+
+
+def load(owner: ExitStack, folder: Path, page: str) -> Any:
+    """Imports the examples of docs/service/PAGE.md from `folder`, and registers their circuits."""
+    text, name = Path(f"docs/service/{page}.md").read_text("utf-8"), f"{page.replace('-', '_')}_examples"
+    (folder / f"{name}.py").write_text("\n".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL)))
+    sys.path.insert(0, str(folder))
+    invalidate_caches()
+    module = import_module(name)
+    owner.enter_context(module.client)
+    for value in vars(module).values():
+        if isinstance(value, brama.Circuit):
+            value.register()
+    return module
+
+
+def error_of(function: Callable[..., object], *arguments: object) -> str:
+    """The type of the error that the call raises. Empty if it returns."""
+    try:
+        function(*arguments)
+    except Exception as error:
+        return type(error).__name__
+    return ""
+
+
+@contextmanager
+def counting(circuit: brama.Circuit, **expected: int) -> Iterator[None]:
+    """Checks by how much the block raises the totals of the circuit."""
+    before = circuit.status()
+    yield
+    after = circuit.status()
+    for total in ("successes", "failures", "ignored", "rejected"):
+        assert getattr(after, total) - getattr(before, total) == expected.get(total, 0), (before, after)
+
+
+@contextmanager
+def warning_of(*types: str) -> Iterator[None]:
+    """Checks of which returned types the client warns in the block."""
+    logging.getLogger("brama").addHandler(log := BufferingHandler(1000))
+    yield
+    warned = re.findall(r"of a returned (\w+)", " ".join(record.getMessage() for record in log.buffer))
+    assert warned == list(types), warned
