@@ -27,8 +27,8 @@ groups:
           )
       # Begins with an incident of 30 seconds, or with the third one in 10 minutes. Ends after 5
       # minutes without any, so a circuit that flaps has one alert. Each pause would reset a `for`.
-      # The value is -1 if it flaps, else the seconds of the incident, and 0 after its end. A limit
-      # and a suspension of most clients are incidents too, during which the circuit is not `down`.
+      # The value is -1 if it flaps, else the seconds of the incident, and 0 after its end. A limit,
+      # lasting suspensions and only wrong requests are incidents too, without being `down`.
       - alert: BramaCircuitOpen
         expr: >-
           (
@@ -49,7 +49,9 @@ groups:
           summary: >-
             Circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }}
             {{ $own := printf "job=%q,cluster=%q,namespace=%q,scope=%q,circuit=%q" $labels.job $labels.cluster $labels.namespace $labels.scope $labels.circuit -}}
-            {{ if printf "last_over_time(brama_circuit_condition{%s,condition=~'limited|failing'}[6m]) unless on () last_over_time(brama_circuit_condition{%s,condition='down'}[6m])" $own $own | query -}}
+            {{ if printf "increase(brama_circuit_wrong_requests_total{%s}[6m]) > 0 unless on () increase(brama_circuit_calls_total{%s,outcome='rejected'}[6m]) > 0 unless on () last_over_time(brama_circuit_condition{%s,condition=~'down|limited'}[6m])" $own $own $own | query -}}
+            {{ if gt $value 0.0 }}has been getting only wrong requests for {{ humanizeDuration $value }}{{ else }}got only wrong requests within the last minutes{{ end -}}
+            {{ else if printf "last_over_time(brama_circuit_condition{%s,condition=~'limited|failing'}[6m]) unless on () last_over_time(brama_circuit_condition{%s,condition='down'}[6m])" $own $own | query -}}
             {{ if lt $value 0.0 }}rejects a part of its calls again and again{{ else if gt $value 0.0 }}has been rejecting a part of its calls for
             {{ humanizeDuration $value }}{{ else }}rejected a part of its calls within the last 5 minutes{{ end -}}
             {{ else if lt $value 0.0 }}opens again and again{{ else if gt $value 0.0 }}has been open for
@@ -59,6 +61,13 @@ groups:
         expr: >-
           max by (job, cluster, namespace, scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[5m])))
           / (max by (job, cluster, namespace, scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total[5m]))) >= 20)
+      # The same without the wrong requests of an adaptive circuit, which its dependency has answered.
+      - record: circuit:brama_circuit_unanswered_calls:ratio_rate5m
+        expr: >-
+          circuit:brama_circuit_unsuccessful_calls:ratio_rate5m
+          - max by (job, cluster, namespace, scope, circuit) (increase(brama_circuit_wrong_requests_total[5m]))
+          / max by (job, cluster, namespace, scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total[5m])))
+          or circuit:brama_circuit_unsuccessful_calls:ratio_rate5m
       # The failures are too few for the policy, some replicas are suspended, or a mode lets
       # calls pass. Begins above 10 % and ends below 5 %. After an incident it waits, because
       # BramaCircuitOpen may follow. The calls of a circuit that is forced open do not count.
@@ -66,14 +75,14 @@ groups:
       - alert: BramaCircuitFailing
         expr: >-
           (
-            circuit:brama_circuit_unsuccessful_calls:ratio_rate5m > 0.1
+            circuit:brama_circuit_unanswered_calls:ratio_rate5m > 0.1
             and on (job, cluster, namespace, scope, circuit) (
               increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[1m]) > 0
               or irate(brama_circuit_calls_total{outcome=~"failure|rejected"}[3m]) > 0
             )
             unless last_over_time(circuit:brama_circuit_incident_start_timestamp_seconds:min[3m])
           or
-            circuit:brama_circuit_unsuccessful_calls:ratio_rate5m > 0.05
+            circuit:brama_circuit_unanswered_calls:ratio_rate5m > 0.05
             and on (job, cluster, namespace, scope, circuit) ALERTS{alertname="BramaCircuitFailing", alertstate="firing"}
           )
           unless on (job, cluster, namespace, scope, circuit) ALERTS{alertname="BramaCircuitOpen"}

@@ -1,5 +1,5 @@
-// What the page and the command line say about a limit, a suspension of most replicas, and a
-// circuit that is removed during its outage. The clients and the node are real.
+// What the page and the command line say about a limit, a suspension of most replicas, wrong
+// requests, and a circuit that is removed during its outage. The clients and the node are real.
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
@@ -13,7 +13,9 @@ import { binary, Cluster, PATIENCE_MS } from "./cluster.js";
 
 /** A suspension needs a minute, and a node that gives up a limit tries again after two. */
 const STEP_MS = 5 * PATIENCE_MS;
-const CIRCUITS = ["keys", "search"];
+const CIRCUITS = ["keys", "model", "search"];
+/** The time after which the successes of a circuit are regular, and a margin. */
+const REGULAR_MS = 7_000;
 
 /** @type {Cluster} */
 let cluster;
@@ -65,9 +67,12 @@ before(async () => {
   fleet = spawn("python3", flags, { env, stdio: ["pipe", "inherit", "inherit"] });
   page = await browser.newPage();
   page.setDefaultTimeout(STEP_MS);
-  await until(async () => (await cluster.request("GET", "/v1/circuits")).circuits[1]?.totals.successes > 200);
-  // Its minute passes during the first test.
+  await until(async () => (await cluster.request("GET", "/v1/circuits")).circuits[2]?.totals.successes > 200);
+  const began = Date.now();
+  // Their minute passes during the first test.
   behave("keys revoked-for-most");
+  await until(async () => Date.now() - began > REGULAR_MS);
+  behave("model retired");
 });
 
 after(async () => {
@@ -106,6 +111,17 @@ test("a suspension of most replicas comes first, and names their processes", asy
   behave("keys working");
   await page.locator(".events").getByText("The suspension of most replicas is over").waitFor();
   await says("Last incident", /stayed suspended/);
+});
+
+test("only wrong requests are an incident, and are shown apart from other failures", async () => {
+  await open("model");
+  await page.locator(".meaning").getByText(/^All calls pass, but the dependency answers each one as a wrong request/).waitFor();
+  await says("Why", /wrong requests and no success for a minute: the model is retired/);
+  await says("Wrong requests", /^100.% of the failures/);
+  await fitsScreens("wrong-requests");
+  assert.match(await brama("status", "model"), /^model: closed, only wrong requests\n[^]*wrong_requests +\d+ of the failures/);
+  behave("model working");
+  await page.locator(".events").getByText("The incident of wrong requests is over").waitFor();
 });
 
 test("ended processes are not connected, and an unused outage is no recovery", async () => {

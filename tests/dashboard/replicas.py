@@ -51,6 +51,8 @@ class Dependency:
             return "no route to host", "OSError"
         if self.behaviour == "revoked-for-most" and replica > 0:
             return "the key is revoked", "401"
+        if self.behaviour == "retired":
+            return "the model is retired", "404"
         if self.behaviour == "overloaded":
             if self.tokens < 1:
                 self.tokens -= REFUSAL

@@ -121,6 +121,30 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, circuit: zone }
             exp_annotations: { summary: "30% of the calls of circuit zone fail" }
+  # The wrong requests of an adaptive circuit do not count, unless they are an incident.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="lookup", outcome="failure"}', values: "0+90x20" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="lookup", outcome="success"}', values: "0+10x20" }
+      - { series: 'brama_circuit_wrong_requests_total{instance="1", circuit="lookup"}', values: "0+88x20" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="mixed", outcome="failure"}', values: "0+50x20" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="mixed", outcome="success"}', values: "0+50x20" }
+      - { series: 'brama_circuit_wrong_requests_total{instance="1", circuit="mixed"}', values: "0+25x20" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="model", outcome="failure"}', values: "0+50x20" }
+      - { series: 'brama_circuit_wrong_requests_total{instance="1", circuit="model"}', values: "0+50x20" }
+      - { series: 'brama_circuit_condition{instance="1", circuit="model", condition="failing"}', values: "1x20" }
+      - { series: 'brama_circuit_incident_start_timestamp_seconds{instance="1", circuit="model"}', values: "0x20" }
+    alert_rule_test:
+      - alertname: BramaCircuitFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, circuit: mixed }
+            exp_annotations: { summary: "25% of the calls of circuit mixed fail" }
+      - alertname: BramaCircuitOpen
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, circuit: model }
+            exp_annotations: { summary: "Circuit model has been getting only wrong requests for 3m 0s" }
   # The cluster `lost` is down for two hours and returns with another id. `kept` restarts, one node of
   # `late` waits without an id, and `first` is installed.
   - interval: 1m

@@ -336,7 +336,7 @@ impl Adaptive {
     fn next(&mut self, judge: &mut Judge, demand: &Demand) -> Option<(Phase, Reason)> {
         let (traffic, now) = (&self.traffic, judge.now);
         let fleet = &Fleet { traffic, demand, now };
-        if demand.clients == 0.0 && traffic.reported_at.plus_ms(IDLE_MS) <= now {
+        if demand.clients == 0.0 && judge.silence_ends(traffic.reported_at, IDLE_MS) <= now {
             self.limited_at = self.limited_at.min(traffic.reported_at);
             return Some((Phase::Free, self.usual_reason(demand, now)));
         }
@@ -440,6 +440,7 @@ impl Adaptive {
             is_stopped: self.is_stopped(),
             client_rate: 0.0,
             retry_at: None,
+            needs_success: self.is_stopped() && judge.has_regular_successes,
             wait: self.waits.proposed.take(),
         };
         let (rate, limit) = match &self.phase {

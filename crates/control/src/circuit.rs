@@ -1,13 +1,14 @@
 //! What the controller remembers of one circuit, and the order in which the rules judge it.
 
-use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
 use brama_core::controller::decision::Action;
 use brama_core::controller::observation::Observation;
 use brama_core::machine::ControlledCircuit;
+use brama_core::{ClusterTime, Machine};
 
 use crate::adaptive::{Adaptive, Reporter};
 use crate::goodput::Meter;
+use crate::harm::{LostCalls, WrongRequests};
 use crate::judge::Judge;
 use crate::table::Table;
 use crate::{Reason, Rule, Tuning};
@@ -25,20 +26,34 @@ pub(crate) struct Circuit {
     pub(crate) adaptive: Option<Box<Adaptive>>,
     /// Only with `adaptive`.
     meter: Option<Box<Meter>>,
+    /// Only with `adaptive`.
+    wrong_requests: Option<Box<WrongRequests>>,
+    /// `None`: no suspension has hit a client lately.
+    pub(crate) lost_calls: Option<Box<LostCalls>>,
     /// The end of the pause after the last judgement: see [`PAUSE_PER_ROW_US`].
     pub(crate) paused_until: ClusterTime,
 }
 
 impl Circuit {
     /// Counts an observation. Returns whether the circuit must be judged.
-    pub(crate) fn observe(&mut self, seen: &Observation, tuning: &Tuning) -> bool {
+    pub(crate) fn observe(&mut self, seen: &Observation, machine: &Machine, tuning: &Tuning) -> bool {
         let (table, session) = (
             &mut self.table,
             seen.calls.as_ref().and_then(|calls| calls.client),
         );
         let reported_at = session.and_then(|id| Some(table.clients.get(&id)?.reported_at));
         let is_stopped = self.adaptive.as_deref().is_some_and(Adaptive::is_stopped);
-        let is_due = table.observe(seen, is_stopped, tuning);
+        let mut is_due = table.observe(seen, is_stopped, tuning);
+        if seen.state != StateName::Closed || seen.is_shedding {
+            self.lost_calls = None;
+        } else if let Some(calls) =
+            (seen.calls.as_ref()).filter(|calls| calls.is_suspended || self.lost_calls.is_some())
+        {
+            is_due |= self
+                .lost_calls
+                .get_or_insert_default()
+                .count(calls, table, machine, seen.at);
+        }
         let Some((calls, more)) =
             (seen.calls.as_ref()).and_then(|calls| Some((calls, calls.adaptive.as_ref()?)))
         else {
@@ -46,6 +61,13 @@ impl Circuit {
         };
         let meter = self.meter.get_or_insert_with(|| Box::new(Meter::new(seen.at)));
         meter.count(calls, seen.at);
+        is_due |= (self.wrong_requests.get_or_insert_default()).count(
+            calls,
+            more,
+            machine.stalls(),
+            tuning,
+            seen.at,
+        );
         let has_run = calls.summary.trailing_failures > 0 && table.run.length() >= tuning.witnesses as u64;
         let clients = table.clients.len();
         // The rows of jobs and of sick clients confirm no time. Only a success needs this count.
@@ -68,13 +90,39 @@ impl Circuit {
     pub(crate) fn judge(
         &mut self,
         replicated: &ControlledCircuit,
+        machine: &Machine,
         tuning: &Tuning,
         now: ClusterTime,
     ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
         self.adaptive.take_if(|_| !replicated.policy.adaptive);
         self.meter.take_if(|_| !replicated.policy.adaptive);
-        let (mut actions, wake_at) =
-            Judge::new(&self.table, replicated, tuning, now).run(self.adaptive.as_deref_mut());
+        let mut judge = Judge::new(&self.table, replicated, tuning, now);
+        judge.has_regular_successes = replicated.pages_for_harm
+            && self
+                .wrong_requests
+                .as_deref()
+                .is_some_and(WrongRequests::has_regular_successes);
+        judge.run(self.adaptive.as_deref_mut());
+        if replicated.state == StateName::Closed && replicated.pages_for_harm {
+            // An incident must end even if this controller has not seen it begin.
+            if replicated.incident.is_some() || self.lost_calls.is_some() {
+                self.lost_calls.get_or_insert_default().judge(&mut judge, machine);
+                self.lost_calls.take_if(|lost| lost.is_empty());
+            }
+            if replicated.incident.is_some() || self.wrong_requests.is_some() {
+                self.wrong_requests.get_or_insert_default().judge(&mut judge);
+            }
+        } else if replicated.state == StateName::Closed {
+            judge.judge_lasting_suspension();
+        }
+        self.wrong_requests
+            .take_if(|_| !replicated.policy.adaptive && replicated.incident.is_none());
+        let wake_at = if judge.actions.is_empty() {
+            judge.wake_at
+        } else {
+            Some(now)
+        };
+        let mut actions = judge.actions;
         let effect = self
             .meter
             .as_mut()
@@ -99,6 +147,10 @@ impl Circuit {
             + size_of_val(&self.paused_until)
             + size_of_val(&self.meter)
             + self.meter.as_deref().map_or(0, Meter::bytes)
+            + size_of_val(&self.wrong_requests)
+            + self.wrong_requests.as_deref().map_or(0, WrongRequests::bytes)
+            + size_of_val(&self.lost_calls)
+            + self.lost_calls.as_deref().map_or(0, LostCalls::bytes)
     }
 
     /// Whether [`Circuit::trim`] may free anything.
@@ -129,7 +181,7 @@ impl Circuit {
 
 impl Judge<'_> {
     /// Applies the rules in their order.
-    fn run(mut self, mut adaptive: Option<&mut Adaptive>) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
+    fn run(&mut self, mut adaptive: Option<&mut Adaptive>) {
         self.latency = adaptive.as_deref().map_or(0.0, Adaptive::latency);
         if self.circuit.state != StateName::Closed {
             self.resume_after_opening();
@@ -140,7 +192,7 @@ impl Judge<'_> {
                 self.judge_opening();
             }
             match &mut adaptive {
-                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.judge(&mut self),
+                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.judge(self),
                 None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
                     self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
                 }
@@ -150,13 +202,6 @@ impl Judge<'_> {
                 self.failures_of_load = adaptive.map_or(0.0, |adaptive| adaptive.failures_of_load(self.now));
                 self.suspend_sick_clients(has_grace);
             }
-            self.judge_lasting_suspension();
         }
-        let wake_at = if self.actions.is_empty() {
-            self.wake_at
-        } else {
-            Some(self.now)
-        };
-        (self.actions, wake_at)
     }
 }

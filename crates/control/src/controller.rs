@@ -45,7 +45,7 @@ impl Controller {
         for seen in observations.since(self.position) {
             let max_rows = self.max_rows();
             self.change(seen.circuit, |known, tuning| {
-                let is_due = known.observe(seen, tuning);
+                let is_due = known.observe(seen, machine, tuning);
                 known.trim(max_rows, tuning, seen.at);
                 known
                     .table
@@ -99,7 +99,7 @@ impl Controller {
         self.change(id, |known, tuning| {
             let replicated = machine.controlled(id)?;
             let sweep_at = known.table.update(&replicated, tuning, now);
-            let (actions, wake_at) = known.judge(&replicated, tuning, now);
+            let (actions, wake_at) = known.judge(&replicated, machine, tuning, now);
             let (circuit, generation) = (id, replicated.generation);
             decisions.extend(actions.into_iter().map(|(action, reason)| Explained {
                 decision: Decision {
@@ -112,6 +112,28 @@ impl Controller {
             wake_at.into_iter().chain(sweep_at).min()
         });
         decisions
+    }
+
+    /// The clients that keep an incident of suspensions open, and have not reported for a while.
+    /// The controller cannot tell whether they pause or have left: see [`Controller::forget`].
+    /// O(n) in the circuits.
+    pub fn silent_clients(&self, now: ClusterTime) -> Vec<(CircuitId, Vec<u128>)> {
+        let silent = self.circuits.iter().filter_map(|(id, known)| {
+            let sessions: Vec<_> = known.lost_calls.as_ref()?.silent_victims(now).collect();
+            (!sessions.is_empty()).then_some((*id, sessions))
+        });
+        silent.collect()
+    }
+
+    /// These clients of a circuit are connected to no node, so its incident need not wait for them.
+    pub fn forget(&mut self, id: CircuitId, sessions: &[u128]) {
+        if let Some(lost) = self
+            .circuits
+            .get_mut(&id)
+            .and_then(|known| known.lost_calls.as_mut())
+        {
+            lost.forget(sessions);
+        }
     }
 
     /// Whether the controller has a stop or a limit for an adaptive circuit, applied or not.

@@ -26,6 +26,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) failures_of_load: f64,
     /// With `adaptive`: the current time of a success in the fleet, in seconds.
     pub(crate) latency: f64,
+    /// With `adaptive`: whether the circuit has had regular successes.
+    pub(crate) has_regular_successes: bool,
     pub(crate) wake_at: Option<ClusterTime>,
 }
 
@@ -44,6 +46,7 @@ impl<'a> Judge<'a> {
             actions: Vec::new(),
             failures_of_load: 0.0,
             latency: 0.0,
+            has_regular_successes: false,
             wake_at: None,
         }
     }
@@ -65,6 +68,12 @@ impl<'a> Judge<'a> {
         self.has_come(ClusterTime::from_micros(
             at.as_micros().saturating_sub(1000 * self.tuning.round_trip_ms),
         ))
+    }
+
+    /// When clients have been able to report for `ms` milliseconds since `from`. Each rule that
+    /// concludes anything from silence uses it.
+    pub(crate) fn silence_ends(&self, from: ClusterTime, ms: u64) -> ClusterTime {
+        self.circuit.stalls.deadline(from, ms)
     }
 
     pub(crate) fn clients(&self) -> impl Iterator<Item = (u128, &'a Client)> + use<'a> {
@@ -112,18 +121,18 @@ impl<'a> Judge<'a> {
     pub(crate) fn is_present(&self, client: &Client) -> bool {
         let (run, tuning) = (&self.table.run, self.tuning);
         let has_had_no_time = |began_at: ClusterTime| {
-            self.now < began_at.plus_ms(tuning.min_silence_ms)
-                && began_at < client.reported_at.plus_ms(tuning.max_silence_ms)
+            self.now < self.silence_ends(began_at, tuning.min_silence_ms)
+                && began_at < self.silence_ends(client.reported_at, tuning.max_silence_ms)
         };
-        self.now < client.present_until(tuning)
+        self.now < self.silence_ends(client.reported_at, client.overdue_ms(tuning))
             || (run.began_unpicked && run.began_at.is_some_and(has_had_no_time))
     }
 
     /// Until when a success of a client can be expected. An adaptive circuit waits twice as long,
     /// because its stop ends the suspensions, and the sick clients then take the trickle.
     pub(crate) fn expected_until(&self, client: &Client) -> ClusterTime {
-        let until = client.present_until(self.tuning);
-        until.plus_ms(client.reported_at.ms_until(until) * u64::from(self.circuit.policy.adaptive))
+        let factor = 1 + u64::from(self.circuit.policy.adaptive);
+        self.silence_ends(client.reported_at, factor * client.overdue_ms(self.tuning))
     }
 
     pub(crate) fn is_suspended(&self, id: u128) -> bool {

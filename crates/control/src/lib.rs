@@ -38,7 +38,13 @@
 //!    and the failed probe of a sick client keeps no healthier one waiting (`judge/probes.rs`).
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
 //!
-//! If most clients stay suspended for a minute, that is an incident (`judge/lasting.rs`).
+//! # Harm without an opening
+//! It is an incident if suspensions reject most calls for a minute (`harm/lost_calls.rs`), or if
+//! only wrong requests are left for a minute (`harm/wrong_requests.rs`).
+//!
+//! # Stalls
+//! A [stall](brama_core::types::stalls) of the cluster is no silence of a client. Right after it, the
+//! failures of a few clients do not open the circuit.
 //!
 //! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
 
@@ -57,6 +63,9 @@ mod adaptive;
 
 // What a limit has done, for its incident.
 mod goodput;
+
+// The incidents of a circuit that admits calls.
+mod harm;
 
 // One circuit, and all of them.
 mod circuit;

@@ -37,6 +37,8 @@ rules! {
     UnprovenRun = "unproven_run",
     /// A rate is reached only through some clients, or too early: the circuit stays closed.
     RateOfFew = "rate_of_few",
+    /// A few clients fail before the others have returned from a stall: the circuit stays closed.
+    AfterStall = "after_stall",
     /// The fleet meets a rule of the policy: the circuit opens.
     RuleMet = "rule_met",
     /// No client works: the circuit opens.
@@ -73,10 +75,14 @@ rules! {
     IncidentOver = "incident_over",
     /// The policy is no longer adaptive: the shedding ends.
     NotAdaptive = "not_adaptive",
-    /// Most clients have been suspended for a minute: an incident begins.
+    /// Suspensions have rejected most calls for a minute: an incident begins.
     MostSuspended = "most_suspended",
-    /// Few clients are still suspended: that incident ends.
+    /// Suspensions reject few calls, or their clients have left: that incident ends.
     FewSuspended = "few_suspended",
+    /// A circuit with regular successes has had only wrong requests for a minute: an incident begins.
+    OnlyWrongRequests = "only_wrong_requests",
+    /// A call succeeds, or nobody calls: that incident ends.
+    WrongRequestsOver = "wrong_requests_over",
     /// The incident gets the successes before and under its limit.
     Measure = "measure",
 }

@@ -257,15 +257,32 @@ impl Table {
                 self.row_bytes += client.bytes();
             }
         }
+        if self.sweep_at == ClusterTime::ZERO {
+            self.recall_callers(circuit, tuning, now);
+        }
         if now >= self.sweep_at {
             self.sweep_at = now.plus_ms(SWEEP_MS);
             self.clients
-                .retain(|_, client| now < client.reported_at.plus_ms(SESSION_IDLE_MS));
+                .retain(|_, client| now < circuit.stalls.deadline(client.reported_at, SESSION_IDLE_MS));
             self.clients.values_mut().for_each(|client| client.age());
             self.proven.age();
             self.reports /= 2;
             self.count_row_bytes();
         }
         (!self.clients.is_empty()).then_some(self.sweep_at)
+    }
+
+    /// Gives a new table the clients that worked right before a restart of all nodes. Without them,
+    /// the first client to return would seem to be alone.
+    fn recall_callers(&mut self, circuit: &ControlledCircuit, tuning: &Tuning, now: ClusterTime) {
+        for (id, at) in circuit.last_callers() {
+            let may_return = circuit.stalls.last_end().is_some_and(|end| at < end)
+                && now < circuit.stalls.deadline(at, tuning.max_silence_ms);
+            if may_return {
+                self.clients
+                    .entry(id)
+                    .or_insert_with(|| Box::new(Client::recalled(at, tuning)));
+            }
+        }
     }
 }

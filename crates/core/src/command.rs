@@ -149,6 +149,11 @@ pub enum Command {
         /// At most [`MAX_FIRE`](crate::limits::MAX_FIRE) decisions, applied in order.
         decisions: Vec<Decision>,
     },
+    /// The cluster takes writes again after a [stall](crate::types::stalls). It begins its entry.
+    Resume {
+        /// The time of the last entry before the stall.
+        since: ClusterTime,
+    },
 }
 
 impl Command {
@@ -160,7 +165,8 @@ impl Command {
                 let levels = decisions.iter().map(|decision| decision.action.needs());
                 levels.fold(FeatureLevel::NINTH, FeatureLevel::max)
             }
-            Self::Bulk(bulk) if bulk.selector.has_condition_or_idle_time() => FeatureLevel::ELEVENTH,
+            Self::Resume { .. } => FeatureLevel::TWELFTH,
+            Self::Bulk(bulk) if bulk.selector.has_condition_or_idle_time() => bulk.selector.needs(),
             Self::Configure(configure) if configure.manual_only => FeatureLevel::NINTH,
             Self::Bulk(bulk) if bulk.manual_only => FeatureLevel::NINTH,
             Self::SetLimits(_) | Self::Declare(_) | Self::Apply(_) => FeatureLevel::EIGHTH,
@@ -264,6 +270,7 @@ impl Command {
             | Self::Acquire { .. }
             | Self::Fire { .. }
             | Self::Decide { .. }
+            | Self::Resume { .. }
             | Self::RaiseFeatureLevel { .. } => None,
         }
     }
@@ -331,6 +338,21 @@ pub struct Register {
     /// that `Configure` has set, and does not shorten a manual opening.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub is_restricted: bool,
+    /// Decides whether the cleanup keeps the options and the metadata.
+    #[serde(with = "crate::feature_level::since_12_or_left_out")]
+    pub registrant: Registrant,
+}
+
+/// Who registers a circuit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Registrant {
+    /// `Fleet.Sync`, or a caller without the role `operate`.
+    #[default]
+    Program,
+    /// A caller of `Circuits.Register` with that role.
+    Operator,
+    /// The cluster, for a manual command on a circuit that the cleanup has removed.
+    Cluster,
 }
 
 /// What `Register` does if the name is registered already.
@@ -355,6 +377,16 @@ impl Register {
             knows_added_options: true,
             caller: Caller::default(),
             is_restricted: false,
+            registrant: Registrant::Program,
+        }
+    }
+
+    /// Brings a removed circuit back for a manual command. The next program sets its options.
+    pub fn placeholder(name: CircuitName) -> Self {
+        Self {
+            if_exists: IfExists::Keep,
+            registrant: Registrant::Cluster,
+            ..Self::new(name)
         }
     }
 }

@@ -160,6 +160,13 @@ named_enum! {
         SuspensionStarted = "suspension_started",
         /// That incident has ended.
         SuspensionEnded = "suspension_ended",
+        /// An adaptive circuit gets only wrong requests: see [`EventDetails::incident`].
+        WrongRequestsStarted = "wrong_requests_started",
+        /// The incident of wrong requests has ended.
+        WrongRequestsEnded = "wrong_requests_ended",
+        /// The kept settings of a removed circuit are gone, by `Unregister` or for lack of room.
+        /// The event has no states.
+        SettingsForgotten = "settings_forgotten",
     }
 }
 
@@ -263,6 +270,9 @@ impl EventSubkind {
             }
             Self::ConditionUpdated | Self::SuspensionStarted | Self::SuspensionEnded => {
                 (FeatureLevel::ELEVENTH, Subject::Circuit, configured)
+            }
+            Self::WrongRequestsStarted | Self::WrongRequestsEnded | Self::SettingsForgotten => {
+                (FeatureLevel::TWELFTH, Subject::Circuit, configured)
             }
         }
     }

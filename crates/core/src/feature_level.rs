@@ -132,6 +132,11 @@ impl FeatureLevel {
     /// - Reports have the [times of their failures](crate::report::FailureTimes).
     /// - A shedding can have the cause throttling, and the time to retry that the dependency states.
     /// - With `adaptive`, throttled calls open a circuit only for their stated time.
+    /// - What an operator has set outlasts the removal of an idle circuit.
+    /// - The stalls of the cluster are stored, and do not count as idle time.
+    /// - Wrong requests are counted, and can be an incident. So can the suspensions of one service.
+    /// - An incident says that it has ended by silence or by a removal.
+    /// - All successes of an offline recovery count as probes.
     pub const TWELFTH: Self = Self(12);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::TWELFTH;
@@ -268,6 +273,14 @@ features! {
     has_failure_times: TWELFTH,
     /// Throttling is a cause of its own, and its stated time sets advice and open periods.
     follows_throttling: TWELFTH,
+    /// The cleanup keeps the settings of a circuit, and a later registration gets them back.
+    keeps_settings: TWELFTH,
+    /// The leader records the stalls of the cluster.
+    records_stalls: TWELFTH,
+    /// Lost calls and wrong requests begin incidents. Silence and removals end them as such.
+    pages_for_harm: TWELFTH,
+    /// An adaptive circuit counts its wrong requests.
+    counts_wrong_requests: TWELFTH,
 }
 
 impl Default for FeatureLevel {

@@ -74,6 +74,11 @@ pub const MAX_APPLIED: usize = 1000;
 pub const MAX_APPLY_BYTES: usize = 4 * 1024 * 1024;
 /// Entries of one owner, and entries that one `Apply` removes.
 pub const MAX_OWNED: usize = 10_000;
+/// Bytes of the settings that are kept of removed circuits, in one scope and in the cluster. Those
+/// of a circuit take under 1 KiB, unless it has much metadata.
+pub const MAX_KEPT_SCOPE_BYTES: usize = 8 * 1024 * 1024;
+/// See [`MAX_KEPT_SCOPE_BYTES`].
+pub const MAX_KEPT_BYTES: usize = 64 * 1024 * 1024;
 /// The longest limited mode, in milliseconds: 365 days.
 pub const MAX_MODE_MS: u64 = 365 * 24 * 3600 * 1000;
 /// Modes of a circuit that wait for the end of the timed modes that replaced them.

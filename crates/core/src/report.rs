@@ -112,13 +112,16 @@ pub struct FailureTimes {
     pub throttled_for_ms: Option<u32>,
 }
 
-/// The last calls of a client that was offline. They can stand for one probe.
+/// The last calls of a client that was offline. They can stand for probes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfflineCalls {
     /// The milliseconds since the last successful probe of its offline breaker began.
     pub probe_age_ms: Option<u64>,
     /// The milliseconds since its last failed call ended.
     pub failure_age_ms: Option<u64>,
+    /// The successes since that failure, from a successful probe on. 0: only the probe is known.
+    #[serde(with = "crate::feature_level::since_12_or_left_out")]
+    pub successes: u32,
 }
 
 /// What a client measures of its calls. 0 stands for a value that it does not know.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::feature_level::FeatureLevel;
 use crate::status::condition::Condition;
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
@@ -30,6 +31,10 @@ pub struct Selector {
     /// Nobody has used the circuit for at least this many milliseconds.
     #[serde(with = "crate::feature_level::since_11")]
     pub idle_ms: u64,
+    /// The cleanup removes the circuit once it is idle: it has no mode, and is neither opened by
+    /// hand nor open without an end. Only for lists and bulk commands. It needs feature level 12.
+    #[serde(with = "crate::feature_level::since_12")]
+    pub removable: bool,
 }
 
 /// A text in which `*` stands for any characters, also for none. `\*` stands for `*`, and `\\` for
@@ -150,7 +155,18 @@ impl fmt::Display for Pattern {
 impl Selector {
     /// Whether it has the fields that only lists and bulk commands accept.
     pub fn has_condition_or_idle_time(&self) -> bool {
-        !self.conditions.is_empty() || self.idle_ms > 0
+        !self.conditions.is_empty() || self.idle_ms > 0 || self.removable
+    }
+
+    /// The lowest feature level whose nodes know all its fields. Older ones select too much.
+    pub fn needs(&self) -> FeatureLevel {
+        if self.removable {
+            FeatureLevel::TWELFTH
+        } else if self.has_condition_or_idle_time() {
+            FeatureLevel::ELEVENTH
+        } else {
+            FeatureLevel::FIRST
+        }
     }
 
     /// Whether the conditions for scope and identifier are met.

@@ -102,6 +102,7 @@ pub struct WebhookCommand {
 /// What a command does to a webhook.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "a command has it in a box")]
 pub enum Action {
     /// Adds it. It gets the changes from then on, and from level 8 on the incidents that last.
     Add(Settings),

@@ -149,6 +149,7 @@ function Figures({ circuit, successMs, now }) {
     ["Latency of successes", successMs === undefined ? undefined : `${number(Number(successMs.toPrecision(2)))} ms`],
     ["Successful calls", totals && number(totals.successes)],
     ["Failed calls", totals && number(totals.failures)],
+    ["Wrong requests among them", circuit.wrong_requests ? number(circuit.wrong_requests) : undefined],
     ["Rejected calls", totals && number(totals.rejected)],
     ["Slow calls", circuit.slow_calls ? number(circuit.slow_calls) : undefined],
     ["Registered", time(circuit.registered_at)],

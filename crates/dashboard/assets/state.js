@@ -34,11 +34,21 @@ export const MODES = {
 };
 
 /**
- * Whether most replicas of a closed circuit reject their calls.
+ * Whether suspensions reject most calls of a closed circuit, or of one of its services.
  * @param {Circuit} circuit
  */
 export function isSuspended({ condition, incident }) {
   return condition === "failing" && incident?.rule === "suspension";
+}
+
+/**
+ * Whose suspension is an incident: `Most replicas`.
+ * @param {import("./types.js").Incident} [incident]
+ */
+function suspendedReplicas(incident) {
+  const { service, suspended_clients: suspended = 1, calling_clients: calling = 1 } = incident ?? {};
+  if (service) return `Replicas of ${visible(service)}`;
+  return 2 * suspended > calling ? "Most replicas" : "The busiest replicas";
 }
 
 /**
@@ -51,7 +61,8 @@ export function detail(circuit, now) {
   if (mode) return MODES[mode.mode].toLowerCase() + (mode.ends_at ? ` for ${roughly(Date.parse(mode.ends_at) - now)}` : "");
   if (state === "half_open") return "half-open, probes pass";
   if (state === "open") return expires_at ? `open for ${roughly(Date.parse(expires_at) - now)} more` : "open until closed by hand";
-  if (isSuspended(circuit)) return "most are suspended";
+  if (isSuspended(circuit)) return circuit.incident?.service ? `${visible(circuit.incident.service)} is suspended` : "most are suspended";
+  if (circuit.incident?.rule === "wrong_requests") return "only wrong requests";
   return condition === "down" || condition === "limited" ? admits(circuit) : "";
 }
 
@@ -137,7 +148,8 @@ export function meaning(circuit, now) {
   if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it would shed calls because of ${causeOf(shedding)}.` : "");
   if (shedding) return sheddingMeaning(circuit, shedding);
   if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
-  if (isSuspended(circuit)) return "Most replicas are suspended, and reject their calls. Each one calls again when its own probe succeeds.";
+  if (isSuspended(circuit)) return `${suspendedReplicas(circuit.incident)} are suspended, and reject their calls. Each one calls again when its own probe succeeds.`;
+  if (circuit.incident?.rule === "wrong_requests") return "All calls pass, but the dependency answers each one as a wrong request. The first success ends the incident.";
   if (circuit.condition_incomplete && condition === "healthy") return "All calls pass. Some may fail: the node follows too many other circuits to count them.";
   if (state === "closed") return condition === "failing" ? "The circuit is closed, but calls fail or are slow, or replicas are suspended." : "All calls pass.";
   if (state === "open") {
@@ -207,8 +219,9 @@ export function ruleFigures({ kind, class: name, figure, calls }) {
  * What began an incident: `5 failures in a row`.
  * @param {import("./types.js").Incident} incident
  */
-export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding, suspended_clients: suspended = 0, calling_clients: calling = 0 }) {
-  if (rule === "suspension") return `${number(suspended)} of ${counted(calling, "replica")} stayed suspended`;
+export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding, service, suspended_clients: suspended = 0, calling_clients: calling = 0 }) {
+  if (rule === "suspension") return `${number(suspended)} of ${counted(calling, "replica")}${service ? ` of ${visible(service)}` : ""} stayed suspended`;
+  if (rule === "wrong_requests") return `${counted(figure, "wrong request")} and no success for a minute`;
   if (shedding) return `shedding because of ${causeOf(shedding)}`;
   if (rule === "manual") return "opened by hand";
   return rule === "unknown" ? "not recorded" : ruleFigures({ kind: rule, class: name, figure, calls });
@@ -265,8 +278,14 @@ export function happened(event) {
     return shadow ? `Without the mode: ${text}` : text;
   }
   if (event.subtype === "condition_updated") return `Became ${event.condition}`;
-  if (event.subtype === "suspension_started" && event.incident) return `Incident: ${incidentCause(event.incident)}`;
-  if (event.subtype === "suspension_ended") return "The suspension of most replicas is over";
+  if (event.incident && ["suspension_started", "wrong_requests_started"].includes(event.subtype ?? "")) return `Incident: ${incidentCause(event.incident)}`;
+  if (event.subtype === "suspension_ended" || event.subtype === "wrong_requests_ended") {
+    const suspended = event.incident?.service ? visible(event.incident.service) : "most replicas";
+    const subject = event.subtype === "suspension_ended" ? `The suspension of ${suspended}` : "The incident of wrong requests";
+    const isSilent = event.incident?.ended_as === "silence";
+    return isSilent ? `${subject} ${unrecovered(event.incident)}` : `${subject} is over`;
+  }
+  if (event.subtype === "settings_forgotten") return "The kept settings were forgotten";
   switch (type) {
     case "mode_changed":
       if (!mode || mode.mode === "normal") return cause === "expiry" ? "The mode ended" : `The mode ended${byHand}`;

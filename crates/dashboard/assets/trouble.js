@@ -22,6 +22,7 @@ const DAY_MS = 86_400_000;
 const SETTLE_MS = 500;
 /** The number of hosts that the summary names. */
 const NAMED_HOSTS = 5;
+const COMPARED = "The time before the limit includes healthy seconds. It does not show what the overload would have left without a limit.";
 
 /**
  * When the incident of a circuit began, or else its current failures.
@@ -65,9 +66,11 @@ export function Trouble({ circuit, traffic, isFailing, start, callers, now }) {
     [incident ? "Incident since" : "Failing since", since],
     ["Why", hasTrouble && (incident ? why(incident) : lastReason && html`<bdi>${lastReason}</bdi>`)],
     ...aroundLimit(incident),
+    ["What is compared", incident?.before_limit && COMPARED],
     ["Failures from", hasTrouble && callers && callers.failing.length > 0 && hosts(callers)],
     ["So far", incident && losses(incident)],
     ["Traffic", trafficText(circuit, traffic, now)],
+    ["Wrong requests", traffic?.wrong_requests && `${percent(traffic.wrong_requests / traffic.failures)} of the failures. The dependency has answered them`],
     ["Last incident", ended && html`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}. Cause: ${explained(ended.incident)}`],
   ];
   return html`
@@ -105,6 +108,7 @@ function aroundLimit(incident) {
 /** Why an incident began, what its limit did, and an end without a recovery. @param {Incident} incident */
 export function explained(incident) {
   const notes = aroundLimit(incident).map((row) => row.join(": "));
+  if (incident.before_limit) notes.push(COMPARED);
   if (incident.ended_as) notes.unshift(`It ${unrecovered(incident)}`);
   return html`${why(incident)}${notes.map((note) => html`<small class="remark">${note}</small>`)}`;
 }

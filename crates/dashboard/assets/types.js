@@ -52,6 +52,7 @@
  * @property {string} [last_failure_at]
  * @property {string} [last_reason]
  * @property {{ successes: number, failures: number, ignored: number, rejected: number }} [totals]
+ * @property {number} [wrong_requests] The part of the failures that were wrong requests.
  * @property {string} [registered_at]
  * @property {string} [changed_at]
  * @property {Record<string, string>} metadata
@@ -83,7 +84,7 @@
  * @typedef {{ id: number, started_at: string, ended_at?: string, rule: string, class?: string,
  *   figure: number, window_calls: number, reason?: string, failures: number, rejected: number,
  *   shedding?: Shedding, code?: string, ended_as?: string, suspended_clients?: number,
- *   calling_clients?: number, before_limit?: Goodput, under_limit?: Goodput }} Incident
+ *   calling_clients?: number, service?: string, before_limit?: Goodput, under_limit?: Goodput }} Incident
  *
  * @typedef {{ successes_per_second: number, latency_ms?: number, measured_ms: number }} Goodput
  *
@@ -164,6 +165,7 @@
  * @property {number} failures
  * @property {{ calls: number[], failures: number[], rejected: number[], ignored?: number[] }} [series]
  *   The oldest first.
+ * @property {number} [wrong_requests] The part of `failures` that were wrong requests.
  * @property {number} [stopped_clients]
  * @property {number} [success_ms] The mean time of the last successes of an adaptive circuit.
  *

@@ -141,6 +141,7 @@ impl Trial<'_> {
             ..Bootstrap::default()
         };
         let register = Register {
+            registrant: Default::default(),
             name: self.current.name.clone(),
             policy: self.policy.clone(),
             metadata: Default::default(),

@@ -45,6 +45,14 @@ pub(crate) fn not_a_member() -> Status {
     retryable(Code::Unavailable, ErrorReason::NoLeader, text)
 }
 
+/// This node has no room for a connection. `cause`: which limit it has reached.
+pub(crate) fn node_is_full(cause: &str) -> Status {
+    let text = format!(
+        "this node has no room for another connection: {cause}. Nothing was changed, try another node"
+    );
+    retryable(Code::Unavailable, ErrorReason::Overloaded, text)
+}
+
 /// A read that this node cannot serve.
 pub(crate) fn read(error: ReadError) -> Status {
     let message = error.to_string();

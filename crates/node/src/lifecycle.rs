@@ -52,6 +52,7 @@ use crate::server::{self, GrpcService, Services, accept};
 use crate::system_clock::SystemClock;
 use crate::tasks::backups::Schedule;
 use crate::tasks::controller::{Control, Tuning};
+use crate::tasks::departures::Departures;
 use crate::tasks::rollouts::Rollouts;
 use crate::tasks::{timers, webhooks};
 use crate::{DESCRIPTORS, backup};
@@ -284,12 +285,18 @@ impl Node {
         let backups = backups.run(replica.clone(), api.backups());
         let sample = api.monitor().run();
         let asker = api.clone();
+        let ask_all_nodes = move |question, deadline| {
+            let api = asker.clone();
+            async move { api.ask_all_nodes(question, deadline).await.ok() }
+        };
         let rollouts = Rollouts {
             replica: replica.clone(),
-            ask_all_nodes: move |question, deadline| {
-                let api = asker.clone();
-                async move { api.ask_all_nodes(question, deadline).await.ok() }
-            },
+            ask_all_nodes: ask_all_nodes.clone(),
+        };
+        let departures = Departures {
+            replica: replica.clone(),
+            control: control.clone(),
+            ask_all_nodes,
         };
         let health_service = HealthServer::new(HealthService::from_health_reporter(health.clone()));
         let guard = Guard::new(&config);
@@ -326,6 +333,7 @@ impl Node {
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         node.spawn_monitor("monitor", sample);
         node.spawn_monitor("rollouts", rollouts.follow());
+        node.spawn_monitor("departures", departures.follow());
         node.spawn_monitor("changed CA", security.clone().follow_changed_ca(replica.clone()));
         node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
         node.spawn_monitor("history repair", history.run(node.stop_monitors.clone()));

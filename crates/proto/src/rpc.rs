@@ -157,6 +157,7 @@ methods! {
     }
     policies_client::PoliciesClient {
         export(ExportPoliciesRequest) -> ExportPoliciesResponse, |_| ReadOnly;
+        list_kept(ListKeptRequest) -> ListKeptResponse, |_| ReadOnly;
         diff(DiffPoliciesRequest) -> ApplyPoliciesResponse, |_| ReadOnly;
         apply(ApplyPoliciesRequest) -> ApplyPoliciesResponse, |_| Overwrites;
     }

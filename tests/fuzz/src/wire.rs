@@ -166,8 +166,9 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 if_exists,
                 knows_added_options,
                 caller,
-                // The node sets it.
+                // The node sets them.
                 is_restricted: _,
+                registrant: _,
             } = &**register;
             let (actor, origin) = caller_texts(caller);
             let message = v1::RegisterRequest {

@@ -10,6 +10,7 @@ mod events;
 mod fleet;
 mod history;
 mod incidents;
+mod kept;
 mod limits;
 mod modes;
 mod policy_files;

@@ -9,6 +9,7 @@ use brama_harness::processes::{Cluster, Options};
 use brama_harness::{TIMEOUT, metrics};
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
+use brama_proto::v1::events_client::EventsClient;
 
 use crate::support::{eventually, http, run, three_nodes};
 
@@ -17,7 +18,7 @@ const DESCRIPTORS: usize = 256;
 const CLIENTS: usize = 128;
 const SNAPSHOTS: &str = r#"brama_snapshot_duration_seconds_count{kind="built"}"#;
 
-/// `None`: the node closes the connection without an answer.
+/// `None`: the node has no room for the connection.
 fn subscribe(endpoint: &str) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(endpoint).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -28,8 +29,8 @@ fn subscribe(endpoint: &str) -> Option<TcpStream> {
         assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "nobody waits");
         return None;
     }
-    assert_eq!(&status, b"HTTP/1.1 200");
-    Some(stream)
+    assert!([b"HTTP/1.1 200", b"HTTP/1.1 503"].contains(&&status));
+    status.ends_with(b"200").then_some(stream)
 }
 
 #[test]
@@ -59,7 +60,15 @@ fn full_nodes_write_snapshots_take_peers_back_and_serve_metrics() {
         metrics::value(&page, name).expect(name) as usize
     };
     let channel = brama_harness::rpc::endpoint(cluster.node(0).spec.client).unwrap();
-    let mut writer = CircuitsClient::new(runtime.block_on(channel.connect()).unwrap());
+    let channel = runtime.block_on(channel.connect()).unwrap();
+    let mut writer = CircuitsClient::new(channel.clone());
+    // A stream keeps the connection from being idle.
+    let _events = runtime
+        .block_on(EventsClient::new(channel).subscribe(v1::SubscribeRequest {
+            events: vec!["circuit_opened".to_owned()],
+            ..Default::default()
+        }))
+        .unwrap();
 
     let mut held = Vec::new();
     for (i, node) in nodes.iter().enumerate() {
@@ -77,6 +86,7 @@ fn full_nodes_write_snapshots_take_peers_back_and_serve_metrics() {
                 .then_some(())
         });
         assert_eq!(http::request(node, "GET", "/livez", "").0, 200);
+        run(&nodes[i..=i], &["mode", "a", "metrics_only"]);
     }
     // Silent connections on both ports of the leader.
     for address in [cluster.node(0).spec.peer, cluster.node(0).spec.client] {

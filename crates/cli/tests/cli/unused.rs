@@ -1,5 +1,7 @@
 //! Circuits that nobody uses: a full table, the cleanup, and selectors.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::support::{OneNode, eventually, run};
@@ -66,4 +68,86 @@ fn a_rejected_request_is_a_use_and_an_unused_outage_does_not_end_as_recovered() 
     );
     eventually(|| node.run(&["incidents"]).out.contains("unused").then_some(()));
     eventually(|| (node.run(&["status", "dead"]).code == 3).then_some(()));
+}
+
+/// A node whose cleanup removes each circuit after a second.
+fn quick_cleanup() -> OneNode {
+    OneNode::start(
+        "[defaults]\ninactive_threshold = \"1s\"\nconfigured_inactive_threshold = \"1s\"\ncleanup_interval = \"1s\"",
+    )
+}
+
+#[test]
+fn what_an_operator_has_set_outlasts_the_cleanup() {
+    let node = quick_cleanup();
+    let kept = || node.run(&["list", "--kept"]).expect(0).out;
+    for name in ["pay", "mail"] {
+        run(
+            &node.endpoints,
+            &["register", name, "--adaptive", "--metadata", "team=pay"],
+        );
+    }
+    let listed = eventually(|| Some(kept()).filter(|out| out.contains("mail")));
+    assert!(
+        listed.contains("adaptive=true") && listed.contains("team=pay"),
+        "{listed}"
+    );
+    node.run(&["status", "pay"]).expect(3);
+
+    let skipped = node
+        .run(&["mode", "--select", "metadata.team=pay", "forced_open"])
+        .expect(3);
+    assert!(
+        skipped.err.contains("leaves out 2 idle circuits"),
+        "{}",
+        skipped.err
+    );
+    run(&node.endpoints, &["mode", "pay", "forced_open"]);
+    let circuit = &node.run(&["status", "pay", "--json"]).json()["circuit"];
+    assert_eq!(
+        (&circuit["policy"]["adaptive"], &circuit["metadata"]["team"]),
+        (&true.into(), &"pay".into())
+    );
+
+    run(&node.endpoints, &["unregister", "mail"]);
+    assert_eq!(kept(), "no kept settings\n");
+    for name in ["mail", "paj"] {
+        node.run(&["mode", name, "forced_open"]).expect(3);
+    }
+}
+
+#[test]
+fn a_mode_works_for_a_removed_circuit_only_while_a_client_watches_it() {
+    let node = quick_cleanup();
+    for name in ["watched", "forgotten"] {
+        run(&node.endpoints, &["register", name]);
+    }
+    let body = r#"{"client":{"instance":"a","service":"shop"},"circuits":[{"name":{"identifier":"watched"}},{"name":{"identifier":"never"}}]}"#;
+    let mut stream = TcpStream::connect(&node.endpoints[0]).unwrap();
+    let head = "POST /v1/client/watch HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
+    write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    eventually(|| node.run(&["list"]).out.contains("no circuits").then_some(()));
+
+    run(&node.endpoints, &["mode", "watched", "forced_open"]);
+    for name in ["forgotten", "never"] {
+        node.run(&["mode", name, "forced_open"]).expect(3);
+    }
+}
+
+#[test]
+fn removable_spares_what_an_operator_has_opened() {
+    let node = OneNode::start("");
+    report(&node, "dead", "5");
+    report(&node, "by_hand", "1");
+    run(&node.endpoints, &["open", "by_hand"]);
+    run(
+        &node.endpoints,
+        &["unregister", "--select", "condition=down,removable", "--force"],
+    );
+    node.run(&["status", "dead"]).expect(3);
+    node.run(&["status", "by_hand"]).expect(0);
+    assert!(node.run(&["incidents", "dead"]).out.contains("ended as removed"));
 }

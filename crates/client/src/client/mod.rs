@@ -187,11 +187,12 @@ impl Client {
             .call(v1::ClusterStatusRequest::default())
             .await?
             .feature_level;
-        if level >= brama_core::FeatureLevel::ELEVENTH.number() {
+        let needed = selector.needs().number();
+        if level >= needed {
             return Ok(());
         }
         let problem =
-            format!("needs feature level 11, and the cluster has {level}: run `brama cluster upgrade`");
+            format!("needs feature level {needed}, and the cluster has {level}: run `brama cluster upgrade`");
         Err(brama_core::Refusal::invalid("selector", problem).into())
     }
 

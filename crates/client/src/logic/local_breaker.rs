@@ -216,6 +216,7 @@ impl LocalBreaker {
 
     fn register(&self, policy: Policy) -> Command {
         Command::Register(Box::new(Register {
+            registrant: Default::default(),
             name: self.name.clone(),
             policy,
             metadata: Metadata::new(),

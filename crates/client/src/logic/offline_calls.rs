@@ -20,6 +20,8 @@ pub(super) struct LastOfflineCalls {
     /// When the last successful probe of the local breaker began.
     probe_began: Option<Instant>,
     failure_ended: Option<Instant>,
+    /// The successes from the first such probe on, or since a later failure.
+    successes: u32,
     /// Set while their item waits for a report: its generation.
     due: Option<u64>,
 }
@@ -37,13 +39,13 @@ impl CircuitLogic {
         if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
             // No probe is reported without the failures after it.
             if counts || last.probe_began.is_some() {
-                last.failure_ended = Some(now);
+                (last.failure_ended, last.successes) = (Some(now), 0);
             }
-        } else if counts
-            && kind == Kind::Success
-            && matches!(call.permit, HeldPermit::LocalBreaker { permit: Some(_), .. })
-        {
-            last.probe_began = last.probe_began.max(call.admitted_at);
+        } else if counts && kind == Kind::Success {
+            if matches!(call.permit, HeldPermit::LocalBreaker { permit: Some(_), .. }) {
+                last.probe_began = last.probe_began.max(call.admitted_at);
+            }
+            last.successes = last.successes.saturating_add(last.probe_began.is_some().into());
         }
     }
 
@@ -70,6 +72,7 @@ impl CircuitLogic {
         item.details.get_or_insert_default().offline = Some(Box::new(OfflineCalls {
             probe_age_ms: last.probe_began.map(age_ms),
             failure_age_ms: last.failure_ended.map(age_ms),
+            successes: last.successes,
         }));
         Some(item)
     }
@@ -123,6 +126,26 @@ mod tests {
         circuit.pass(50);
         circuit.on_status(&status(StateName::Open, 2, 2));
         assert_eq!(reported(&mut circuit), [[Some(2), Some(350), Some(50)]]);
+    }
+
+    #[test]
+    fn the_successes_since_the_last_failure_are_counted() {
+        for (outcomes, successes) in [
+            (&[][..], 2),
+            (&[Outcome::Failure], 0),
+            (&[Outcome::Failure, Outcome::Success], 1),
+        ] {
+            let mut circuit = probed();
+            for outcome in outcomes {
+                circuit.call(*outcome);
+            }
+            circuit.on_status(&status(StateName::HalfOpen, 3, 3));
+            let offline = circuit
+                .take_items()
+                .into_iter()
+                .find_map(|item| item.details?.offline);
+            assert_eq!(offline.unwrap().successes, successes);
+        }
     }
 
     #[test]

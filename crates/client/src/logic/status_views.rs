@@ -239,6 +239,9 @@ pub(crate) fn changes_policy(event: &Event) -> bool {
                 | S::ConditionUpdated
                 | S::SuspensionStarted
                 | S::SuspensionEnded
+                | S::WrongRequestsStarted
+                | S::WrongRequestsEnded
+                | S::SettingsForgotten
         )
     );
     let mode = event.details.as_ref().and_then(|details| details.mode);

@@ -208,6 +208,7 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
         slow_calls: 0,
         mode: None,
         slow_failures: 0,
+        wrong_requests: 0,
         incident: None,
         shedding: None,
         limit: None,

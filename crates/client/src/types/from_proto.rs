@@ -57,6 +57,7 @@ pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
         last_classes: convert::classes_of(circuit.last_classes),
         slow_calls: circuit.slow_calls,
         slow_failures: circuit.slow_failures,
+        wrong_requests: circuit.wrong_requests,
         incident: circuit.incident.as_deref().map(convert::incident).map(Box::new),
         mode: circuit.mode.as_ref().and_then(convert::mode_status).map(Box::new),
         limit: circuit.limit.map(Into::into),

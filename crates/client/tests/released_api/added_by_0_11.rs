@@ -2,16 +2,22 @@
 //! not have. Nothing here is changed to fit a newer client.
 
 use brama_client::{
-    CircuitStatus, ClientBuilder, Condition, Finding, Goodput, Incident, IncidentEnding, LimitEffect, Meaning,
-    Name, OfflineCalls, Selector, SuspendedFleet, Trigger,
+    CircuitStatus, ClientBuilder, Condition, Finding, Goodput, Incident, IncidentEnding, LimitEffect,
+    Meaning, Name, OfflineCalls, Selector, SuspendedFleet, Trigger,
 };
 
 #[test]
 fn meanings() {
-    let finding = Finding { meaning: Meaning::of_class("404"), code: None::<Name> };
+    let finding = Finding {
+        meaning: Meaning::of_class("404"),
+        code: None::<Name>,
+    };
     assert_eq!(finding.meaning, Meaning::WrongRequest);
     let others = [Meaning::Failure, Meaning::Throttled, Meaning::Timeout];
-    assert_eq!(others.map(|meaning| meaning.name()), ["failure", "throttled", "timeout"]);
+    assert_eq!(
+        others.map(|meaning| meaning.name()),
+        ["failure", "throttled", "timeout"]
+    );
     let _: fn(CircuitStatus) -> Option<Finding> = |status| status.last_finding;
     let _: fn(OfflineCalls) -> [Option<u64>; 2] = |calls| [calls.probe_age_ms, calls.failure_age_ms];
     let _: fn(ClientBuilder, bool) -> ClientBuilder = ClientBuilder::warn_unseen;
@@ -19,7 +25,10 @@ fn meanings() {
 
 #[test]
 fn incidents() {
-    assert_eq!(Trigger::Suspension(SuspendedFleet::default()).name(), "suspension");
+    assert_eq!(
+        Trigger::Suspension(SuspendedFleet::default()).name(),
+        "suspension"
+    );
     let endings = [IncidentEnding::Unused, IncidentEnding::Replaced];
     assert_eq!(endings.map(|ending| ending.name()), ["unused", "replaced"]);
     let _: fn(Incident) -> Option<Name> = |incident| incident.code;
@@ -31,6 +40,10 @@ fn incidents() {
 
 #[test]
 fn selectors() {
-    let selector = Selector { conditions: vec![Condition::Down], idle_ms: 1000, ..Selector::default() };
+    let selector = Selector {
+        conditions: vec![Condition::Down],
+        idle_ms: 1000,
+        ..Selector::default()
+    };
     assert!(selector.has_condition_or_idle_time());
 }

@@ -91,7 +91,8 @@ impl Judge<'_> {
             return false;
         };
         let is_gone = |other: &Client| {
-            !self.is_present(other) && other.reported_at.plus_ms(self.tuning.max_silence_ms) < self.now
+            !self.is_present(other)
+                && self.silence_ends(other.reported_at, self.tuning.max_silence_ms) < self.now
         };
         let is_alone = self.clients().all(|(key, other)| key == id || is_gone(other));
         let has_few_calls = 1000.0 * client.rate() < FEW_CALLS || (client.successes as f64) < FEW_CALLS;
@@ -160,7 +161,7 @@ impl Judge<'_> {
         if run.has_stopped && limit.is_none() {
             return failed_at > Some(limited_at);
         }
-        let latest = began_at.plus_ms(self.tuning.max_silence_ms);
+        let latest = self.silence_ends(began_at, self.tuning.max_silence_ms);
         // A stray failure can have begun the run long before a blip.
         let blip = (fleet.traffic.latency * OF_LATENCY).min(LONGEST_BLIP);
         let blip_ends_at = after(

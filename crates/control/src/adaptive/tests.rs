@@ -100,6 +100,7 @@ impl Bench {
             timeouts: (call == TimedOut).into(),
             throttled: (call == Throttled).into(),
             invalid: 0,
+            routine: 0,
             spared: 0,
             slow_ms: 500,
         };
@@ -119,7 +120,7 @@ impl Bench {
             adaptive: Some(more),
         };
         let (load, new) = (&mut self.loads[client], Tally::of(&calls, &more, 0.0, gap));
-        load.count(&calls, &more, Some(gap));
+        load.count(&calls, &more, Some(gap), self.traffic.latency);
         (self.traffic).count(
             &calls,
             &more,

@@ -1,4 +1,5 @@
-//! Makes an incident of a suspension that hits most of the fleet and lasts, as after a revoked key.
+//! Counts the suspended clients. At feature level 11, it is an incident if most stay suspended.
+//! Later levels measure the [lost calls](crate::harm).
 
 use brama_core::controller::decision::Action;
 use brama_core::event::incident::{SuspendedFleet, Trigger};
@@ -54,6 +55,27 @@ impl Judge<'_> {
                 Action::BeginSuspensionIncident(fleet),
                 Rule::MostSuspended.with(inputs),
             );
+        }
+    }
+
+    /// The present clients for which `is_member` holds, and how many of them are suspended.
+    pub(crate) fn suspended_fleet(&self, is_member: impl Fn(u128) -> bool) -> SuspendedFleet {
+        let is_present = |id| match self.table.clients.get(&id) {
+            Some(client) => self.is_present(client),
+            None => self.table.is_sample(),
+        };
+        let suspended = self
+            .circuit
+            .suspended
+            .keys()
+            .filter(|id| is_member(**id) && is_present(**id));
+        let suspended = suspended.count().max(MIN_CLIENTS) as u32;
+        let others = self
+            .present()
+            .filter(|(id, _)| is_member(*id) && !self.is_suspended(*id));
+        SuspendedFleet {
+            suspended,
+            calling: suspended + (others.count() as f64 * self.table.sample_weight()) as u32,
         }
     }
 

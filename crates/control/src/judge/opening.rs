@@ -45,9 +45,27 @@ impl Judge<'_> {
                 },
                 Rule::UnprovenRun.with(inputs),
             );
-        } else if !self.make_calls(self.healthy()) || self.is_near(waiting.ends_at) || self.has_witnesses() {
+        } else if !self.make_calls(self.healthy()) || self.has_witnesses() {
             self.open(None, Rule::RuleMet);
+        } else if self.is_near(waiting.ends_at) {
+            self.end_wait(waiting);
         }
+    }
+
+    /// Ends the wait for a success that has not come. Right after a stall, most clients can still
+    /// be looking for a node, so the failures of the others open nothing.
+    fn end_wait(&mut self, waiting: &Waiting) {
+        let has_stalled = (self.circuit.stalls.last_end())
+            .is_some_and(|end| self.now < end.plus_ms(self.tuning.min_silence_ms));
+        let failing = self.present().filter(|(_, client)| client.failures() > 0).count();
+        let present = self.present().count();
+        if !has_stalled || !(1..self.tuning.witnesses).contains(&failing) || 2 * failing > present {
+            return self.open(None, Rule::RuleMet);
+        }
+        self.suspend_sick_clients(false);
+        let inputs = [("failing", failing as f64), ("clients", present as f64)];
+        let rule = waiting.rule.kind;
+        self.act(Action::Dismiss { rule }, Rule::AfterStall.with(inputs));
     }
 
     /// Whether the run is neither chance nor the trouble of a few clients.
@@ -87,19 +105,19 @@ impl Judge<'_> {
         })?;
         let others = self.clients().filter(|(id, client)| !self.is_sick(*id, client));
         let gone_at = others.map(|(_, client)| self.expected_until(client)).max();
-        // After a stall of the cluster, all clients seem to be gone. One that is only idle must not
-        // lose a whole expiry.
+        // A client that is only idle must not lose a whole expiry.
         let silence_ms = if self.has_short_periods() {
             tuning.min_silence_ms
         } else {
             tuning.max_silence_ms
         };
-        let gone_at = gone_at.map_or(began_at, |at| at.max(began_at.plus_ms(silence_ms)));
+        let gone_at = gone_at.map_or(began_at, |at| at.max(self.silence_ends(began_at, silence_ms)));
         // A table that is newer than a suspension can lack the clients that work.
         let is_restarted = |at: &_| self.circuit.suspended.values().any(|own| own.since < *at);
         let restarted_at = self.table.began_at.filter(is_restarted);
-        let gone_at = restarted_at.map_or(gone_at, |at| gone_at.max(at.plus_ms(tuning.max_silence_ms)));
-        let latest = run.met_at.map_or(gone_at, |at| at.plus_ms(tuning.max_silence_ms));
+        let longest = |from| self.silence_ends(from, tuning.max_silence_ms);
+        let gone_at = restarted_at.map_or(gone_at, |at| gone_at.max(longest(at)));
+        let latest = run.met_at.map_or(gone_at, longest);
         self.has_come(gone_at.min(latest)).then(|| rule.clone())
     }
 

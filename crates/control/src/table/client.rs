@@ -97,6 +97,17 @@ impl StrayCalls {
 }
 
 impl Client {
+    /// The row of a client of which only the time of its last success is known.
+    pub(crate) fn recalled(at: ClusterTime, tuning: &Tuning) -> Self {
+        Self {
+            reported_at: at,
+            succeeded: Some((at, at)),
+            successes: tuning.busy_successes,
+            is_proven: true,
+            ..Self::default()
+        }
+    }
+
     /// Follows the rhythm of the client's reports, and its successes.
     pub(crate) fn on_report(&mut self, calls: &ReportedCalls, at: ClusterTime) {
         let summary = &calls.summary;
@@ -218,11 +229,10 @@ impl Client {
         self.wanted_calls / self.gaps_ms.max(1.0)
     }
 
-    /// When the client's next report is overdue.
-    pub(crate) fn present_until(&self, tuning: &Tuning) -> ClusterTime {
+    /// The milliseconds after which the client's next report is overdue.
+    pub(crate) fn overdue_ms(&self, tuning: &Tuning) -> u64 {
         let gap_ms = self.gaps_ms / self.gaps.max(f64::MIN_POSITIVE);
-        self.reported_at
-            .plus_ms(((tuning.overdue_gaps * gap_ms) as u64).max(tuning.min_silence_ms))
+        ((tuning.overdue_gaps * gap_ms) as u64).max(tuning.min_silence_ms)
     }
 
     /// Whether the row has outlasted a gap between two reports.

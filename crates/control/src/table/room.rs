@@ -185,8 +185,8 @@ impl Table {
         self.missed_share.get_or_insert(0.0);
         let has_claim = |client: &Client| {
             now < client
-                .present_until(tuning)
-                .max(client.reported_at.plus_ms(CLAIM_MS))
+                .reported_at
+                .plus_ms(client.overdue_ms(tuning).max(CLAIM_MS))
         };
         let mut rows: Vec<_> = std::mem::take(&mut self.clients).into_iter().collect();
         // The sample has the clients with the earliest successes, so a newcomer displaces none.

@@ -55,7 +55,7 @@ impl WindowClock {
         } else if clients.len() > rows + rows / 8 || at >= counted_at.plus_ms(tuning.min_silence_ms) {
             self.clients = clients
                 .values()
-                .filter(|client| at < client.present_until(tuning))
+                .filter(|client| at < client.reported_at.plus_ms(client.overdue_ms(tuning)))
                 .count();
             self.counted = (clients.len(), at);
         }

@@ -8,13 +8,15 @@ use brama_control::{Controller, Reason};
 use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::Reply;
-use brama_core::command::{PermitId, Register, ReportBatch, ReportItem, SessionStamp};
+use brama_core::command::{ClientName, PermitId, Register, ReportBatch, ReportItem, SessionStamp};
 use brama_core::controller::decision::Action;
 use brama_core::event::EventKind;
+use brama_core::event::incident::Incident;
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::Policy;
 use brama_core::report::meaning::{Facts, Group};
 use brama_core::report::{Outcome, ReportDetails};
+
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Summary};
 
 const TERM: u64 = 1;
@@ -42,12 +44,18 @@ pub(crate) struct Fleet {
     pub(crate) class: Option<&'static str>,
     /// The facts of the failures that have a class.
     pub(crate) facts: Option<Facts>,
+    /// The service that each client states.
+    pub(crate) service_of: fn(u128) -> &'static str,
     sequences: BTreeMap<u128, u64>,
 }
 
 impl Fleet {
     /// A new circuit. The first client is 1.
     pub(crate) fn new(clients: u128, policy: Policy) -> Self {
+        Self::at_level(FeatureLevel::NEWEST, clients, policy)
+    }
+
+    pub(crate) fn at_level(level: FeatureLevel, clients: u128, policy: Policy) -> Self {
         let mut fleet = Self {
             machine: Machine::new(),
             controller: Controller::default(),
@@ -62,11 +70,10 @@ impl Fleet {
             probes: Vec::new(),
             name: CircuitName::new(None, "a").unwrap(),
             reason: None,
+            service_of: |_| "",
             sequences: BTreeMap::new(),
         };
-        fleet.apply(Command::RaiseFeatureLevel {
-            level: FeatureLevel::NEWEST,
-        });
+        fleet.apply(Command::RaiseFeatureLevel { level });
         fleet.register("a", policy);
         fleet
     }
@@ -145,6 +152,32 @@ impl Fleet {
             self.now = due.fold(end, ClusterTime::min).max(earliest);
             self.lead();
         }
+    }
+
+    /// The cluster takes no writes for this time, and then records that.
+    pub(crate) fn stall(&mut self, ms: u64) {
+        self.now = self.now.plus_ms(ms);
+        self.apply(self.machine.resumption(self.now, true).unwrap());
+    }
+
+    /// The controller loses all that it knows.
+    pub(crate) fn restart(&mut self) {
+        self.controller = Controller::default();
+        self.controller.skip(&self.machine);
+    }
+
+    /// These clients are no longer connected, as the leader finds out.
+    pub(crate) fn leave(&mut self, clients: &[u128]) {
+        self.controller
+            .forget(self.machine.circuit_id(&self.name).unwrap(), clients);
+    }
+
+    /// All incidents so far, each in its last state.
+    pub(crate) fn incidents(&self) -> Vec<Incident> {
+        let events = self.machine.kept_events_after(0);
+        let all = events.filter_map(|event| event.details.as_ref()?.incident.as_deref());
+        let by_id: BTreeMap<_, _> = all.map(|incident| (incident.id, incident.clone())).collect();
+        by_id.into_values().collect()
     }
 
     /// Lets all clients call, in the order of their numbers.
@@ -274,7 +307,14 @@ impl Fleet {
             session: Some(SessionStamp { id, sequence }),
             items: vec![item],
             is_deciding: true,
-            client: None,
+            client: Some((self.service_of)(id))
+                .filter(|service| !service.is_empty())
+                .map(|service| {
+                    Arc::new(ClientName {
+                        service: service.into(),
+                        ..ClientName::default()
+                    })
+                }),
         }));
         self.lead();
     }

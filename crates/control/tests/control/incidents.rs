@@ -1,6 +1,6 @@
 //! The incident of a lasting suspension, and the figures of a limit.
 
-use brama_control::Controller;
+use brama_core::FeatureLevel;
 use brama_core::event::incident::{SuspendedFleet, Trigger};
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
@@ -13,7 +13,12 @@ fn policies() -> [Policy; 2] {
 
 /// The clients up to `sick` get suspended one after the other.
 fn with_sick(sick: u128, clients: u128, policy: Policy) -> Fleet {
-    let mut fleet = Fleet::established(clients, policy);
+    with_sick_at(FeatureLevel::NEWEST, sick, clients, policy)
+}
+
+fn with_sick_at(level: FeatureLevel, sick: u128, clients: u128, policy: Policy) -> Fleet {
+    let mut fleet = Fleet::at_level(level, clients, policy);
+    fleet.run(6000, |_| true);
     for last in 1..=sick {
         fleet.run(2000, |client| client > last);
     }
@@ -21,22 +26,21 @@ fn with_sick(sick: u128, clients: u128, policy: Policy) -> Fleet {
 }
 
 fn incidents(fleet: &Fleet) -> Vec<Trigger> {
-    let events = fleet.machine.kept_events_after(0);
-    let all = events.filter_map(|event| event.details.as_ref()?.incident.as_ref());
-    all.filter(|incident| incident.ended_at.is_none())
-        .map(|incident| incident.trigger.clone())
+    fleet
+        .incidents()
+        .into_iter()
+        .map(|incident| incident.trigger)
         .collect()
-}
-
-fn restart(fleet: &mut Fleet) {
-    fleet.controller = Controller::default();
-    fleet.controller.skip(&fleet.machine);
 }
 
 #[test]
 fn most_clients_that_stay_suspended_have_one_incident_until_they_recover() {
-    for policy in policies() {
-        let mut fleet = with_sick(3, 4, policy);
+    let levels = [FeatureLevel::ELEVENTH, FeatureLevel::NEWEST];
+    for (level, policy) in levels
+        .into_iter()
+        .flat_map(|level| policies().map(|policy| (level, policy)))
+    {
+        let mut fleet = with_sick_at(level, 3, 4, policy);
         fleet.run(55_000, |client| client > 3);
         assert_eq!(incidents(&fleet), []);
         fleet.run(10_000, |client| client > 3);
@@ -46,10 +50,10 @@ fn most_clients_that_stay_suspended_have_one_incident_until_they_recover() {
             calling: 4,
         };
         assert_eq!(incident.trigger, Trigger::Suspension(expected));
-        restart(&mut fleet);
+        fleet.restart();
         fleet.run(120_000, |client| client > 3);
         assert_eq!(fleet.status().incident.unwrap().id, incident.id);
-        fleet.run(63_000, |_| true);
+        fleet.run(68_000, |_| true);
         assert_eq!((fleet.status().incident, incidents(&fleet).len()), (None, 1));
     }
 }
@@ -63,7 +67,7 @@ fn one_client_or_half_of_them_page_nobody_even_after_a_restart() {
     {
         let mut fleet = with_sick(sick, clients, policy);
         fleet.run(70_000, |client| client > sick);
-        restart(&mut fleet);
+        fleet.restart();
         fleet.run(40_000, |client| client > sick);
         assert_eq!(
             (fleet.suspended().len() as u128, incidents(&fleet)),
@@ -73,9 +77,9 @@ fn one_client_or_half_of_them_page_nobody_even_after_a_restart() {
 }
 
 #[test]
-fn suspended_clients_that_have_left_do_not_count() {
+fn at_level_11_silent_clients_do_not_count() {
     for (stay_ms, count) in [(45_000, 0), (65_000, 1)] {
-        let mut fleet = with_sick(3, 4, Policy::new());
+        let mut fleet = with_sick_at(FeatureLevel::ELEVENTH, 3, 4, Policy::new());
         fleet.run(stay_ms, |client| client > 3);
         fleet.clients = 4..5;
         fleet.run(33_000, |_| true);
@@ -119,7 +123,7 @@ fn the_stop_for_an_outage_has_no_such_figures() {
 #[test]
 fn a_restarted_controller_still_notices_that_only_suspended_clients_are_left() {
     let mut fleet = with_sick(1, 2, Policy::new().adaptive(true));
-    restart(&mut fleet);
+    fleet.restart();
     fleet.clients = 1..2;
     fleet.run(30_000, |_| false);
     assert!(fleet.status().incident.is_some());

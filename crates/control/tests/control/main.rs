@@ -5,6 +5,7 @@
 mod adaptive;
 mod closed;
 mod fleet;
+mod harm;
 mod incidents;
 mod memory;
 mod outage;
@@ -12,4 +13,5 @@ mod search;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
 mod size;
+mod stalls;
 mod throttling;

@@ -40,4 +40,17 @@ pub(crate) struct Controls {
     /// without an incident for a while.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) outages: Vec<Outage>,
+    #[serde(with = "crate::feature_level::since_12")]
+    pub(crate) registration: Registration,
+}
+
+/// Where the registered options and the metadata of a circuit come from. The cleanup keeps those
+/// of an operator.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Registration {
+    pub(crate) has_operator_options: bool,
+    pub(crate) has_operator_metadata: bool,
+    /// Whether a manual command has brought the circuit back. The next registration then sets what
+    /// the circuit lacks, because it would have created the circuit.
+    pub(crate) is_pending: bool,
 }

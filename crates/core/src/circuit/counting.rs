@@ -18,7 +18,7 @@ use crate::controller::observation::Observations;
 use crate::event::Cause;
 use crate::mutants::{self, Mutant};
 use crate::policy::Expiry;
-use crate::report::{Outcome, Sample, Summary};
+use crate::report::{Sample, Summary};
 use crate::types::time::ClusterTime;
 
 /// The effect of a report item on a circuit.
@@ -124,6 +124,10 @@ impl Circuit {
         let (mut next_pause, mut shedding) = (None, None);
         if let Some(more) = &more {
             self.remember(more, rules.now);
+            if more.meanings.wrong > 0 && rules.policy.adaptive && rules.level.counts_wrong_requests() {
+                let total = &mut self.rule_state.get_or_insert_default().wrong_requests;
+                *total = total.saturating_add(more.meanings.wrong);
+            }
             next_pause = self.follow_client(more, other_generation, reason, rules);
             shedding = self.follow_adaptive(more, other_generation, rules);
         }
@@ -299,9 +303,10 @@ impl Circuit {
         }
     }
 
-    /// Counts the successful probe of a client that was offline, unless it began too early.
-    pub(crate) fn count_offline_probe(
+    /// Counts the successes of a client that was offline as probes, unless they began too early.
+    pub(crate) fn count_offline_probes(
         &mut self,
+        successes: u32,
         began_at: ClusterTime,
         rules: Rules<'_>,
     ) -> Option<Transition> {
@@ -311,7 +316,11 @@ impl Circuit {
         if began_at < probes.offline_from.unwrap_or(self.changed_at) {
             return None;
         }
-        let (closed, _) = self.count_probes(&Summary::of(Outcome::Success), None, rules, &None)?;
+        let calls = Sample {
+            calls: successes.into(),
+            ..Sample::default()
+        };
+        let (closed, _) = self.count_probes(&Summary::of_calls(&calls), None, rules, &None)?;
         Some(closed)
     }
 

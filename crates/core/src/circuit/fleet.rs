@@ -56,14 +56,17 @@ pub(crate) struct Controlled {
     /// shedding of the circuit: all calls pass, and the incident lasts.
     #[serde(with = "crate::feature_level::since_10")]
     pub(crate) outage: Option<Box<Shedding>>,
+    /// The last stop's [`Shed::needs_success`]. It matters only while `outage` is set.
+    #[serde(with = "crate::feature_level::since_12")]
+    pub(crate) needs_success: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Caller {
     pub(crate) client: u128,
-    succeeded_at: ClusterTime,
+    pub(crate) succeeded_at: ClusterTime,
     /// Whether more than one of its reports had a success.
-    has_repeated: bool,
+    pub(crate) has_repeated: bool,
 }
 
 /// See [`Waiting`](crate::controller::decision::Waiting).

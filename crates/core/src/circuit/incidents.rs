@@ -14,15 +14,36 @@ use crate::types::ids::Name;
 use crate::types::time::ClusterTime;
 use crate::webhook::Outage;
 
+/// After a limit, all calls pass for this many milliseconds before its incident ends. Without a
+/// report in that time, no call has shown a recovery.
+const SILENT_LIMIT_MS: u64 = 15_000;
+
 impl Circuit {
     /// The incident that lasts, as it is stored.
     pub(crate) fn ongoing_incident(&self) -> Option<&Arc<OngoingIncident>> {
         self.controls.as_ref()?.incident.as_ref()
     }
 
-    pub(crate) fn has_suspension_incident(&self) -> bool {
-        (self.ongoing_incident())
-            .is_some_and(|ongoing| matches!(ongoing.at_start.trigger, Trigger::Suspension(_)))
+    /// The subkind of the event that ends its incident, if that is one of a closed circuit that
+    /// sheds nothing.
+    pub(crate) fn end_of_closed_incident(&self) -> Option<EventSubkind> {
+        match self.ongoing_incident()?.at_start.trigger {
+            Trigger::Suspension(_) => Some(EventSubkind::SuspensionEnded),
+            Trigger::WrongRequests { .. } => Some(EventSubkind::WrongRequestsEnded),
+            _ => None,
+        }
+    }
+
+    /// Whether a limit ends with this event only because nobody calls.
+    fn ends_by_silence(&self, event: &Event, level: FeatureLevel) -> bool {
+        let shedding = event
+            .details
+            .as_ref()
+            .and_then(|details| details.shedding.as_deref());
+        let reported_at = self.controlled().and_then(|fleet| fleet.adaptive_at);
+        level.pages_for_harm()
+            && shedding.is_some_and(|shedding| shedding.capacity.is_some())
+            && reported_at.is_some_and(|at| at.plus_ms(SILENT_LIMIT_MS) <= event.time)
     }
 
     /// Sets [`Incident::limit_effect`], if an incident lasts.
@@ -108,8 +129,9 @@ impl Circuit {
             _ => new_state == Some(StateName::Open),
         };
         match (self.ongoing_incident(), is_impaired) {
-            (Some(_), false) if !self.has_suspension_incident() => {
-                self.end_incident(event.time, Ending::of(event, level))
+            (Some(_), false) if self.end_of_closed_incident().is_none() => {
+                let silence = self.ends_by_silence(event, level).then_some(Ending::Silence);
+                self.end_incident(event.time, Ending::of(event, level).or(silence))
             }
             (None, true) => {
                 let trigger = match (details.and_then(|details| details.rule.as_deref()), shedding) {
@@ -118,14 +140,20 @@ impl Circuit {
                     (None, None) if event.cause == Cause::Manual => Trigger::Manual,
                     (None, None) => Trigger::Unknown,
                 };
-                Some(self.begin_incident(event, trigger, failures))
+                Some(self.begin_incident(event, trigger, None, failures))
             }
             _ => None,
         }
     }
 
     /// Begins an incident with this event. `failures`: see [`Circuit::follow_incident`].
-    pub(crate) fn begin_incident(&mut self, event: &Event, trigger: Trigger, failures: u64) -> Incident {
+    pub(crate) fn begin_incident(
+        &mut self,
+        event: &Event,
+        trigger: Trigger,
+        service: Option<Name>,
+        failures: u64,
+    ) -> Incident {
         let incident = Incident {
             id: event.revision,
             started_at: event.time,
@@ -136,6 +164,7 @@ impl Circuit {
             rejected: 0,
             ended_as: None,
             limit_effect: None,
+            service,
             code: self
                 .recent_code(event.time)
                 .filter(|_| trigger != Trigger::Manual),

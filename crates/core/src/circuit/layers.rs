@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Circuit;
+use super::controls::Registration;
 use crate::policy::deployment::Declarer;
 use crate::policy::layers::{Layers, Settings};
 
@@ -35,6 +36,16 @@ impl Circuit {
             }
             controls.code = is_hidden.then(|| Arc::new(layers.code.policy.clone()));
         });
+    }
+
+    pub(crate) fn registration(&self) -> Registration {
+        (self.controls.as_ref()).map_or_else(Registration::default, |controls| controls.registration)
+    }
+
+    pub(crate) fn set_registration(&mut self, registration: Registration) {
+        if registration != self.registration() {
+            self.change_controls(|controls| controls.registration = registration);
+        }
     }
 
     /// The process that has declared the policy. `None`: it follows no deployment.

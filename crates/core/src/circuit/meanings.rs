@@ -12,6 +12,8 @@ pub(super) struct Meanings {
     /// The part of `throttled` that a rate limit has refused. The others only state a time to retry.
     pub(super) rate_limited: u64,
     pub(super) wrong: u64,
+    /// The part of `wrong` that is [routine](Finding::is_routine). Only the controller reads it.
+    pub(super) routine: u64,
     /// That of the last failure with facts, or else of the last class.
     pub(super) last: Option<Finding>,
 }
@@ -44,10 +46,15 @@ impl Meanings {
                 Meaning::WrongRequest if has_rule(class) => Meaning::Failure,
                 meaning => meaning,
             };
-            counts.add(
-                last,
-                own.fold(*count, |left, group| left.saturating_sub(group.failures)),
-                failures.total,
+            let left = own.fold(*count, |left, group| left.saturating_sub(group.failures));
+            counts.add(last, left, failures.total);
+            counts.add_routine(
+                &Finding {
+                    meaning: last,
+                    code: None,
+                },
+                Some(class),
+                left,
             );
         }
         let without_facts =
@@ -62,6 +69,7 @@ impl Meanings {
         }
         for group in findings() {
             counts.add(group.shared.meaning, group.failures, failures.total);
+            counts.add_routine(&group.shared, group.class.as_ref(), group.failures);
             last = group.shared.meaning;
         }
         let by_class = (failures.classes.iter())
@@ -79,6 +87,12 @@ impl Meanings {
                 .and_then(|group| group.shared.code.clone()),
         });
         counts
+    }
+
+    fn add_routine(&mut self, finding: &Finding, class: Option<&Name>, failures: u64) {
+        if finding.is_routine(class.map(Name::as_str)) {
+            self.routine = self.routine.saturating_add(failures).min(self.wrong);
+        }
     }
 
     fn add(&mut self, meaning: Meaning, failures: u64, most: u64) {

@@ -291,6 +291,7 @@ impl<'a> RuleInput<'a> {
             retry_after_ms: self.stated_ms().or(self.retry_after_ms).unwrap_or(0),
             timed_out_after_ms: self.times.timed_out_after_ms,
             invalid: self.meanings.wrong,
+            routine: self.meanings.routine,
             spared: self.spared(rules),
             slow_ms: rules.policy.slow_call_duration_ms,
         }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Circuit, State};
+use super::{Circuit, OpenedBy, State};
 use crate::circuit::controls::Controls;
 use crate::limits::MAX_REPLACED_MODES;
 use crate::policy::OptionSet;
@@ -70,6 +70,20 @@ impl Circuit {
         self.matches(selector)
             && (selector.conditions.is_empty() || selector.conditions.contains(&self.condition_at(now)))
             && self.active_at.ms_until(now) >= selector.idle_ms
+            && (!selector.removable || self.is_removable())
+    }
+
+    /// Whether the cleanup can remove the circuit, because that undoes no decision of an operator.
+    pub(crate) fn is_removable(&self) -> bool {
+        let stays_open = match self.state {
+            State::Open {
+                expires_at,
+                opened_by,
+                ..
+            } => expires_at.is_none() || !matches!(opened_by, OpenedBy::Policy | OpenedBy::RetryAfter),
+            State::Closed | State::HalfOpen { .. } => false,
+        };
+        !stays_open && self.mode() == Mode::Normal
     }
 
     /// Whether a selector matches, apart from its `conditions` and its idle time.

@@ -101,10 +101,57 @@ pub struct CircuitStatus {
     /// The meaning and the code of the last failure, if it had facts or the circuit is adaptive.
     #[serde(with = "crate::feature_level::since_11")]
     pub last_finding: Option<Finding>,
+    /// The failures that were wrong requests while the policy was adaptive, slow or not.
+    #[serde(with = "crate::feature_level::since_12")]
+    pub wrong_requests: u64,
     /// How the circuit is doing. A status from a node has it. One from a state machine does not,
     /// because the condition also depends on the recent calls.
     #[serde(skip)]
     pub condition: Option<Condition>,
+}
+
+/// A closed circuit with an empty name, without calls, and with the built-in policy.
+impl Default for CircuitStatus {
+    fn default() -> Self {
+        Self {
+            name: CircuitName {
+                scope: None,
+                identifier: Name::default(),
+            },
+            state: StateName::Closed,
+            generation: 0,
+            failure_count: 0,
+            policy: EffectivePolicy::default(),
+            opened_at: None,
+            expires_at: None,
+            openings_in_a_row: 0,
+            last_success_at: None,
+            last_failure_at: None,
+            last_reason: None,
+            totals: Totals::default(),
+            registered_at: ClusterTime::ZERO,
+            changed_at: ClusterTime::ZERO,
+            metadata: SharedMetadata::default(),
+            revision: 0,
+            probes_in_flight: 0,
+            probe_successes: 0,
+            probe_failures: 0,
+            half_open_until: None,
+            ramp_ends_at: None,
+            window: None,
+            reporters: 0,
+            last_classes: Vec::new(),
+            slow_calls: 0,
+            mode: None,
+            slow_failures: 0,
+            incident: None,
+            shedding: None,
+            limit: None,
+            last_finding: None,
+            wrong_requests: 0,
+            condition: None,
+        }
+    }
 }
 
 impl CircuitStatus {

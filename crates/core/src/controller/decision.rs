@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::event::incident::{LimitEffect, SuspendedFleet};
+use crate::event::incident::{Ending, LimitEffect, SuspendedFleet, Trigger};
 use crate::event::{DecidingRule, RuleKind};
 use crate::feature_level::FeatureLevel;
 use crate::policy::deployment::ReleaseChoice;
 use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
-use crate::types::ids::CircuitId;
+use crate::types::ids::{CircuitId, Name};
 use crate::types::time::ClusterTime;
 
 /// The most clients that a circuit suspends, and that a [`ProbeOrder`] names.
@@ -100,6 +100,17 @@ pub enum Action {
     EndSuspensionIncident,
     /// Stores in the incident what its limits have done so far.
     Measure(LimitEffect),
+    /// Begins the incident of a closed circuit that sheds nothing, unless the circuit has one.
+    BeginIncident {
+        /// Suspensions or wrong requests.
+        trigger: Trigger,
+        /// See [`Incident::service`](crate::event::incident::Incident).
+        service: Option<Name>,
+    },
+    /// Ends an incident of [`Action::BeginIncident`]. `None`: the calls have recovered.
+    EndIncident(Option<Ending>),
+    /// Ends the wait of an outage for a success, because a routine answer shows the recovery.
+    ConfirmRecovery,
 }
 
 impl Action {
@@ -109,8 +120,13 @@ impl Action {
             Self::BeginSuspensionIncident(_) | Self::EndSuspensionIncident | Self::Measure(_) => {
                 FeatureLevel::ELEVENTH
             }
+            Self::BeginIncident { .. } | Self::EndIncident(_) | Self::ConfirmRecovery => {
+                FeatureLevel::TWELFTH
+            }
             Self::Shed { shed, .. }
-                if shed.shedding.cause == SheddingCause::Throttling || shed.retry_at.is_some() =>
+                if shed.shedding.cause == SheddingCause::Throttling
+                    || shed.retry_at.is_some()
+                    || shed.needs_success =>
             {
                 FeatureLevel::TWELFTH
             }
@@ -141,6 +157,10 @@ pub struct Shed {
     /// the advice of rejections, and delays no call.
     #[serde(with = "crate::feature_level::since_12")]
     pub retry_at: Option<ClusterTime>,
+    /// For a stop: whether the circuit had regular successes. A wrong request then ends the stop,
+    /// but only a success ends its incident.
+    #[serde(with = "crate::feature_level::since_12")]
+    pub needs_success: bool,
 }
 
 /// How long the controller tries no further limit. Only the controllers of other nodes read it.

@@ -84,6 +84,8 @@ pub struct AdaptiveCalls {
     pub timed_out_after_ms: u32,
     /// The failures with which the dependency has answered a wrong request, such as a 404.
     pub invalid: u64,
+    /// The part of `invalid` that a correct program can get for hours, such as missing rows.
+    pub routine: u64,
     /// The part of `invalid` that does not count for `max_attempts`: all of it, or none.
     pub spared: u64,
     /// The option `slow_call_duration`, in milliseconds. 0: off.

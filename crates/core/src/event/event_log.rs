@@ -78,8 +78,7 @@ impl EventLog {
         self.older
             .after(0)
             .chain(self.iter())
-            .filter(|event| event.is_audited())
-            .for_each(|event| changes.push(event));
+            .for_each(|event| changes.follow(event));
         self.changes = changes;
         Ok(())
     }
@@ -115,9 +114,7 @@ impl EventLog {
     }
 
     fn append(&mut self, event: Event) {
-        if event.is_audited() {
-            self.changes.push(&event);
-        }
+        self.changes.follow(&event);
         self.len += 1;
         self.bytes += event.cost_bytes();
         if let Some(last) = self.chunks.back_mut()

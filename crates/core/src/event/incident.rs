@@ -1,6 +1,6 @@
 //! Incidents: the time from the first opening of a circuit until it closes or is removed.
-//! The shedding of an adaptive circuit is an incident, too, and so is a lasting suspension of most
-//! clients.
+//! The shedding of an adaptive circuit is an incident, too, and so are lasting suspensions and a
+//! time with only wrong requests.
 //!
 //! An incident follows the state that a circuit has by its policy, also underneath a mode.
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::event::{Cause, DecidingRule, Event, RuleKind};
+use crate::event::{DecidingRule, Event, EventKind, RuleKind};
 use crate::feature_level::FeatureLevel;
 use crate::status::shedding::Shedding;
 use crate::types::ids::Name;
@@ -19,7 +19,7 @@ use crate::types::time::ClusterTime;
 pub(crate) const BEFORE_INCIDENT_MS: u64 = 30_000;
 
 /// An incident, as statuses and events have it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Incident {
     /// The revision of the event that began it.
     pub id: u64,
@@ -44,6 +44,10 @@ pub struct Incident {
     /// What the fleet got before and under its limits. `None`: none was measured.
     #[serde(with = "crate::feature_level::since_11")]
     pub limit_effect: Option<Box<LimitEffect>>,
+    /// The service whose calls suspensions reject. `None`: they reject those of the whole fleet, or
+    /// the incident has another trigger.
+    #[serde(with = "crate::feature_level::since_12")]
+    pub service: Option<Name>,
 }
 
 named_enum! {
@@ -53,15 +57,23 @@ named_enum! {
     pub enum Ending {
         /// The cluster has removed the idle circuit.
         Unused = "unused",
-        /// An opening, a shedding or a mode has taken the place of a suspension.
+        /// An opening, a shedding or a mode has taken its place.
         Replaced = "replaced",
+        /// Somebody has unregistered the circuit.
+        Removed = "removed",
+        /// The clients that it has hit no longer call, or have left.
+        Silence = "silence",
     }
 }
 
 impl Ending {
     /// How an incident ends with this event.
     pub(crate) fn of(event: &Event, level: FeatureLevel) -> Option<Self> {
-        (event.cause == Cause::Cleanup && level.removes_unused_circuits()).then_some(Self::Unused)
+        match event.kind {
+            EventKind::ConnectionRemoved => level.removes_unused_circuits().then_some(Self::Unused),
+            EventKind::ConnectionUnregistered => level.pages_for_harm().then_some(Self::Removed),
+            _ => None,
+        }
     }
 }
 
@@ -88,14 +100,14 @@ pub struct Goodput {
 /// The clients of a circuit when a suspension became an incident.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuspendedFleet {
-    /// Those that had been suspended for a minute.
+    /// Those that were suspended.
     pub suspended: u32,
     /// All that made calls.
     pub calling: u32,
 }
 
 /// What began an incident.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Trigger {
     /// A rule of the policy.
@@ -103,15 +115,21 @@ pub enum Trigger {
     /// A manual command.
     Manual,
     /// The circuit opened below feature level 7. The incident begins with its next opening.
+    #[default]
     Unknown,
     /// The circuit has begun to shed calls like this.
     Shedding(Shedding),
-    /// Most clients stay suspended.
+    /// Suspensions reject most calls of the fleet, or of [`Incident::service`].
     Suspension(SuspendedFleet),
+    /// An adaptive circuit that had successes gets only wrong requests. All calls still pass.
+    WrongRequests {
+        /// Their number since the last success.
+        count: u64,
+    },
 }
 
 impl Trigger {
-    /// The name of the rule, `manual`, `unknown`, `adaptive` or `suspension`.
+    /// The name of the rule, `manual`, `unknown`, `adaptive`, `suspension` or `wrong_requests`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Rule(rule) => rule.kind.name(),
@@ -119,6 +137,7 @@ impl Trigger {
             Self::Unknown => "unknown",
             Self::Shedding(_) => "adaptive",
             Self::Suspension(_) => "suspension",
+            Self::WrongRequests { .. } => "wrong_requests",
         }
     }
 
@@ -126,12 +145,15 @@ impl Trigger {
     pub fn rule(&self) -> Option<&DecidingRule> {
         match self {
             Self::Rule(rule) => Some(rule),
-            Self::Manual | Self::Unknown | Self::Shedding(_) | Self::Suspension(_) => None,
+            _ => None,
         }
     }
 
     /// The number of failed calls that the rule has counted.
     pub(crate) fn failures(&self) -> u64 {
+        if let Self::WrongRequests { count } = self {
+            return *count;
+        }
         self.rule().map_or(0, |rule| match rule.kind {
             RuleKind::ClassAttempts | RuleKind::MaxAttempts | RuleKind::FailureCount => rule.figure as u64,
             RuleKind::FailureRate => (rule.figure * rule.calls as f64).round() as u64,
@@ -148,6 +170,7 @@ impl Incident {
         let effect = self.limit_effect.as_ref().map_or(0, |_| 64);
         96 + effect
             + class.map_or(0, |class| class.len())
+            + self.service.as_ref().map_or(0, Name::len)
             + self.reason.as_ref().map_or(0, |reason| reason.len())
     }
 }

@@ -12,8 +12,8 @@ use crate::types::ids::CircuitName;
 
 /// See [`Event::cost_bytes`]. Enough for about 20,000 events.
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
-/// The names of unregistered circuits have a limit of their own, so that other changes do not push
-/// them out. It is enough for 100,000 names of 30 bytes.
+/// Unregistered names have a limit of their own, so that other changes do not push them out. So do
+/// those that the cleanup has removed. It is enough for 100,000 names of 30 bytes.
 const MAX_NAME_BYTES: usize = 16 * 1024 * 1024;
 /// The memory for a name, beside its text.
 const NAME_OVERHEAD_BYTES: usize = 128;
@@ -23,20 +23,59 @@ const NAME_OVERHEAD_BYTES: usize = 128;
 pub(crate) struct RecentChanges {
     events: Vector<Arc<Event>>,
     bytes: u64,
-    /// The revision of the last unregistration of each name.
-    unregistered: OrdMap<CircuitName, u64>,
-    /// The unregistrations, the oldest first.
-    names: Vector<(CircuitName, u64)>,
-    name_bytes: usize,
+    unregistered: RecentNames,
+    cleaned_up: RecentNames,
+}
+
+/// The names that were removed last.
+#[derive(Clone, Debug, Default)]
+struct RecentNames {
+    /// The revision of the last removal of each name.
+    revisions: OrdMap<CircuitName, u64>,
+    /// The removals, the oldest first.
+    removals: Vector<(CircuitName, u64)>,
+    bytes: usize,
+}
+
+impl RecentNames {
+    fn push(&mut self, name: &CircuitName, revision: u64) {
+        let cost = |name: &CircuitName| {
+            NAME_OVERHEAD_BYTES + name.identifier.len() + name.scope.as_deref().map_or(0, str::len)
+        };
+        self.bytes += cost(name);
+        self.removals.push_back((name.clone(), revision));
+        self.revisions.insert(name.clone(), revision);
+        while self.bytes > MAX_NAME_BYTES
+            && let Some((oldest, revision)) = self.removals.pop_front()
+        {
+            self.bytes -= cost(&oldest);
+            if self.revisions.get(&oldest) == Some(&revision) {
+                self.revisions.remove(&oldest);
+            }
+        }
+    }
 }
 
 impl RecentChanges {
+    /// Follows any event.
+    #[inline]
+    pub(crate) fn follow(&mut self, event: &Event) {
+        if event.is_audited() {
+            self.push(event);
+        } else if let (EventKind::ConnectionRemoved, Some(name)) = (event.kind, &event.name) {
+            self.cleaned_up.push(name, event.revision);
+        }
+    }
+
     #[cold]
-    pub(crate) fn push(&mut self, event: &Event) {
+    fn push(&mut self, event: &Event) {
         self.bytes += event.cost_bytes();
         self.events.push_back(Arc::new(event.clone()));
-        if let (EventKind::ConnectionUnregistered, Some(name)) = (event.kind, &event.name) {
-            self.push_unregistered(name, event.revision);
+        let is_unregistered = event.kind == EventKind::ConnectionUnregistered
+            || (event.subkind, event.cause) == (Some(EventSubkind::SettingsForgotten), Cause::Manual);
+        if let Some(name) = event.name.as_ref().filter(|_| is_unregistered) {
+            self.unregistered.push(name, event.revision);
+            self.forget_cleanup(name);
         }
         while self.bytes > MAX_BYTES
             && let Some(oldest) = self.events.pop_front()
@@ -45,25 +84,17 @@ impl RecentChanges {
         }
     }
 
-    fn push_unregistered(&mut self, name: &CircuitName, revision: u64) {
-        let cost = |name: &CircuitName| {
-            NAME_OVERHEAD_BYTES + name.identifier.len() + name.scope.as_deref().map_or(0, str::len)
-        };
-        self.name_bytes += cost(name);
-        self.names.push_back((name.clone(), revision));
-        self.unregistered.insert(name.clone(), revision);
-        while self.name_bytes > MAX_NAME_BYTES
-            && let Some((oldest, revision)) = self.names.pop_front()
-        {
-            self.name_bytes -= cost(&oldest);
-            if self.unregistered_at(&oldest) == Some(revision) {
-                self.unregistered.remove(&oldest);
-            }
-        }
+    pub(crate) fn unregistered_at(&self, name: &CircuitName) -> Option<u64> {
+        self.unregistered.revisions.get(name).copied()
     }
 
-    pub(crate) fn unregistered_at(&self, name: &CircuitName) -> Option<u64> {
-        self.unregistered.get(name).copied()
+    pub(crate) fn was_cleaned_up(&self, name: &CircuitName) -> bool {
+        self.cleaned_up.revisions.contains_key(name)
+    }
+
+    /// Somebody has unregistered the name.
+    pub(crate) fn forget_cleanup(&mut self, name: &CircuitName) {
+        self.cleaned_up.revisions.remove(name);
     }
 
     pub(crate) fn after(&self, revision: u64, max: usize) -> Vec<Arc<Event>> {
@@ -88,7 +119,12 @@ impl Event {
                 .details
                 .as_ref()
                 .is_some_and(|details| details.by_registration && !details.audited),
-            (_, Some(EventSubkind::ModeChanged | EventSubkind::EntryChanged)) => true,
+            (
+                _,
+                Some(
+                    EventSubkind::ModeChanged | EventSubkind::EntryChanged | EventSubkind::SettingsForgotten,
+                ),
+            ) => true,
             _ => self.cause == Cause::Manual || self.name.is_none(),
         }
     }

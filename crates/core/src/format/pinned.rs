@@ -11,6 +11,7 @@ mod layers;
 mod limits;
 mod ninth;
 mod seventh;
+mod twelfth;
 mod webhooks;
 
 use std::collections::BTreeSet;
@@ -232,6 +233,12 @@ fn lines(level: FeatureLevel) -> String {
             add("incident", record(level, &incident), &incident);
         }
     }
+    if level >= FeatureLevel::TWELFTH {
+        let bytes = encode_batch(level, &twelfth::batch());
+        assert_eq!(decode_batch(&bytes).unwrap(), twelfth::batch());
+        add("batch", bytes, &());
+        add("snapshot", twelfth::snapshot(), &());
+    }
     lines
 }
 
@@ -264,8 +271,13 @@ fn every_variant_is_pinned() {
     let layered = with_layers.apply(7, &layers);
     let of_layers = with_layers.events_after(0, usize::MAX).unwrap();
     let with_ninth = || with_limits().chain(ninth::batch(newest).commands);
-    check::<crate::controller::decision::Action>([ninth::batch(newest), eleventh::batch()]);
-    check::<Command>(with_ninth().chain(layers.commands.clone()));
+    check::<crate::controller::decision::Action>([ninth::batch(newest), eleventh::batch(), twelfth::batch()]);
+    check::<crate::command::Registrant>([twelfth::batch()]);
+    check::<Command>(
+        with_ninth()
+            .chain(twelfth::batch().commands)
+            .chain(layers.commands.clone()),
+    );
     check::<crate::policy::layers::Target>(&layers.commands);
     check::<crate::policy::entries::Action>(&layered);
     check::<crate::webhook::Action>(with_seventh());
@@ -489,6 +501,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             knows_added_options: level >= FeatureLevel::THIRD,
             caller: Default::default(),
             is_restricted: false,
+            registrant: Default::default(),
         }))
     };
     let with_details = ReportItem {
@@ -676,6 +689,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             knows_added_options: false,
             caller: caller(),
             is_restricted: false,
+            registrant: Default::default(),
         })),
         configure(Policy::default(), AddedOption::ALL[..16].to_vec()),
         configure(
@@ -1087,6 +1101,7 @@ fn circuits_4() -> [Circuit; 2] {
             incident: None,
             code: None,
             declarer: None,
+            registration: Default::default(),
             outages: Vec::new(),
         })),
         ..circuit::sample(2)
@@ -1195,6 +1210,7 @@ fn events(level: FeatureLevel) -> Vec<Event> {
         FeatureLevel::FOURTH => &EventSubkind::ALL[..11],
         _ if level < FeatureLevel::EIGHTH => &EventSubkind::ALL[..14],
         _ if level < FeatureLevel::ELEVENTH => &EventSubkind::ALL[..18],
+        FeatureLevel::ELEVENTH => &EventSubkind::ALL[..21],
         _ => &EventSubkind::ALL,
     };
     let new = subkinds.iter().map(|subkind| Event {

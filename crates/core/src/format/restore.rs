@@ -143,6 +143,7 @@ mod tests {
             knows_added_options: true,
             caller: Caller::default(),
             is_restricted: false,
+            registrant: Default::default(),
         };
         let commands = vec![
             Command::Bootstrap(Box::<Bootstrap>::default()),

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! magic (8) · version (4) · feature level (4)
-//!   · head · profiles · tokens · webhooks · entries · circuits · sessions · events · xxh3 (8)
+//!   · head · profiles · tokens · webhooks · entries · kept settings
+//!   · circuits · sessions · events · xxh3 (8)
 //! ```
 //!
 //! Numbers in parentheses are sizes in bytes. All integers are big-endian. The hash covers
@@ -39,6 +40,7 @@ use crate::tables::policy_interner::PolicyInterner;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session::Session;
 use crate::types::ids::CircuitId;
+use crate::types::stalls::Stalls;
 use crate::types::time::ClusterTime;
 use crate::webhook::Webhooks;
 
@@ -124,6 +126,10 @@ struct Head {
     webhooks: u64,
     #[serde(with = "crate::feature_level::since_8")]
     entries: u64,
+    #[serde(with = "crate::feature_level::since_12")]
+    kept: u64,
+    #[serde(with = "crate::feature_level::since_12")]
+    stalls: Arc<Stalls>,
 }
 
 impl Frozen {
@@ -175,6 +181,8 @@ impl Frozen {
             older_changes: (state.events.older.len() as u64, state.events.older.complete_after),
             webhooks: state.webhooks.iter().len() as u64,
             entries: state.entries.len() as u64,
+            kept: state.kept.len() as u64,
+            stalls: state.stalls.clone(),
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -188,6 +196,9 @@ impl Frozen {
         }
         for entry in &state.entries {
             write_record(&mut out, level, &entry)?;
+        }
+        for kept in state.kept.after(None) {
+            write_record(&mut out, level, &kept)?;
         }
         for (id, circuit) in circuits.iter() {
             write_record(&mut out, level, &(id, &**circuit))?;
@@ -225,6 +236,7 @@ impl Frozen {
             sweeps: head.sweeps,
             policy_revision: head.policy_revision,
             bulk: head.bulk,
+            stalls: head.stalls,
             ..ClusterState::default()
         };
         let mut profiles = Vec::new();
@@ -254,6 +266,10 @@ impl Frozen {
             if state.entries.insert(target, entry).is_some() {
                 return Err(SnapshotError::Damaged("an entry is not unique".into()));
             }
+        }
+        for _ in 0..head.kept {
+            let (name, settings) = read_record(&mut input, level)?;
+            state.kept.insert(&name, settings);
         }
         let mut circuits = Circuits::restore(head.next_circuit, head.generation_floor);
         let mut policies = PolicyInterner::default();

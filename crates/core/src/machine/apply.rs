@@ -82,9 +82,12 @@ impl Machine {
                 expiry,
                 reason,
                 caller,
-            } => self.manual_command(name, reason, caller, |circuit, rules| {
-                circuit.open(*expiry, reason.clone(), Cause::Manual, rules)
-            }),
+            } => {
+                self.require_or_restore(name, caller)?;
+                self.manual_command(name, reason, caller, |circuit, rules| {
+                    circuit.open(*expiry, reason.clone(), Cause::Manual, rules)
+                })
+            }
             Command::Close { name, reason, caller } => {
                 self.manual_command(name, reason, caller, |circuit, rules| {
                     circuit.close_manually(rules.now)
@@ -113,6 +116,10 @@ impl Machine {
             }
             Command::RaiseFeatureLevel { level } => {
                 self.raise_feature_level(*level);
+                Ok(Reply::Done)
+            }
+            Command::Resume { since } => {
+                self.resume(*since);
                 Ok(Reply::Done)
             }
             Command::SetMode(set_mode) => self.set_mode(set_mode),

@@ -62,6 +62,7 @@ commands! {
     Declare = "declare",
     Apply = "apply",
     Decide = "decide",
+    Resume = "resume",
 }
 
 /// Results of report items.

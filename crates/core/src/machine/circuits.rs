@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::kept_settings::settings_forgotten;
 use super::{EventRecorder, Machine, PolicyResolver};
 use crate::circuit::rules::jitter::Draw;
 use crate::circuit::{Circuit, Rules, State, Transition};
@@ -24,7 +25,17 @@ impl Machine {
         caller: &Caller,
     ) -> Reply {
         let Some(id) = self.circuits.id(name) else {
-            return Reply::Unregistered { existed: false };
+            self.state.events.changes.forget_cleanup(name);
+            let existed = self.state.kept.remove(name).is_some();
+            if existed {
+                let event = Event {
+                    reason,
+                    details: self.details_of(caller).boxed(),
+                    ..settings_forgotten(name.clone(), Cause::Manual)
+                };
+                self.events().record(event, None);
+            }
+            return Reply::Unregistered { existed };
         };
         self.remove_manually(id, reason, caller);
         Reply::Unregistered { existed: true }

@@ -8,15 +8,15 @@
 //! | with a mode, a manual opening, or an opening without an end | never | |
 //!
 //! The own threshold is the longer one if an operator has configured the circuit, and otherwise
-//! `inactive_threshold`.
+//! `inactive_threshold`. A [stall](crate::types::stalls) of the cluster is no idle time. What an operator
+//! has set [is kept](super::kept_settings).
 
 use super::{Machine, PolicyResolver};
-use crate::circuit::{Circuit, OpenedBy, State};
+use crate::circuit::{Circuit, State};
 use crate::command::reply::Refusal;
 use crate::event::{Cause, Event, EventKind};
 use crate::limits::MAX_FIRE;
 use crate::policy::GlobalOptions;
-use crate::status::mode::Mode;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::time::ClusterTime;
 
@@ -38,7 +38,7 @@ impl Machine {
     /// No circuit is idle beyond its threshold before this time.
     fn first_idle_at(&self) -> ClusterTime {
         let threshold_ms = self.state.effective_global_options().inactive_threshold();
-        self.state.sweeps.oldest_circuit_activity.plus_ms(threshold_ms)
+        (self.state.stalls).deadline(self.state.sweeps.oldest_circuit_activity, threshold_ms)
     }
 
     /// Removes at most [`MAX_FIRE`] circuits. If more are idle, the next sweep is due at once.
@@ -48,10 +48,11 @@ impl Machine {
             return;
         }
         let options = self.state.effective_global_options();
+        let stalls = &self.state.stalls;
         let is_unused = |circuit: &Circuit| {
             let since = circuit.active_at.max(self.state.sweeps.unused_from);
             self.state.feature_level.removes_unused_circuits()
-                && since.plus_ms(threshold_ms(options, true)) <= now
+                && stalls.deadline(since, threshold_ms(options, true)) <= now
         };
         let resolver = self
             .resolver
@@ -63,13 +64,13 @@ impl Machine {
             circuit.state == State::Closed && !(circuit.may_have_failures(now) && has_failures())
         };
         let is_idle = |circuit: &Circuit| {
-            circuit
-                .active_at
-                .plus_ms(threshold_ms(options, circuit.configured().is_some()))
-                <= now
+            stalls.deadline(
+                circuit.active_at,
+                threshold_ms(options, circuit.configured().is_some()),
+            ) <= now
         };
         let idle: Vec<CircuitId> = (self.circuits.iter())
-            .filter(|(_, circuit)| is_idle(circuit) && !always_stays(circuit))
+            .filter(|(_, circuit)| is_idle(circuit) && circuit.is_removable())
             .filter(|(_, circuit)| is_unused(circuit) || is_healthy(circuit))
             .map(|(id, _)| id)
             .take(MAX_FIRE + 1)
@@ -94,7 +95,13 @@ impl Machine {
             cause: Cause::Cleanup,
             ..Event::default()
         };
+        let circuit = self.circuits.get(id);
+        let kept = (circuit.filter(|_| self.state.feature_level.keeps_settings()))
+            .map(|circuit| (circuit.name.clone(), self.settings_to_keep(id, circuit)));
         self.remove(id, event);
+        if let Some((name, settings)) = kept {
+            self.keep_settings(&name, settings);
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -115,9 +122,14 @@ impl Machine {
             return Err(full);
         }
         let options = self.state.effective_global_options();
-        let own_threshold_ms = |is_configured| threshold_ms(options, is_configured);
+        let is_idle = |is_configured, used_at| {
+            self.state
+                .stalls
+                .deadline(used_at, threshold_ms(options, is_configured))
+                <= now
+        };
         (self.circuits.idle_index())
-            .map(|index| index.longest_idle(own_threshold_ms, now).ok_or(full))
+            .map(|index| index.longest_idle(is_idle).ok_or(full))
             .transpose()
     }
 
@@ -134,7 +146,7 @@ impl Machine {
     pub fn needs_use(&self, name: &CircuitName, now: ClusterTime) -> bool {
         let is_outdated = |circuit: &Circuit| {
             let longer_ms = threshold_ms(self.state.effective_global_options(), true);
-            !always_stays(circuit) && circuit.active_at.plus_ms(longer_ms / USES_PER_THRESHOLD) <= now
+            circuit.is_removable() && circuit.active_at.plus_ms(longer_ms / USES_PER_THRESHOLD) <= now
         };
         self.state.feature_level.removes_unused_circuits()
             && self.circuit(name).is_some_and(|circuit| is_outdated(circuit))
@@ -149,17 +161,4 @@ fn threshold_ms(options: GlobalOptions, is_longer: bool) -> u64 {
         0
     };
     options.inactive_threshold().max(of_configured)
-}
-
-/// Whether the removal of a circuit would undo what an operator has decided.
-fn always_stays(circuit: &Circuit) -> bool {
-    let stays_open = match circuit.state {
-        State::Open {
-            expires_at,
-            opened_by,
-            ..
-        } => expires_at.is_none() || !matches!(opened_by, OpenedBy::Policy | OpenedBy::RetryAfter),
-        State::Closed | State::HalfOpen { .. } => false,
-    };
-    stays_open || circuit.mode() != Mode::Normal
 }

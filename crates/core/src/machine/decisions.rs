@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use super::Machine;
 use super::policy_resolver::ResolvedPolicy;
 use super::report_events::record_decisions;
+use crate::circuit::fleet::Caller;
 use crate::circuit::fleet::suspended::Suspended;
 use crate::circuit::rules::jitter::Draw;
 use crate::controller::decision::{Action, Decision, ProbeOrder, Shed, Waiting};
 use crate::controller::observation::Observations;
-use crate::event::incident::Incident;
+use crate::event::incident::{Incident, Trigger};
 use crate::policy::EffectivePolicy;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, CircuitName};
+use crate::types::stalls::Stalls;
 use crate::types::time::ClusterTime;
 
 /// What the controller reads of the replicated state of a circuit.
@@ -54,6 +56,27 @@ pub struct ControlledCircuit<'a> {
     pub describes_incidents: bool,
     /// Whether clients obey a mode in place of the decisions.
     pub has_mode: bool,
+    /// Whether the feature level has the incidents of lost calls and of wrong requests.
+    pub pages_for_harm: bool,
+    /// Whether its outage goes on until a success: see [`Shed::needs_success`].
+    pub needs_success: bool,
+    /// The time of the last report with a success.
+    pub last_success_at: Option<ClusterTime>,
+    /// The times in which clients could not report.
+    pub stalls: &'a Stalls,
+    callers: &'a [Caller],
+}
+
+impl ControlledCircuit<'_> {
+    /// The last few clients that have succeeded, each with the time of its last success. They
+    /// outlast a restart of all nodes. A single success shows no fleet, and is left out.
+    pub fn last_callers(&self) -> impl Iterator<Item = (u128, ClusterTime)> {
+        let regular = self
+            .callers
+            .iter()
+            .filter(|caller| caller.has_repeated || self.callers.len() > 1);
+        regular.map(|caller| (caller.client, caller.succeeded_at))
+    }
 }
 
 impl Machine {
@@ -70,6 +93,12 @@ impl Machine {
     /// The name of the circuit with this id.
     pub fn circuit_name(&self, id: CircuitId) -> Option<&CircuitName> {
         Some(&self.circuits.get(id)?.name)
+    }
+
+    /// The service that the client with this session has stated. `None`: the session is not known,
+    /// or has no name yet.
+    pub fn service_of(&self, session: u128) -> Option<&str> {
+        Some(&self.state.sessions.get(&session)?.client.as_ref()?.service)
     }
 
     /// When a timer ends the wait, the grace period or the shedding of a closed circuit.
@@ -97,6 +126,11 @@ impl Machine {
             incident: circuit.ongoing_incident().map(|ongoing| &ongoing.at_start),
             describes_incidents: self.state.feature_level.describes_incidents(),
             has_mode: circuit.mode_setting().is_some(),
+            pages_for_harm: self.state.feature_level.pages_for_harm(),
+            needs_success: fleet.needs_success && fleet.outage.is_some(),
+            last_success_at: circuit.last_success_at.get(),
+            stalls: &self.state.stalls,
+            callers: &fleet.callers,
             suspended: &fleet.suspended,
             half_opens_at: circuit
                 .expires_at()
@@ -118,9 +152,13 @@ impl Machine {
         match &decision.action {
             Action::FollowRelease(choice) => return self.follow_release(decision.circuit, choice),
             Action::BeginSuspensionIncident(fleet) => {
-                return self.begin_suspension_incident(decision.circuit, *fleet);
+                return self.begin_closed_incident(decision.circuit, Trigger::Suspension(*fleet), None);
             }
-            Action::EndSuspensionIncident => return self.end_suspension_incident(decision.circuit),
+            Action::BeginIncident { trigger, service } => {
+                return self.begin_closed_incident(decision.circuit, trigger.clone(), service.clone());
+            }
+            Action::EndIncident(ending) => return self.end_closed_incident(decision.circuit, *ending),
+            Action::EndSuspensionIncident => return self.end_closed_incident(decision.circuit, None),
             _ => {}
         }
         self.change_by_rules(decision.circuit, |circuit, rules, events| {

@@ -1,8 +1,9 @@
 //! Lets the registered policy of a circuit follow [deployments](crate::policy::deployment).
 
 use super::Machine;
+use crate::circuit::controls::Registration;
 use crate::command::reply::Answer;
-use crate::command::{Caller, Declare};
+use crate::command::{Caller, Declare, Registrant};
 use crate::policy::deployment::{Declarer, Process, ReleaseChoice, Rollout, Standing};
 use crate::policy::layers::{Field, LayerChange, LayerKind, Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
@@ -20,6 +21,7 @@ impl Machine {
             let id = self.create_circuit(register, Some(declarer))?;
             return self.registered(id, true);
         };
+        self.complete_registration(id, register)?;
         let standing = self.standing(&register.name, process);
         let last = self.declarer(&register.name).cloned();
         let must_settle = self.must_settle(&register.name, &register.policy, process);
@@ -44,6 +46,14 @@ impl Machine {
                 };
                 layers.code = register.policy.clone().into();
                 self.set_layers(id, &layers, change, &register.caller);
+                if register.registrant == Registrant::Operator {
+                    self.change(id, |circuit, _| {
+                        circuit.set_registration(Registration {
+                            has_operator_options: true,
+                            ..circuit.registration()
+                        });
+                    });
+                }
             }
         } else if let Some(last) =
             last.filter(|last| must_settle || (lists && last.is_older_of_service(process)))

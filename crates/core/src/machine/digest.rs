@@ -214,7 +214,11 @@ impl Digest {
             code,
             declarer,
             outages,
+            registration,
         } = controls;
+        if *registration != Default::default() {
+            self.encoding(registration);
+        }
         for outage in outages {
             let calm_since = outage.end.as_ref().map(|end| end.time);
             self.words([
@@ -285,7 +289,11 @@ impl Digest {
             check_at,
             fleet,
             shares,
+            wrong_requests,
         } = state;
+        if *wrong_requests > 0 {
+            self.words([*wrong_requests]);
+        }
         let has_others = reporters.is_some() || ramp.is_some() || classes.is_some() || *slow_calls > 0;
         let newest = window.as_ref().map_or(0, |window| window.newest());
         let parts = [window.is_some(), has_others].map(u64::from);

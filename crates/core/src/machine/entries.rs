@@ -58,6 +58,7 @@ impl Machine {
             Target::Circuit(name) => match self.circuits.id(name) {
                 Some(id) => self.set_layers(id, &change.after(), layer_change, caller),
                 None => {
+                    self.set_kept_hand(name, change.hand.policy.clone());
                     let details = EventDetails {
                         layer_change: Some(Box::new(layer_change)),
                         ..self.details_of(caller)

@@ -57,8 +57,8 @@ impl<'a> EventRecorder<'a> {
     /// Records a transition, the removal of a circuit, or a change of its mode: what incidents and
     /// webhooks follow. `failures`: see [`Circuit::follow_incident`].
     pub(super) fn record_change(&mut self, event: Event, circuit: &mut Circuit, failures: u64) {
-        if circuit.has_suspension_incident() {
-            self.end_suspension_before(&event, circuit);
+        if circuit.end_of_closed_incident().is_some() {
+            self.end_closed_incident_before(&event, circuit);
         }
         // A removal stays the last event of its circuit, and a new circuit begins healthy.
         if event.new_state.is_none() && circuit.ongoing_incident().is_none() && event.condition().is_none() {

@@ -49,6 +49,7 @@ impl Machine {
             modes: Vec::new(),
             conditions: Vec::new(),
             idle_ms: 0,
+            removable: false,
         };
         let start = after.map_or(Bound::Unbounded, |name| {
             Bound::Excluded(Target::Circuit(name.clone()))

@@ -38,8 +38,9 @@ impl<'a> CircuitHealth<'a> {
     pub fn condition(self, now: ClusterTime, calls_fail: bool) -> Condition {
         let fleet = self.0.fleet().filter(|fleet| fleet.suspended_count() > 0);
         let has_suspended = || fleet.is_some_and(|fleet| fleet.suspended().any(|(_, own)| own.lasts(now)));
+        let has_incident = self.0.end_of_closed_incident().is_some();
         match self.0.condition_at(now) {
-            Condition::Healthy if calls_fail || has_suspended() => Condition::Failing,
+            Condition::Healthy if calls_fail || has_incident || has_suspended() => Condition::Failing,
             condition => condition,
         }
     }
@@ -138,6 +139,11 @@ impl<'a> CircuitHealth<'a> {
     /// The failed calls since it was registered, slow or not.
     pub fn failed_calls(self) -> u64 {
         self.0.failed_calls()
+    }
+
+    /// The failed calls that were wrong requests while the policy was adaptive.
+    pub fn wrong_requests(self) -> u64 {
+        self.0.rule_state.as_ref().map_or(0, |state| state.wrong_requests)
     }
 
     /// The time of the last report with a failure.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Machine;
+use crate::circuit::controls::Registration;
 use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::policy::layers::{Field, Hiding, Layer, LayerChange, LayerKind, Layers, Settings, Target};
@@ -18,7 +19,7 @@ impl Machine {
         let hand = match (target, entry) {
             (Target::Circuit(name), _) => match self.circuit(name) {
                 Some(circuit) => return circuit.layers(file),
-                None => None,
+                None => self.state.kept.get(name).map(|kept| kept.hand.clone().into()),
             },
             (_, Some(entry)) => entry.hand.as_deref().cloned(),
             (Target::Profile(name), None) => {
@@ -72,6 +73,12 @@ impl Machine {
         self.change(id, |circuit, events| {
             circuit.policy_source = source;
             circuit.remember_layers(layers);
+            if by_registration {
+                circuit.set_registration(Registration {
+                    has_operator_options: false,
+                    ..circuit.registration()
+                });
+            }
             let event = Event {
                 details: details.boxed(),
                 ..circuit.event(EventKind::Configured, Cause::Request)

@@ -16,7 +16,7 @@ use crate::types::time::ClusterTime;
 
 impl Machine {
     pub(super) fn set_mode(&mut self, command: &SetMode) -> Answer {
-        let id = self.require(&command.name)?;
+        let id = self.require_or_restore(&command.name, &command.caller)?;
         let now = self.state.time;
         let SetMode {
             name: _,

@@ -1,8 +1,8 @@
 //! Counts a recovery that a client has seen while it was offline.
 //!
 //! Its calls had no permit, so they count only in the totals. If it then stops calling, the circuit
-//! would stay half-open for good. So its last successful offline probe counts as one probe, if it
-//! began after the open period and no known failure is later.
+//! would stay half-open for good. So its successes from its last offline probe on count as probes,
+//! if they began after the open period and no known failure is later.
 
 use super::Machine;
 use crate::circuit::State;
@@ -36,11 +36,18 @@ impl Machine {
         self.half_open(id);
         let ago = |ms: u64| ClusterTime::from_micros(now.as_micros().saturating_sub(ms.saturating_mul(1000)));
         self.transition(id, None, EventDetails::default(), |circuit, rules| {
-            if let Some(age_ms) = calls.failure_age_ms {
-                // A failure in the same millisecond as the probe can be the later one.
-                circuit.discard_offline_probes_before(ago(age_ms).plus_ms(1));
-            }
-            Some((circuit.count_offline_probe(ago(calls.probe_age_ms?), rules)?, ()))
+            // A failure in the same millisecond as the probe can be the later one.
+            let after_failure = calls.failure_age_ms.map(|ms| ago(ms).plus_ms(1));
+            after_failure.inspect(|at| circuit.discard_offline_probes_before(*at));
+            let probed_at = ago(calls.probe_age_ms?);
+            let began_at = match after_failure {
+                Some(at) if calls.successes > 0 => at.max(probed_at),
+                _ => probed_at,
+            };
+            Some((
+                circuit.count_offline_probes(calls.successes.max(1), began_at, rules)?,
+                (),
+            ))
         });
     }
 }

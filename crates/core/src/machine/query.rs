@@ -78,6 +78,7 @@ impl Machine {
             last_classes: rule_state.map_or_else(Vec::new, |state| state.last_classes().to_vec()),
             slow_calls: rule_state.map_or(0, |state| state.slow_calls),
             slow_failures: rule_state.map_or(0, |state| state.slow_failures),
+            wrong_requests: CircuitHealth(circuit).wrong_requests(),
             mode: circuit.mode_status().map(Box::new),
             incident: circuit.incident().map(Box::new),
             shedding: circuit.shedding().filter(|_| policy.adaptive),

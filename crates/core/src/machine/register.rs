@@ -1,6 +1,7 @@
 //! Registers circuits, and updates those that are registered again.
 
 use super::Machine;
+use super::kept_settings::FirstSettings;
 use crate::circuit::{Circuit, State};
 use crate::command::reply::{Answer, Kept, Refusal, Reply};
 use crate::command::{IfExists, Register};
@@ -38,8 +39,11 @@ impl Machine {
     ) -> Result<CircuitId, Refusal> {
         self.check_token_limit(&register.caller)?;
         let displaced = self.find_room()?;
-        let profile = self.state.profiles.find(&register.name, &register.metadata);
+        let kept = self.state.kept.get(&register.name).cloned();
+        let first = FirstSettings::new(kept.unwrap_or_default(), register, declarer.is_some());
+        let profile = self.state.profiles.find(&register.name, &first.metadata);
         self.check_overrides(profile, &Policy::default(), &register.policy)?;
+        self.state.kept.remove(&register.name);
         if let Some(id) = displaced {
             self.remove_unused(id);
         }
@@ -48,7 +52,8 @@ impl Machine {
             self.state.sweeps.oldest_circuit_activity = now;
         }
         let layers = Layers {
-            code: register.policy.clone().into(),
+            hand: first.hand.into(),
+            code: first.code.into(),
             ..self.layers_of(&Target::Circuit(register.name.clone()))
         };
         let mut circuit = Circuit {
@@ -58,7 +63,7 @@ impl Machine {
             failure_count: 0,
             openings_in_a_row: 0,
             policy_source: self.policies.intern(&layers.merged().policy),
-            metadata: register.metadata.clone().into(),
+            metadata: first.metadata.into(),
             totals: Totals::default(),
             last_success_at: OptionalTime::NONE,
             last_failure_at: OptionalTime::NONE,
@@ -70,7 +75,8 @@ impl Machine {
             rule_state: None,
             controls: None,
         };
-        if !layers.file.is_empty() {
+        circuit.set_registration(first.registration);
+        if !layers.above_code().is_empty() {
             circuit.remember_layers(&layers);
         }
         if declarer.is_some() {
@@ -94,8 +100,15 @@ impl Machine {
                     circuit: Box::new(self.status_of(id)?),
                 });
             }
-            IfExists::Keep => Kept::default(),
-            IfExists::Update => self.update_registration(id, register)?,
+            IfExists::Keep => self
+                .complete_registration(id, register)
+                .map(|()| Kept::default())?,
+            IfExists::Update => {
+                let kept = self.update_registration(id, register)?;
+                let first = FirstSettings::new(Default::default(), register, false);
+                self.change(id, |circuit, _| circuit.set_registration(first.registration));
+                kept
+            }
         };
         let now = self.state.time;
         self.change(id, |circuit, _| circuit.active_at = now);
@@ -104,6 +117,29 @@ impl Machine {
             circuit: Box::new(self.status_of(id)?),
             kept: (kept != Kept::default()).then(|| Box::new(kept)),
         })
+    }
+
+    /// Gives a circuit that a manual command has brought back what this registration would have
+    /// given it. Does nothing for another circuit.
+    pub(super) fn complete_registration(
+        &mut self,
+        id: CircuitId,
+        register: &Register,
+    ) -> Result<(), Refusal> {
+        let circuit = self.circuits.get(id);
+        let Some(circuit) = circuit.filter(|circuit| circuit.registration().is_pending) else {
+            return Ok(());
+        };
+        let first = FirstSettings::new(self.settings_to_keep(id, circuit), register, false);
+        let update = Register {
+            policy: first.code,
+            metadata: first.metadata,
+            is_restricted: true,
+            ..register.clone()
+        };
+        self.update_registration(id, &update)?;
+        self.change(id, |circuit, _| circuit.set_registration(first.registration));
+        Ok(())
     }
 
     /// Replaces the options and the metadata of a circuit.

@@ -226,6 +226,7 @@ mod tests {
                 knows_added_options: true,
                 caller: Caller::default(),
                 is_restricted: false,
+                registrant: Default::default(),
             }))
         };
         apply(&mut machine, names.iter().map(register).collect());

@@ -104,6 +104,18 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// Whether it is a wrong request that a correct program can get for hours, as when it polls an
+    /// empty queue: a missing row, a cache miss, a violated constraint or a taken lock.
+    pub(crate) fn is_routine(&self, class: Option<&str>) -> bool {
+        let code = self.code.as_deref();
+        self.meaning == Meaning::WrongRequest
+            && (code.is_some_and(databases::is_routine)
+                || code
+                    .into_iter()
+                    .chain(class)
+                    .any(|name| codes::ROUTINE.contains(&name)))
+    }
+
     fn named(meaning: Meaning, code: &'static str) -> Self {
         Self {
             meaning,

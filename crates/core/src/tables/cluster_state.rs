@@ -13,9 +13,11 @@ use crate::limits::Limits;
 use crate::policy::{EffectivePolicy, GlobalOptions, Origin, Policy, inherited_options};
 use crate::tables::bulk_queue::BulkQueue;
 use crate::tables::entry_table::EntryTable;
+use crate::tables::kept_table::KeptTable;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session_table::SessionTable;
 use crate::types::ids::CircuitId;
+use crate::types::stalls::Stalls;
 use crate::types::time::ClusterTime;
 use crate::webhook::Webhooks;
 
@@ -32,6 +34,8 @@ pub(crate) struct ClusterState {
     pub(crate) policy_revision: u64,
     pub(crate) profiles: Arc<Profiles>,
     pub(crate) entries: EntryTable,
+    pub(crate) kept: KeptTable,
+    pub(crate) stalls: Arc<Stalls>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) webhooks: Webhooks,
     pub(crate) bulk: Arc<BulkQueue>,

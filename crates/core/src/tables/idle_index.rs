@@ -34,15 +34,11 @@ impl IdleIndex {
     }
 
     /// Of the circuits that are idle beyond their threshold, the one with the oldest use. O(log n).
-    /// `threshold_ms` gets whether the circuit is configured.
-    pub(crate) fn longest_idle(
-        &self,
-        threshold_ms: impl Fn(bool) -> u64,
-        now: ClusterTime,
-    ) -> Option<CircuitId> {
+    /// `is_idle` gets whether the circuit is configured, and its last use.
+    pub(crate) fn longest_idle(&self, is_idle: impl Fn(bool, ClusterTime) -> bool) -> Option<CircuitId> {
         let first_configured = self.0.range((true, ClusterTime::ZERO, CircuitId(0))..).next();
         (self.0.first().into_iter().chain(first_configured))
-            .filter(|(is_configured, used_at, _)| used_at.plus_ms(threshold_ms(*is_configured)) <= now)
+            .filter(|(is_configured, used_at, _)| is_idle(*is_configured, *used_at))
             .min_by_key(|(_, used_at, id)| (*used_at, *id))
             .map(|(.., id)| *id)
     }

@@ -6,6 +6,7 @@ pub(crate) mod circuit_table;
 pub(crate) mod cluster_state;
 pub(crate) mod entry_table;
 pub(crate) mod idle_index;
+pub(crate) mod kept_table;
 pub(crate) mod name_index;
 pub(crate) mod policy_interner;
 pub(crate) mod profile_table;

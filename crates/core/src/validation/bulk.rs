@@ -109,7 +109,11 @@ impl Selector {
     /// Also if it selects by condition or by idle time.
     pub fn validate_standing(&self) -> Result<(), Refusal> {
         if self.has_condition_or_idle_time() {
-            let field = if self.idle_ms > 0 { "idle_ms" } else { "conditions" };
+            let field = match self {
+                Self { removable: true, .. } => "removable",
+                Self { idle_ms: 1.., .. } => "idle_ms",
+                _ => "conditions",
+            };
             return Err(Refusal::invalid(field, "is only for lists and bulk commands"));
         }
         self.validate()

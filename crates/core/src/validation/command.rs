@@ -53,7 +53,7 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
         }
         Command::Fire { due, .. } => validate_length("due", due.len(), MAX_FIRE),
         Command::Decide { decisions, .. } => validate_decisions(decisions),
-        Command::RaiseFeatureLevel { .. } => Ok(()),
+        Command::RaiseFeatureLevel { .. } | Command::Resume { .. } => Ok(()),
         Command::SetMode(set_mode) => set_mode.validate(),
         Command::Bulk(bulk) => bulk.validate(),
         Command::PutProfile(put) => put.validate(),

@@ -81,7 +81,9 @@ scripts! {
     half_open_failures
     half_open_timeout
     idempotency_keys
+    incidents_of_wrong_requests
     inheritance
+    kept_settings
     last_calls
     lasting_suspension
     late_reports
@@ -97,6 +99,7 @@ scripts! {
     names
     never_expires
     offline_probes
+    offline_successes
     one_sick_client_stops_alone
     only_picked_calls_continue_a_run
     open
@@ -127,10 +130,12 @@ scripts! {
     silence_is_no_recovery
     slow_calls
     stale_timers
+    stalls
     status
     summaries
     suspensions
     the_time_to_retry_grows_with_the_excess
+    throttling
     token_limits
     unregister
     unused_circuits

@@ -103,7 +103,10 @@ fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), Tes
 }
 
 /// Events of the cluster, and those that are counted by rule.
-const NOT_IN_MODEL: [&str; 11] = [
+const NOT_IN_MODEL: [&str; 14] = [
+    "wrong_requests_started",
+    "wrong_requests_ended",
+    "settings_forgotten",
     "suspension_started",
     "suspension_ended",
     "entry_changed",

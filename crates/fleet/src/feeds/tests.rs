@@ -59,6 +59,7 @@ impl Node {
 
     fn shed(&mut self, running: f64, share: f64, is_stopped: bool) {
         let shed = Shed {
+            needs_success: false,
             shedding: Shedding {
                 share_ppm: 500_000,
                 cause: SheddingCause::Overload,

@@ -280,6 +280,7 @@ impl Caller {
             Command::Bootstrap(_)
             | Command::Fire { .. }
             | Command::Decide { .. }
+            | Command::Resume { .. }
             | Command::RaiseFeatureLevel { .. } => check_whole("the cluster"),
         }
     }

@@ -72,6 +72,7 @@ const METHODS: &[(&str, Role, bool)] = &[
     ("brama.v1.Control.ListProfiles", Role::Observe, true),
     ("brama.v1.Control.SetLimits", Role::Admin, false),
     ("brama.v1.Policies.Export", Role::Observe, true),
+    ("brama.v1.Policies.ListKept", Role::Observe, true),
     ("brama.v1.Policies.Diff", Role::Observe, true),
     ("brama.v1.Policies.Apply", Role::Operate, true),
     ("brama.v1.Events.Subscribe", Role::Observe, true),

@@ -290,6 +290,7 @@ mod tests {
 
         fn register(&self, identifier: &str) {
             self.apply(Command::Register(Box::new(Register {
+                registrant: Default::default(),
                 name: name(identifier),
                 policy: Policy::default(),
                 metadata: Metadata::new(),

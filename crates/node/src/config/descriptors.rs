@@ -7,6 +7,7 @@ const MIN_RESERVE: u64 = 128;
 const MAX_RESERVE: u64 = 1024;
 /// With any limit, a node accepts this many clients.
 const MIN_CLIENTS: u64 = 8;
+const MIN_SPARE: u64 = 4;
 const MAX_SPARE: u64 = 32;
 const MAX_QUESTIONS: u64 = 256;
 
@@ -15,7 +16,7 @@ const MAX_QUESTIONS: u64 = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DescriptorBudget {
     pub(crate) clients: u32,
-    /// Further connections on the client port, for metrics and health checks.
+    /// Further connections on the client port, for metrics, health checks and operators.
     pub(crate) spare: usize,
     /// Connections on the port for nodes.
     pub(crate) peers: usize,
@@ -31,7 +32,7 @@ impl DescriptorBudget {
         let reserve = all.saturating_sub(clients).max(MIN_RESERVE);
         Self {
             clients: clients as u32,
-            spare: (reserve / 8).min(clients / 8).min(MAX_SPARE) as usize,
+            spare: (reserve / 8).min(clients / 8).clamp(MIN_SPARE, MAX_SPARE) as usize,
             peers: (reserve / 3).min(MAX_PORT_DESCRIPTORS as u64) as usize,
             questions: (reserve / 16).min(MAX_QUESTIONS) as usize,
         }

@@ -37,6 +37,7 @@ pub(super) fn render(
             .into_iter()
             .filter_map(|name| machine.health(name))
             .collect();
+        write_wrong_requests(encoder, &circuits, &machine)?;
         write(encoder, &circuits, |circuit| conditions.of(circuit, now), omitted)
     });
     format.encode(&registry)
@@ -80,6 +81,31 @@ fn choose<'a>(
             .map(|(.., name)| name)
             .collect(),
         omitted,
+    )
+}
+
+/// An adaptive circuit has its series from 0 on, so that a rate includes the first wrong requests.
+fn write_wrong_requests(
+    encoder: &mut Encoder<'_>,
+    circuits: &[CircuitHealth<'_>],
+    machine: &Machine,
+) -> fmt::Result {
+    let is_adaptive = |name| machine.status(name).is_some_and(|status| status.policy.adaptive);
+    let adaptive = circuits.iter().filter(|circuit| is_adaptive(circuit.name()));
+    encoder.counters(
+        "brama_circuit_wrong_requests_total",
+        "Failed calls of an adaptive circuit that were wrong requests, such as a 404",
+        ["scope", "circuit"],
+        adaptive.map(|circuit| {
+            let name = circuit.name();
+            (
+                [
+                    name.scope.as_deref().unwrap_or_default(),
+                    name.identifier.as_str(),
+                ],
+                circuit.wrong_requests(),
+            )
+        }),
     )
 }
 

@@ -107,7 +107,7 @@ impl Conditions {
 
     /// The share of its recent calls that clients have admitted during a shedding or a ramp.
     pub(crate) fn admitted_share(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Option<f64> {
-        let [calls, _, _, rejected, _] = self.recent_calls(circuit, now);
+        let [calls, _, _, rejected, ..] = self.recent_calls(circuit, now);
         let rejects = match circuit.condition(now, false) {
             Condition::Down => circuit.shedding().is_some(),
             other => other == Condition::Limited,

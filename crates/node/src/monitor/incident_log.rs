@@ -62,7 +62,7 @@ fn log(event: &Event) {
         None => tracing::warn!(
             circuit,
             id,
-            trigger = convert::trigger_text(&incident.trigger),
+            trigger = convert::cause_text(incident),
             reason = incident.reason.as_deref(),
             code = incident.code.as_deref(),
             "an incident has begun"

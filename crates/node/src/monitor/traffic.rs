@@ -52,15 +52,15 @@ struct Series {
     registered_at: ClusterTime,
     first_call_at: ClusterTime,
     /// The steps with calls, in their order: the number of each, and its counts.
-    steps: VecDeque<(u32, [u32; 5])>,
+    steps: VecDeque<(u32, [u32; 6])>,
     phase: Phase,
     /// When the calls of the current phase began to count, and the totals then.
     phase_start: Option<(ClusterTime, Counts)>,
 }
 
-/// Calls, the failed and the slow ones among them, rejected calls, and the ignored ones among the
-/// calls.
-pub(super) type Counts = [u64; 5];
+/// Calls, the failed and the slow ones among them, rejected calls, the ignored ones among the
+/// calls, and the wrong requests among the failed ones.
+pub(super) type Counts = [u64; 6];
 
 /// The time and the generation of the report with which a circuit was found.
 type FirstReport = (ClusterTime, u64);
@@ -112,6 +112,7 @@ pub(super) fn totals_of(circuit: CircuitHealth<'_>) -> Counts {
         slow,
         totals.rejected,
         totals.ignored,
+        circuit.wrong_requests(),
     ]
 }
 
@@ -127,7 +128,14 @@ fn counts_of(event: &Event) -> Counts {
     } else {
         0
     };
-    [calls, failures, summary.slow, summary.rejected, summary.ignored]
+    [
+        calls,
+        failures,
+        summary.slow,
+        summary.rejected,
+        summary.ignored,
+        0,
+    ]
 }
 
 fn plus(a: Counts, b: Counts) -> Counts {
@@ -194,7 +202,7 @@ impl Traffic {
                         .filter(|name| !self.circuits.contains_key(name))
                     {
                         let first = (event.time, event.generation);
-                        let (_, counts) = found.entry(name.clone()).or_insert((first, [0; 5]));
+                        let (_, counts) = found.entry(name.clone()).or_insert((first, [0; 6]));
                         *counts = plus(*counts, counts_of(event));
                     }
                 }
@@ -230,10 +238,12 @@ impl Traffic {
         &mut self,
         circuit: CircuitHealth<'_>,
         (first_call_at, generation): FirstReport,
-        counts: Counts,
+        mut counts: Counts,
         now: ClusterTime,
     ) {
-        let [_, failures, slow, rejected, _] = counts;
+        let [_, failures, slow, rejected, ..] = counts;
+        // Events do not count wrong requests, so these get their share of all failures.
+        counts[5] = failures.saturating_mul(circuit.wrong_requests()) / circuit.failed_calls().max(1);
         let limit = if failures > 0 || slow > 0 || rejected > 0 {
             MAX_WITH_FAILING
         } else {
@@ -310,7 +320,7 @@ impl Series {
     fn advance(&mut self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Counts {
         let last_phase = std::mem::replace(&mut self.phase, Phase::of(circuit, now));
         if std::mem::replace(&mut self.registered_at, circuit.registered_at()) != self.registered_at {
-            (self.totals, self.phase_start) = ([0; 5], Some((now, [0; 5])));
+            (self.totals, self.phase_start) = ([0; 6], Some((now, [0; 6])));
         } else if last_phase != self.phase {
             self.phase_start = Some((now.plus_ms(REPORT_DELAY_MS), self.totals));
         }
@@ -322,7 +332,7 @@ impl Series {
     }
 
     fn add(&mut self, counts: Counts, step: u64) {
-        if counts == [0; 5] {
+        if counts == [0; 6] {
             return;
         }
         let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
@@ -353,7 +363,7 @@ impl Series {
         let recent = steps.take_while(|(step, _)| u64::from(*step) >= first);
         (
             first,
-            recent.map(|(_, counts)| counts.map(u64::from)).fold([0; 5], plus),
+            recent.map(|(_, counts)| counts.map(u64::from)).fold([0; 6], plus),
         )
     }
 
@@ -371,7 +381,7 @@ impl Series {
     }
 
     fn rates(&self, now: ClusterTime) -> v1::CircuitTraffic {
-        let (first, [calls, failures, slow, rejected, _]) = self.recent(now);
+        let (first, [calls, failures, slow, rejected, _, wrong]) = self.recent(now);
         // A new circuit has had less time for its calls. Its first report covers about a second.
         let window_ms = now.as_micros() / 1000 - first * STEP_MS;
         let seconds = window_ms.min(self.first_call_at.ms_until(now) + 1000).max(1) as f64 / 1000.0;
@@ -384,6 +394,7 @@ impl Series {
             rejected_per_second: rejected as f64 / seconds,
             calls,
             failures,
+            wrong_requests: wrong.min(failures),
             ..Default::default()
         }
     }
@@ -400,7 +411,7 @@ mod tests {
     #[test]
     fn rates_follow_the_last_30_seconds_and_the_series_five_minutes() {
         let mut series = Series {
-            totals: [0; 5],
+            totals: [0; 6],
             registered_at: at(0),
             first_call_at: at(1),
             steps: VecDeque::new(),
@@ -411,7 +422,7 @@ mod tests {
             phase_start: None,
         };
         for second in 1..=100 {
-            series.add([50, 14, 0, 2, 0], step_of(at(second)));
+            series.add([50, 14, 0, 2, 0, 0], step_of(at(second)));
             let rates = series.rates(at(second));
             assert!(
                 (49.0..53.0).contains(&rates.calls_per_second),

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
 use super::connection_limit::{ConnectionLimit, ConnectionSlot};
+use super::eviction::IdleConnections;
 use super::precedence::Precedence;
 use super::spare::Waiting;
 use crate::access::Peer;
@@ -24,6 +25,9 @@ use crate::access::Peer;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The shortest time between two warnings about rejected connections.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest time for which a new connection waits until an idle one has closed.
+const EVICTION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Connections that wait to be accepted. Thousands arrive when another node dies.
 const BACKLOG: u32 = 4096;
@@ -46,9 +50,11 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Accepts connections, without end. Connections beyond `limit` are closed at once, so that the
-/// client connects to another node instead of waiting for this one. Cancelling `cut` ends all
-/// connections. `tls`: the certificate of this node, if connections are encrypted.
+/// Accepts connections, without end. At the `limit`, a new one takes the place of an idle one. If
+/// none is idle, it is refused at once, so that the client uses another node instead of waiting for
+/// this one. Cancelling `cut` ends all connections.
+///
+/// `tls`: the certificate of this node, if connections are encrypted.
 pub(crate) fn connections(
     listener: TcpListener,
     limit: Arc<ConnectionLimit>,
@@ -62,6 +68,7 @@ pub(crate) fn connections(
         tls,
         handshakes: FuturesUnordered::new(),
         waiting: Waiting::default(),
+        idle: IdleConnections::default(),
         precedence: Precedence::default(),
         last_warning: None,
     };
@@ -78,6 +85,7 @@ struct Acceptor {
     /// Connections that are not encrypted yet. Each has a slot, so their number is limited.
     handshakes: FuturesUnordered<BoxFuture<'static, Option<Connection>>>,
     waiting: Waiting,
+    idle: IdleConnections,
     precedence: Precedence,
     /// When the last warning about rejected connections was logged.
     last_warning: Option<Instant>,
@@ -111,6 +119,14 @@ async fn encrypt(
 impl Acceptor {
     async fn next(&mut self) -> Connection {
         self.precedence.give_way().await;
+        let connection = self.accept().await;
+        if connection.spare().is_none() {
+            self.idle.add(connection.exchanges());
+        }
+        connection
+    }
+
+    async fn accept(&mut self) -> Connection {
         loop {
             let accepted = tokio::select! {
                 // Handshakes that have ended free their slots.
@@ -123,6 +139,9 @@ impl Acceptor {
             };
             match accepted {
                 Ok((stream, from)) => {
+                    if self.limit.is_reached() && self.idle.close_longest() {
+                        let _ = timeout(EVICTION_TIMEOUT, self.limit.room()).await;
+                    }
                     if let Some(connection) = self.admit(stream, from) {
                         return connection;
                     }

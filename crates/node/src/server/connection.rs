@@ -23,6 +23,7 @@ const MAX_HTTP1_READ: usize = 8 * 1024 - 1;
 /// A client connection. Dropping it frees its slot.
 pub(crate) struct Connection {
     stream: Stream,
+    exchanges: Arc<Exchanges>,
     /// `None` for HTTP/2.
     timers: Option<Box<IdleTimers>>,
     protocol: DetectedProtocol,
@@ -45,6 +46,7 @@ impl Connection {
         }
         Self {
             stream,
+            exchanges: Arc::new(Exchanges::new()),
             timers: None,
             protocol: DetectedProtocol::Undetermined(0),
             cut: Box::pin(cut.clone().cancelled_owned()),
@@ -68,11 +70,14 @@ impl Connection {
         Some(self.stream.tcp().peer_addr().ok()?.ip().to_canonical())
     }
 
-    /// Starts the timers. The service of the connection must count its requests in the result.
-    pub(super) fn close_when_idle(&mut self, idle_timeout: Duration) -> Arc<Exchanges> {
-        let exchanges = Arc::<Exchanges>::default();
-        self.timers = Some(Box::new(IdleTimers::new(exchanges.clone(), idle_timeout)));
-        exchanges
+    /// The service of the connection must count its requests in this.
+    pub(super) fn exchanges(&self) -> &Arc<Exchanges> {
+        &self.exchanges
+    }
+
+    /// Starts the timers.
+    pub(super) fn close_when_idle(&mut self, idle_timeout: Duration) {
+        self.timers = Some(Box::new(IdleTimers::new(self.exchanges.clone(), idle_timeout)));
     }
 
     /// Reads from the stream, at most [`MAX_HTTP1_READ`] bytes unless the protocol is HTTP/2.
@@ -89,6 +94,7 @@ impl Connection {
 
     /// The client has sent these bytes, or closed its side if there are none.
     fn on_read(&mut self, bytes: &[u8]) {
+        self.exchanges.stay_open();
         if let Some(timers) = &mut self.timers {
             timers.on_read();
             self.protocol = self.protocol.after(bytes);
@@ -148,6 +154,11 @@ impl AsyncRead for Connection {
         }
         if self.cut.as_mut().poll(cx).is_ready() {
             let text = "this node is stopping";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
+        }
+        if self.exchanges.must_close(cx) {
+            self.slot.record_timeout();
+            let text = "the node is full, and this connection has been idle for longest";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
         }
         let Some(timers) = &mut self.timers else {

@@ -53,7 +53,7 @@ impl ConnectionLimit {
             self.accepted.fetch_add(1, Relaxed);
             (permit, None)
         } else if let Ok(permit) = self.spare_slots.clone().try_acquire_owned() {
-            (permit, Some(Arc::default()))
+            (permit, Some(Arc::new(Spare::new(self.cause()))))
         } else {
             self.rejected.fetch_add(1, Relaxed);
             return None;
@@ -65,7 +65,16 @@ impl ConnectionLimit {
         })
     }
 
-    /// Why there are no more slots, for the log.
+    pub(super) fn is_reached(&self) -> bool {
+        self.slots.available_permits() == 0
+    }
+
+    /// Waits until the limit is no longer reached.
+    pub(super) async fn room(&self) {
+        drop(self.slots.acquire().await);
+    }
+
+    /// Why there are no more slots, for the log and for refused callers.
     pub(super) fn cause(&self) -> &'static str {
         match self.is_lowered {
             true => "the limit of open files allows no more; raise it (ulimit -n, LimitNOFILE)",
@@ -98,7 +107,8 @@ impl ConnectionLimit {
         self.rejected.load(Relaxed)
     }
 
-    /// Connections that were closed because the client was idle or read no response.
+    /// Connections that were closed because the client was idle or read no response. A full node
+    /// closes idle ones early.
     pub(crate) fn timed_out(&self) -> u64 {
         self.timed_out.load(Relaxed)
     }
@@ -113,7 +123,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        if self.spare.as_ref().is_some_and(|spare| !spare.is_admitted()) {
+        if self.spare.as_ref().is_some_and(|spare| !spare.has_served()) {
             self.limit.rejected.fetch_add(1, Relaxed);
         }
     }

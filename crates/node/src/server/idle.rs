@@ -1,4 +1,4 @@
-//! Timeouts for clients that have none in their protocol.
+//! Finds idle connections, and has the timeouts for clients that have none in their protocol.
 //!
 //! HTTP/2, which gRPC uses, detects lost clients with pings. HTTP/1.1 has none, so a client has:
 //!
@@ -18,6 +18,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::task::AtomicWaker;
 use http_body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
@@ -25,16 +26,72 @@ use tonic::body::Body;
 
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Counts the requests of a connection of HTTP/1.1.
-#[derive(Default)]
+/// A connection counts as idle this long after its handshake, after one of its first requests, and
+/// after a later one. Before that, its next request is probably on the way.
+const IDLE_IF_UNUSED: Duration = Duration::from_secs(2);
+const IDLE_IF_SELDOM_USED: Duration = Duration::from_millis(250);
+const IDLE_IF_OFTEN_USED: Duration = Duration::from_secs(5);
+
+/// Counts the requests of a connection.
 pub(super) struct Exchanges {
     begun: AtomicU64,
     ended: AtomicU64,
+    opened_at: Instant,
+    /// The milliseconds from `opened_at` to the end of the last exchange.
+    ended_after_ms: AtomicU64,
+    is_asked_to_close: AtomicBool,
+    /// Wakes the task that reads the connection.
+    reader: AtomicWaker,
     /// Whether a stream of views has begun, and the connection does not know it yet.
     expects_reads: AtomicBool,
 }
 
 impl Exchanges {
+    pub(super) fn new() -> Self {
+        Self {
+            begun: AtomicU64::new(0),
+            ended: AtomicU64::new(0),
+            opened_at: Instant::now(),
+            ended_after_ms: AtomicU64::new(0),
+            is_asked_to_close: AtomicBool::new(false),
+            reader: AtomicWaker::new(),
+            expects_reads: AtomicBool::new(false),
+        }
+    }
+
+    /// Since when the connection has had neither a request nor a stream. `None`: it is in use.
+    pub(super) fn idle_since(&self) -> Option<Instant> {
+        let ended = self.ended.load(Relaxed);
+        let since = self.opened_at + Duration::from_millis(self.ended_after_ms.load(Relaxed));
+        let least = match ended {
+            0 => IDLE_IF_UNUSED,
+            1 | 2 => IDLE_IF_SELDOM_USED,
+            _ => IDLE_IF_OFTEN_USED,
+        };
+        (self.begun.load(Relaxed) == ended && since.elapsed() >= least).then_some(since)
+    }
+
+    /// The connection closes, unless its client sends something first.
+    pub(super) fn ask_to_close(&self) {
+        self.is_asked_to_close.store(true, Relaxed);
+        self.reader.wake();
+    }
+
+    pub(super) fn is_asked_to_close(&self) -> bool {
+        self.is_asked_to_close.load(Relaxed)
+    }
+
+    /// The client has sent something, which can be a request.
+    pub(super) fn stay_open(&self) {
+        self.is_asked_to_close.store(false, Relaxed);
+    }
+
+    /// Called when there is nothing to read. Returns whether the connection must close now.
+    pub(super) fn must_close(&self, cx: &Context<'_>) -> bool {
+        self.reader.register(cx.waker());
+        self.is_asked_to_close() && self.idle_since().is_some()
+    }
+
     pub(super) fn begin(self: &Arc<Self>) -> Exchange {
         self.begun.fetch_add(1, Relaxed);
         Exchange(self.clone())
@@ -61,6 +118,8 @@ impl Exchange {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
+        let age_ms = self.0.opened_at.elapsed().as_millis() as u64;
+        self.0.ended_after_ms.store(age_ms, Relaxed);
         self.0.ended.fetch_add(1, Relaxed);
     }
 }

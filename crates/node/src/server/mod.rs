@@ -12,6 +12,7 @@ pub(crate) mod budget;
 mod connection;
 pub(crate) mod connection_limit;
 pub(crate) mod cost;
+mod eviction;
 mod idle;
 mod large_response;
 mod load_limit;
@@ -134,6 +135,16 @@ impl<S: GrpcService> Services<S> {
         })
     }
 
+    /// As [`Services::respond`], on a connection beyond the limit.
+    fn respond_if_spared(self: Arc<Self>, spare: Arc<Spare>, request: Request<Incoming>) -> ResponseFuture {
+        Box::pin(async move {
+            match spare.refusal(&request) {
+                Some(refusal) => Ok(refusal),
+                None => self.respond(request).await,
+            }
+        })
+    }
+
     fn route(&self, request: Request<Body>) -> ResponseFuture {
         // The router also checks whether a browser sends the request.
         let is_http2 = request.version() == Version::HTTP_2;
@@ -156,33 +167,29 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let call = self.services.stats.start_call(&request);
         let is_http1 = request.version() < Version::HTTP_2;
-        let exchange = is_http1.then(|| self.exchanges.begin());
+        let exchange = self.exchanges.begin();
         let stream = StreamKind::of(request.uri().path());
         if is_http1 && stream == Some(StreamKind::Views) {
             self.exchanges.expect_reads();
         }
-        let is_refused = (self.spare.as_ref()).is_some_and(|spare| !spare.admits(request.uri().path()));
+        let (services, spare) = (self.services.clone(), self.spare.clone());
+        spare.as_deref().inspect(|spare| spare.on_request(is_http1));
+        let respond = move |request| match spare {
+            None => services.respond(request),
+            Some(spare) => services.respond_if_spared(spare, request),
+        };
         let response = match &self.services.access {
-            _ if is_refused => std::future::pending().boxed(),
-            None => run_from(self.address, self.services.clone().respond(request)).boxed(),
-            Some(access) => {
-                let services = self.services.clone();
-                let peer = self.peer.as_ref();
-                access.respond(peer, request, move |request| services.respond(request))
-            }
+            None => run_from(self.address, respond(request)).boxed(),
+            Some(access) => access.respond(self.peer.as_ref(), request, respond),
         };
-        let response = match stream {
-            None => response,
-            Some(kind) => response
-                .map_ok(move |response| kind.limit(response, is_http1))
-                .boxed(),
-        };
-        let response = match exchange {
-            None => response,
-            Some(exchange) => response
-                .map_ok(|response| response.map(|body| exchange.end_with(body)))
-                .boxed(),
-        };
+        let response = response.map_ok(move |response| {
+            let response = match stream {
+                None => response,
+                Some(kind) => kind.limit(response, is_http1),
+            };
+            response.map(|body| exchange.end_with(body))
+        });
+        let response = response.boxed();
         self.pending_calls.track(TrackedResponse::new(response, call))
     }
 }
@@ -217,8 +224,9 @@ pub(crate) async fn serve<S: GrpcService>(
         while let Some(mut connection) = incoming.next().await {
             let pending_calls = PendingCalls::default();
             let spare = connection.spare();
+            connection.close_when_idle(idle_timeout);
             let service = ConnectionService {
-                exchanges: connection.close_when_idle(idle_timeout),
+                exchanges: connection.exchanges().clone(),
                 services: services.clone(),
                 pending_calls: pending_calls.clone(),
                 peer: connection.peer(),

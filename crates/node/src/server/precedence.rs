@@ -1,7 +1,8 @@
 //! Lets a busy node serve its clients before it takes on more.
 //!
 //! A new client costs about as much as ten views. So after the loss of a node, a stop reaches the
-//! most clients in the least time if reports and views go first.
+//! most clients in the least time if reports and views go first. A few new connections cost little,
+//! and their processes wait for their first view, so they are never delayed.
 
 use std::time::Duration;
 
@@ -16,18 +17,36 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The runtime is busy if more tasks wait in its shared queue. A worker moves tasks there when it
 /// has over 256.
 const FEW_TASKS: usize = 64;
+/// Many connections arrive if they exceed a burst of `BURST`, and one more in each `GAP`.
+const BURST: u32 = 64;
+const GAP: Duration = Duration::from_millis(25);
 
 #[derive(Debug, Default)]
 pub(super) struct Precedence {
     period_began: Option<Instant>,
+    /// When a whole burst is possible again.
+    calm_at: Option<Instant>,
 }
 
 impl Precedence {
     /// Waits until the node can accept another connection.
     pub(super) async fn give_way(&mut self) {
         tokio::task::yield_now().await;
-        let runtime = Handle::current().metrics();
-        self.wait_while(|| runtime.global_queue_depth() > FEW_TASKS).await;
+        if self.count_arrival() {
+            let runtime = Handle::current().metrics();
+            self.wait_while(|| runtime.global_queue_depth() > FEW_TASKS).await;
+        }
+    }
+
+    /// Returns whether many connections arrive.
+    fn count_arrival(&mut self) -> bool {
+        let now = Instant::now();
+        let calm_at = self.calm_at.map_or(now, |at| at.max(now)) + GAP;
+        let are_many = calm_at > now + BURST * GAP;
+        if !are_many {
+            self.calm_at = Some(calm_at);
+        }
+        are_many
     }
 
     async fn wait_while(&mut self, is_busy: impl Fn() -> bool) {
@@ -41,6 +60,18 @@ impl Precedence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_connections_beyond_a_burst_are_many() {
+        let mut precedence = Precedence::default();
+        for (pause, few) in [(Duration::ZERO, BURST), (3 * GAP, 3), (1000 * GAP, BURST)] {
+            tokio::time::sleep(pause).await;
+            assert_eq!(
+                (0..1000).filter(|_| !precedence.count_arrival()).count(),
+                few as usize
+            );
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn connections_wait_while_the_node_is_busy_but_at_most_half_of_the_time() {

@@ -1,17 +1,25 @@
-//! Keeps metrics and health checks reachable while clients fill the node.
+//! Keeps a full node reachable for health checks, metrics and operators.
 //!
 //! Only its first request shows whose a connection is. So a few connections beyond the limit may
-//! send one. Any other request closes the connection without an answer, as if it had never been
-//! accepted, and the client uses another node.
+//! stay for a moment. Other callers get the cause as an error, and use another node.
 
 use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use axum::response::IntoResponse as _;
+use http::{Request, Response};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
 
-/// The paths that a full node serves. Other nodes ask for the last one.
+use super::backpressure::StreamKind;
+use crate::errors::problem::Problem;
+use crate::{access, errors};
+
+/// The paths that a full node serves to everybody. Other nodes ask for the last one.
 const PATHS: [&str; 5] = [
     "/livez",
     "/readyz",
@@ -19,75 +27,115 @@ const PATHS: [&str; 5] = [
     "/metrics/circuits",
     "/brama.v1.Monitor/NodeClients",
 ];
+/// The paths of deciding clients, which need a node that keeps their connections.
+const FLEET_PREFIXES: [&str; 2] = ["/brama.v1.Fleet/", "/v1/client/"];
 /// The time for the handshake of TLS, and again for the head of the request.
 const ASK_TIMEOUT: Duration = Duration::from_millis(750);
+/// How long a connection of HTTP/2 takes further requests. A command sends several in a row.
+const LINGER: Duration = Duration::from_secs(2);
 /// The time for the response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a connection beyond the limit.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Spare {
-    admitted: CancellationToken,
-    refused: CancellationToken,
+    /// Why the node is full.
+    cause: &'static str,
+    asked: CancellationToken,
+    displaced: CancellationToken,
+    lingers: AtomicBool,
+    has_served: AtomicBool,
 }
 
 impl Spare {
-    /// Whether a request is served. If not, the connection ends.
-    pub(super) fn admits(&self, path: &str) -> bool {
-        let admits = PATHS.contains(&path);
-        if admits {
-            self.admitted.cancel();
-        } else {
-            self.refused.cancel();
+    pub(super) fn new(cause: &'static str) -> Self {
+        Self {
+            cause,
+            asked: CancellationToken::new(),
+            displaced: CancellationToken::new(),
+            lingers: AtomicBool::new(false),
+            has_served: AtomicBool::new(false),
         }
-        admits
     }
 
-    pub(super) fn is_admitted(&self) -> bool {
-        self.admitted.is_cancelled()
+    /// A request has arrived. With HTTP/1.1, the connection ends after its response.
+    pub(super) fn on_request(&self, is_http1: bool) {
+        self.lingers.store(!is_http1, Relaxed);
+        self.asked.cancel();
+    }
+
+    /// The response to a request that is not served. Call it with the caller of the request.
+    pub(super) fn refusal<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
+        let path = request.uri().path();
+        let stays =
+            StreamKind::of(path).is_some() || FLEET_PREFIXES.iter().any(|each| path.starts_with(each));
+        if PATHS.contains(&path) || (!stays && access::may_operate()) {
+            self.has_served.store(true, Relaxed);
+            return None;
+        }
+        let status = errors::node_is_full(self.cause);
+        Some(match super::is_grpc(path) {
+            true => status.into_http(),
+            false => Problem::from(status).into_response().map(Body::new),
+        })
+    }
+
+    pub(super) fn has_served(&self) -> bool {
+        self.has_served.load(Relaxed)
     }
 
     /// Runs the handshake of TLS. `None`: the connection must end.
     pub(super) async fn handshake<T>(&self, handshake: impl Future<Output = Option<T>>) -> Option<T> {
-        timeout(ASK_TIMEOUT, self.refused.run_until_cancelled(handshake))
+        timeout(ASK_TIMEOUT, self.displaced.run_until_cancelled(handshake))
             .await
             .ok()??
     }
 
-    /// Runs the connection for one request. `close` asks it to end after the response.
+    /// Runs the connection for a short time. `close` asks it to end after its responses.
     pub(super) async fn serve(&self, connection: impl Future, close: impl Future) {
         let answered = async {
-            self.admitted.cancelled().await;
-            timeout(ANSWER_TIMEOUT, close).await
+            self.asked.cancelled().await;
+            if self.lingers.load(Relaxed) {
+                let _ = timeout(LINGER, self.displaced.cancelled()).await;
+            }
+            let mut close = pin!(close);
+            // A refused caller must not keep the place of an operator.
+            if timeout(ASK_TIMEOUT, &mut close).await.is_err() && self.has_served() {
+                let _ = timeout(ANSWER_TIMEOUT, close).await;
+            }
         };
         let silent = async {
             sleep(ASK_TIMEOUT).await;
-            self.is_admitted()
+            self.asked.is_cancelled()
+        };
+        let displaced = async {
+            self.displaced.cancelled().await;
+            self.has_served()
         };
         tokio::select! {
             // A busy node first reads the request that has waited for it.
             biased;
-            () = self.refused.cancelled() => {}
+            false = displaced => {}
             _ = connection => {}
-            _ = answered => {}
+            () = answered => {}
             false = silent => {}
         }
     }
 }
 
-/// The spare connections that have sent no request yet, the oldest first.
+/// The spare connections that are not asked to end yet, the oldest first.
 #[derive(Default)]
 pub(super) struct Waiting(VecDeque<Weak<Spare>>);
 
 impl Waiting {
-    /// Adds one, and ends the oldest beyond `max`. So silent connections keep no health check out.
+    /// Adds one, and ends the oldest beyond `max`, after its responses if it is served. So other
+    /// connections keep no health check out.
     pub(super) fn add(&mut self, spare: &Arc<Spare>, max: usize) {
-        self.0
-            .retain(|each| each.upgrade().is_some_and(|each| !each.is_admitted()));
+        self.0.retain(|each| each.strong_count() > 0);
         if self.0.len() >= max
             && let Some(oldest) = self.0.pop_front().and_then(|oldest| oldest.upgrade())
         {
-            oldest.refused.cancel();
+            oldest.displaced.cancel();
         }
         self.0.push_back(Arc::downgrade(spare));
     }

@@ -85,6 +85,21 @@ impl Control {
         self.with(|controller, machine, now| controller.success_time(machine.circuit_id(name)?, now))
     }
 
+    /// See [`Controller::silent_clients`]. It has the names of the circuits too.
+    pub(crate) fn silent_clients(&self) -> Vec<(CircuitId, CircuitName, Vec<u128>)> {
+        self.with(|controller, machine, now| {
+            let silent = controller.silent_clients(now).into_iter();
+            let named =
+                silent.filter_map(|(id, sessions)| Some((id, machine.circuit_name(id)?.clone(), sessions)));
+            named.collect()
+        })
+    }
+
+    /// See [`Controller::forget`].
+    pub(crate) fn forget(&self, circuit: CircuitId, sessions: &[u128]) {
+        self.controller.lock().forget(circuit, sessions);
+    }
+
     /// How often the controller has panicked.
     pub(crate) fn panics(&self) -> u64 {
         self.figures.panics.load(Relaxed)
@@ -163,6 +178,13 @@ impl Control {
     /// call it, so that no decision is proposed twice.
     pub(crate) async fn propose(&self, term: u64) -> Result<(), ProposeError> {
         let began = self.replica.now();
+        // The next entry records a stall. Before that, all clients seem to have left.
+        let has_stalled = self
+            .replica
+            .read(|machine| machine.resumption(began, false).is_some());
+        if has_stalled && self.next_due().is_some_and(|at| at <= began) {
+            self.replica.decide(term, Vec::new()).await?;
+        }
         let (mut decisions, mut named) = (Vec::new(), 0);
         for circuit in self.with(Controller::due) {
             for explained in self.decide(circuit) {

@@ -45,6 +45,7 @@ fn register(circuit: usize, max_attempts: u32) -> Register {
         .window(Window::Calls(*WINDOW_CALLS.end()));
     let with_class = |policy: Policy, n| policy.class(&text(n, MAX_CLASS_BYTES), ClassRule::MaxAttempts(9));
     Register {
+        registrant: Default::default(),
         name: name(circuit),
         policy: (0..MAX_CLASSES).fold(policy, with_class),
         metadata,

@@ -194,33 +194,45 @@ async fn a_client_that_keeps_its_stream_is_disconnected_and_the_node_can_restart
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_beyond_the_limit_are_closed_until_others_end() {
+async fn a_full_node_closes_an_idle_connection_or_else_tells_the_cause() {
     let mut cluster = single_node(&[("limits.max_connections", "2")]);
     cluster.start_node(0).await;
-    let connect = async || {
-        TcpStream::connect(cluster.address(0))
+    cluster.ready().await;
+    let subscribe = async || {
+        let mut stream = TcpStream::connect(cluster.address(0))
             .await
-            .expect("accepted by the system")
+            .expect("accepted by the system");
+        let request = b"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        let mut status = [0; 12];
+        stream.write_all(request).await.ok()?;
+        within("a response", stream.read_exact(&mut status)).await.ok()?;
+        Some((stream, status.ends_with(b"200")))
     };
-    let is_served = async |stream: &mut TcpStream| {
-        let request = b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n";
-        stream.write_all(request).await.is_ok() && within("a response", stream.read_u8()).await.is_ok()
-    };
-    let mut first = connect().await;
-    let mut second = connect().await;
-    assert!(is_served(&mut first).await);
-
-    let mut third = connect().await;
-    assert!(!is_served(&mut third).await, "it is closed at once");
-    assert!(is_served(&mut second).await, "those within the limit stay open");
-
-    drop(first);
-    within("the slot of the closed connection is free", async {
-        while !is_served(&mut connect().await).await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+    let admitted = async || loop {
+        match subscribe().await {
+            Some((stream, true)) => break stream,
+            _ => tokio::time::sleep(Duration::from_millis(10)).await,
         }
-    })
-    .await;
+    };
+    let _first = within("a first stream", admitted()).await;
+    let mut idle = TcpStream::connect(cluster.address(0))
+        .await
+        .expect("accepted by the system");
+    let second = within("the idle connection gives way", admitted()).await;
+    assert!(within("it is closed", idle.read_u8()).await.is_err());
+
+    let (mut third, is_served) = subscribe().await.expect("an answer");
+    let mut answer = String::new();
+    within("it is closed", third.read_to_string(&mut answer))
+        .await
+        .expect("the rest");
+    assert!(
+        !is_served && answer.contains("limits.max_connections is reached"),
+        "{answer}"
+    );
+
+    drop(second);
+    within("the slot of the closed connection is free", admitted()).await;
     cluster.stop().await;
 }
 

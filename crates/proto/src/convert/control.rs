@@ -33,6 +33,7 @@ pub fn selector(message: v1::Selector) -> Result<Selector, Refusal> {
         modes: modes(&message.modes)?,
         conditions: super::conditions(&message.conditions)?,
         idle_ms: message.idle_ms,
+        removable: message.removable,
     };
     selector.validate()?;
     Ok(selector)
@@ -170,6 +171,7 @@ impl From<&Selector> for v1::Selector {
                 .map(|condition| v1::Condition::from(*condition).into())
                 .collect(),
             idle_ms: selector.idle_ms,
+            removable: selector.removable,
         }
     }
 }

@@ -106,6 +106,7 @@ pub fn register(message: v1::RegisterRequest) -> Result<Command, Refusal> {
         if_exists,
         knows_added_options: message.vocabulary >= ADDED_OPTIONS,
         is_restricted: false,
+        registrant: Default::default(),
         caller: caller(message.actor, message.origin),
     })))
 }

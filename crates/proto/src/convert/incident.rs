@@ -22,7 +22,10 @@ impl From<&Incident> for v1::Incident {
             ended_at: incident.ended_at.map(timestamp),
             rule: incident.trigger.name().to_owned(),
             class: rule.and_then(|rule| rule.class.as_deref()).map(str::to_owned),
-            figure: rule.map_or(0.0, |rule| rule.figure),
+            figure: match incident.trigger {
+                Trigger::WrongRequests { count } => count as f64,
+                _ => rule.map_or(0.0, |rule| rule.figure),
+            },
             threshold: rule.map_or(0.0, |rule| rule.threshold),
             window_calls: rule.map_or(0, |rule| rule.calls),
             reason: incident.reason.as_deref().map(str::to_owned),
@@ -38,6 +41,7 @@ impl From<&Incident> for v1::Incident {
             calling_clients: fleet.calling,
             before_limit: effect.and_then(|effect| effect.before).map(Into::into),
             under_limit: effect.map(|effect| effect.under.into()),
+            service: incident.service.as_deref().map(str::to_owned),
         }
     }
 }
@@ -127,7 +131,11 @@ pub fn incident(message: &v1::Incident) -> Incident {
         suspended: message.suspended_clients,
         calling: message.calling_clients,
     });
+    let wrong_requests = Trigger::WrongRequests {
+        count: message.figure as u64,
+    };
     Incident {
+        service: message.service.as_deref().map(Name::new),
         id: message.id,
         started_at: cluster_time(&message.started_at.unwrap_or_default()),
         ended_at: message.ended_at.as_ref().map(cluster_time),
@@ -141,6 +149,7 @@ pub fn incident(message: &v1::Incident) -> Incident {
             }),
             None if message.rule == Trigger::Manual.name() => Trigger::Manual,
             None if message.rule == suspension.name() => suspension,
+            None if message.rule == wrong_requests.name() => wrong_requests,
             None => {
                 (message.shedding.as_ref().and_then(shedding)).map_or(Trigger::Unknown, Trigger::Shedding)
             }
@@ -159,6 +168,19 @@ pub fn incident(message: &v1::Incident) -> Incident {
     }
 }
 
+/// As [`trigger_text`], with the service that the incident is about.
+pub fn cause_text(incident: &Incident) -> String {
+    match (&incident.trigger, &incident.service) {
+        (Trigger::Suspension(fleet), Some(service)) => {
+            format!(
+                "{} of {} clients of {service} suspended for a minute",
+                fleet.suspended, fleet.calling
+            )
+        }
+        (trigger, _) => trigger_text(trigger),
+    }
+}
+
 /// What began an incident, for people: "5 failures in a row". It can contain the name of a class.
 pub fn trigger_text(trigger: &Trigger) -> String {
     let rule = match trigger {
@@ -173,6 +195,9 @@ pub fn trigger_text(trigger: &Trigger) -> String {
                 "{} of {} clients suspended for a minute",
                 fleet.suspended, fleet.calling
             );
+        }
+        Trigger::WrongRequests { count } => {
+            return format!("{count} wrong requests and no success for a minute");
         }
         _ => return "opened before the upgrade".to_owned(),
     };

@@ -82,6 +82,7 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
             Box::new(OfflineCalls {
                 probe_age_ms: calls.probe_age_ms,
                 failure_age_ms: calls.failure_age_ms,
+                successes: calls.successes,
             })
         }),
         calls_per_pick: item
@@ -373,6 +374,7 @@ impl From<&ReportItem> for v1::ReportItem {
                 details.facts.iter().map(facts_message).collect()
             }),
             offline: (details.and_then(|details| details.offline.as_deref())).map(|calls| v1::OfflineCalls {
+                successes: calls.successes,
                 probe_age_ms: calls.probe_age_ms,
                 failure_age_ms: calls.failure_age_ms,
             }),

@@ -14,6 +14,8 @@ const ALL: &str = "all";
 /// The condition for circuits without a scope. `scope=` is an error: scripts write it if a variable
 /// is not set.
 const NO_SCOPE: &str = "no-scope";
+/// The condition for circuits that the cleanup can remove.
+const REMOVABLE: &str = "removable";
 /// The start of the keys for metadata.
 const METADATA: &str = "metadata.";
 
@@ -55,6 +57,10 @@ fn split(text: &str) -> Vec<String> {
 fn add(selector: &mut v1::Selector, condition: &str) -> Result<(), String> {
     if condition == NO_SCOPE {
         return set(&mut selector.scope, "scope", "");
+    }
+    if condition == REMOVABLE {
+        selector.removable = true;
+        return Ok(());
     }
     let expected = || {
         format!("expected {ALL}, or conditions such as scope=shop,name=pay*,{METADATA}team=pay,state=open")
@@ -136,6 +142,7 @@ pub fn selector_text(selector: &v1::Selector) -> String {
         .chain(selector.modes().map(|mode| format!("mode={}", mode_text(mode))))
         .chain(named.map(|condition| format!("condition={}", condition.name())))
         .chain((selector.idle_ms > 0).then(|| format!("idle={idle}").replace(' ', "")))
+        .chain(selector.removable.then(|| REMOVABLE.to_owned()))
         .collect();
     match conditions.is_empty() {
         true => ALL.to_owned(),
@@ -199,7 +206,7 @@ mod tests {
             r"name=a\*b\\*c",
             r#"name="quoted" 'name'"#,
             "metadata.team=",
-            "condition=down,condition=limited,idle=1h30m",
+            "condition=down,condition=limited,idle=1h30m,removable",
         ] {
             assert_eq!(selector_text(&parse_selector(same).unwrap()), same);
         }

@@ -120,6 +120,7 @@ impl From<&CircuitStatus> for v1::Circuit {
             last_classes: classes_message(&status.last_classes),
             slow_calls: status.slow_calls,
             slow_failures: status.slow_failures,
+            wrong_requests: status.wrong_requests,
             incident: status
                 .incident
                 .as_deref()

@@ -78,13 +78,17 @@ pub struct Selector {
     #[prost(enumeration = "Mode", repeated, tag = "5")]
     pub modes: ::prost::alloc::vec::Vec<i32>,
     /// The replicated condition is one of these, so healthy includes failing, which is refused.
-    /// Empty: any. This field and the next one are only for lists and bulk commands. Use them only
+    /// Empty: any. This field and the next two are only for lists and bulk commands. Use them only
     /// from feature level 11 on, because older nodes ignore them.
     #[prost(enumeration = "Condition", repeated, tag = "6")]
     pub conditions: ::prost::alloc::vec::Vec<i32>,
     /// Nobody has used the circuit for at least this many milliseconds. 0: any.
     #[prost(uint64, tag = "7")]
     pub idle_ms: u64,
+    /// Only circuits that the cleanup removes when they are unused: without a mode, a manual opening
+    /// or an opening without an end. Use it only from feature level 12 on.
+    #[prost(bool, tag = "8")]
+    pub removable: bool,
 }
 /// How long a circuit stays open before it half-opens.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -622,6 +626,10 @@ pub struct Circuit {
     /// The node follows the recent calls of too many other circuits, so it can miss `failing`.
     #[prost(bool, tag = "36")]
     pub condition_incomplete: bool,
+    /// The failed calls that were wrong requests, such as a 404, while the policy was adaptive. From
+    /// feature level 12 on.
+    #[prost(uint64, tag = "37")]
+    pub wrong_requests: u64,
 }
 /// What each client of a shedding circuit admits. See docs/internals/protocol.md.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -666,8 +674,8 @@ pub struct Shedding {
     pub throttled: bool,
 }
 /// The time from the first opening of a circuit until it closes or is removed. A failed probe does
-/// not begin another one. The shedding of an adaptive circuit is an incident, too, and so is a
-/// lasting suspension of most clients.
+/// not begin another one. The shedding of an adaptive circuit is an incident, too. So are
+/// lasting suspensions, and a time with only wrong requests.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Incident {
     /// The revision of the event that began it. Unique in the cluster.
@@ -680,7 +688,8 @@ pub struct Incident {
     pub ended_at: ::core::option::Option<::prost_types::Timestamp>,
     /// What opened the circuit: the name of a RuleKind, such as "max_attempts" or "failure_rate", or
     /// "manual". "unknown": the circuit opened before the cluster had feature level 7. "adaptive":
-    /// see `shedding`. "suspension": most clients stay suspended.
+    /// see `shedding`. "suspension": suspensions reject most calls of the fleet or of `service`.
+    /// "wrong_requests": an adaptive circuit that had successes gets only those. `figure` counts them.
     #[prost(string, tag = "4")]
     pub rule: ::prost::alloc::string::String,
     /// As in DecidingRule. 0 without a rule.
@@ -708,12 +717,13 @@ pub struct Incident {
     #[prost(string, optional, tag = "13")]
     pub code: ::core::option::Option<::prost::alloc::string::String>,
     /// Set if it has ended without a recovery. "unused": the cluster has removed the idle circuit.
-    /// "replaced": an opening, a shedding or a mode has taken the place of a suspension.
-    /// From feature level 11 on, like the following fields.
+    /// "replaced": an opening, a shedding or a mode has taken its place. From feature level 11 on,
+    /// like the following fields. From level 12 on also "removed": somebody has unregistered the
+    /// circuit, and "silence": the clients that it has hit no longer call, or have left.
     #[prost(string, optional, tag = "14")]
     pub ended_as: ::core::option::Option<::prost::alloc::string::String>,
-    /// With the rule "suspension": the clients that had been suspended for a minute at the start, and
-    /// all that made calls.
+    /// With the rule "suspension": the clients that were suspended at the start, and all that made
+    /// calls. With `service`, both are those of that service.
     #[prost(uint32, tag = "15")]
     pub suspended_clients: u32,
     #[prost(uint32, tag = "16")]
@@ -724,6 +734,10 @@ pub struct Incident {
     pub before_limit: ::core::option::Option<Goodput>,
     #[prost(message, optional, tag = "18")]
     pub under_limit: ::core::option::Option<Goodput>,
+    /// With the rule "suspension": the service whose calls are rejected. Absent: those of the whole
+    /// fleet are. From feature level 12 on.
+    #[prost(string, optional, tag = "19")]
+    pub service: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The successful calls of a fleet, as its clients have reported them.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -1468,6 +1482,10 @@ pub struct OfflineCalls {
     /// The time since the last failed call ended.
     #[prost(uint64, optional, tag = "2")]
     pub failure_age_ms: ::core::option::Option<u64>,
+    /// The successes from the first successful probe on, or since a later failure. From feature level
+    /// 12 on, each counts as a probe.
+    #[prost(uint32, tag = "3")]
+    pub successes: u32,
 }
 /// Failures with the same facts. The adaptive policy judges them by these in place of their class,
 /// unless the policy has a rule for that class.
@@ -3381,8 +3399,15 @@ pub struct Event {
     /// From feature level 11 on:
     ///
     /// * condition_updated: the condition has changed, and no other event says so. See `condition`.
-    /// * suspension_started: most clients stay suspended. See `incident`.
+    /// * suspension_started: suspensions reject most calls. See `incident`.
     /// * suspension_ended: that incident has ended.
+    ///
+    /// From feature level 12 on:
+    ///
+    /// * wrong_requests_started: an adaptive circuit gets only wrong requests. See `incident`.
+    /// * wrong_requests_ended: that incident has ended.
+    /// * settings_forgotten: the kept settings of a removed circuit are gone, by Unregister or for
+    ///   lack of room. The event has no states.
     #[prost(string, optional, tag = "36")]
     pub subtype: ::core::option::Option<::prost::alloc::string::String>,
     /// The shedding after such an event.
@@ -6881,6 +6906,49 @@ pub struct ExportPoliciesResponse {
     #[prost(string, tag = "6")]
     pub next_page_token: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListKeptRequest {
+    /// Only circuits of this scope. Empty: circuits without a scope. A token for some scopes gets only
+    /// the circuits of those.
+    #[prost(string, optional, tag = "1")]
+    pub scope: ::core::option::Option<::prost::alloc::string::String>,
+    /// From the previous response. Empty for the first page. A page has at most 200 circuits.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Default: linearizable.
+    #[prost(message, optional, tag = "3")]
+    pub consistency: ::core::option::Option<Consistency>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListKeptResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "2")]
+    pub circuits: ::prost::alloc::vec::Vec<KeptSettings>,
+    /// Empty on the last page.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+/// What operators had set on a circuit that the cleanup has removed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeptSettings {
+    #[prost(message, optional, tag = "1")]
+    pub name: ::core::option::Option<CircuitName>,
+    /// The values of Configure.
+    #[prost(message, optional, tag = "2")]
+    pub configured: ::core::option::Option<Policy>,
+    /// The options and the metadata that a caller with the role `operate` has registered.
+    #[prost(message, optional, tag = "3")]
+    pub registered: ::core::option::Option<Policy>,
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(message, optional, tag = "5")]
+    pub removed_at: ::core::option::Option<::prost_types::Timestamp>,
+}
 /// Generated client implementations.
 pub mod policies_client {
     #![allow(
@@ -6994,6 +7062,32 @@ pub mod policies_client {
             req.extensions_mut().insert(GrpcMethod::new("brama.v1.Policies", "Export"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns what operators had set on the circuits that the cleanup has removed. It applies again
+        /// when such a name is registered, and Unregister forgets it. Empty below feature level 12.
+        pub async fn list_kept(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListKeptRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKeptResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Policies/ListKept",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("brama.v1.Policies", "ListKept"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns what Apply would do now, or the error that it would return. Changes nothing.
         pub async fn diff(
             &mut self,
@@ -7061,6 +7155,15 @@ pub mod policies_server {
             request: tonic::Request<super::ExportPoliciesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ExportPoliciesResponse>,
+            tonic::Status,
+        >;
+        /// Returns what operators had set on the circuits that the cleanup has removed. It applies again
+        /// when such a name is registered, and Unregister forgets it. Empty below feature level 12.
+        async fn list_kept(
+            &self,
+            request: tonic::Request<super::ListKeptRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKeptResponse>,
             tonic::Status,
         >;
         /// Returns what Apply would do now, or the error that it would return. Changes nothing.
@@ -7187,6 +7290,49 @@ pub mod policies_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/brama.v1.Policies/ListKept" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListKeptSvc<T: Policies>(pub Arc<T>);
+                    impl<T: Policies> tonic::server::UnaryService<super::ListKeptRequest>
+                    for ListKeptSvc<T> {
+                        type Response = super::ListKeptResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListKeptRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policies>::list_kept(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListKeptSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -8971,6 +9117,9 @@ pub struct CircuitTraffic {
     /// state their times, and only a request with a `name` gets it.
     #[prost(double, optional, tag = "15")]
     pub success_ms: ::core::option::Option<f64>,
+    /// The part of `failures` that were wrong requests. Only an adaptive circuit counts them.
+    #[prost(uint64, tag = "16")]
+    pub wrong_requests: u64,
 }
 /// Counts for each of the last 60 steps, oldest first. The last step has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11704,7 +11853,7 @@ pub enum ErrorReason {
     NoLeader = 1,
     /// A majority has no disk space. Has RetryInfo.
     NoRoom = 2,
-    /// The node has too many requests. Has RetryInfo.
+    /// The node has too many requests or connections. Has RetryInfo.
     Overloaded = 3,
     /// The node has not yet applied everything that the read must include. Has RetryInfo.
     NotCaughtUp = 4,

@@ -47,7 +47,7 @@ fn the_format_is_stable() {
         r#""openings_in_a_row":0,"probe_failures":0,"probe_successes":0,"probes_in_flight":0,"#,
         r#""replicated_condition":"down","reporters":0,"#,
         r#""revision":0,"slow_calls":0,"slow_failures":0,"state":"half_open","#,
-        r#""totals":{"failures":0,"ignored":0,"rejected":0,"successes":0}}"#,
+        r#""totals":{"failures":0,"ignored":0,"rejected":0,"successes":0},"wrong_requests":0}"#,
     );
     assert_eq!(written("Circuit", &circuit), expected);
     let acquired = v1::AcquireResponse {

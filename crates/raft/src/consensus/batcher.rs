@@ -258,7 +258,8 @@ impl BatcherTask {
                 leading = term;
                 // The first entry of a new leader sends its time to all followers.
                 if let Some(term) = term {
-                    if let Some(entry) = self.propose(term, self.new_batch(), Vec::new()).await {
+                    let (builder, replies) = self.begin_entry(true);
+                    if let Some(entry) = self.propose(term, builder, replies).await {
                         in_flight.push(entry);
                     }
                     last_entry = Instant::now();
@@ -325,8 +326,20 @@ impl BatcherTask {
         while in_flight.next().await.is_some() {}
     }
 
-    fn new_batch(&self) -> BatchBuilder {
-        BatchBuilder::new(self.state.feature_level())
+    /// A new entry. After a stall, it records that first, so that no command takes the stall for
+    /// silence of the clients.
+    fn begin_entry(&self, is_new_leader: bool) -> (BatchBuilder, Vec<PendingReply>) {
+        let (level, now) = (self.state.feature_level(), self.clock.now());
+        let mut builder = BatchBuilder::new(level);
+        let resumption = self.state.read(|machine| machine.resumption(now, is_new_leader));
+        let is_added =
+            resumption.is_some_and(|command| builder.push(&codec::encode_command(level, &command)).is_ok());
+        // Nobody waits for its answer.
+        let reply = is_added.then(|| PendingReply {
+            rejected: vec![None],
+            reply: oneshot::channel().0,
+        });
+        (builder, Vec::from_iter(reply))
     }
 
     fn gather(
@@ -337,8 +350,7 @@ impl BatcherTask {
         // No entry is in flight, and a leader has applied those of earlier terms.
         tokens.begin_entry(self.state.read(Machine::tokens));
         let now = self.clock.now();
-        let mut builder = self.new_batch();
-        let mut replies = Vec::new();
+        let (mut builder, mut replies) = self.begin_entry(false);
         let mut next = first;
         while let Some(request) = next {
             if !request.is_abandoned() {

@@ -261,6 +261,7 @@ mod tests {
     #[test]
     fn a_command_that_needs_a_higher_level_is_refused_without_being_encoded() {
         let register = Command::Register(Box::new(Register {
+            registrant: Default::default(),
             name: CircuitName::new(None, "payments").unwrap(),
             policy: Policy::new().failure_rate_threshold(0.5),
             metadata: Default::default(),

@@ -98,6 +98,7 @@ fn shedding() -> Scenario {
     let mut scenario = Scenario::fleet(Policy::new().adaptive(true));
     let shed = |is_stopped| Action::Shed {
         shed: Shed {
+            needs_success: false,
             shedding: Shedding {
                 share_ppm: ALL_CALLS / 2,
                 cause: SheddingCause::Overload,
@@ -350,6 +351,7 @@ fn name() -> CircuitName {
 
 fn register(policy: Policy) -> Register {
     Register {
+        registrant: Default::default(),
         name: name(),
         policy,
         metadata: Metadata::new(),

@@ -13,13 +13,17 @@ use crate::unicode;
 /// Parses the selector of a subscription, a webhook or a profile.
 pub(crate) fn parse_standing_selector(text: &str) -> Result<v1::Selector, String> {
     let selector = parse_selector(text)?;
-    if selector.conditions.is_empty() && selector.idle_ms == 0 {
+    if selector.conditions.is_empty() && selector.idle_ms == 0 && !selector.removable {
         return Ok(selector);
     }
-    Err(
-        "condition and idle are only for `brama list` and for commands that change several circuits"
-            .to_owned(),
-    )
+    let fields = if selector.removable {
+        "removable is"
+    } else {
+        "condition and idle are"
+    };
+    Err(format!(
+        "{fields} only for `brama list` and for commands that change several circuits"
+    ))
 }
 
 /// Whether the circuit matches. Nodes already select, but those of older versions ignore selectors.

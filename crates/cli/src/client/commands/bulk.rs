@@ -7,6 +7,7 @@ use clap::{ArgGroup, Args};
 use hex::FromHex as _;
 use v1::bulk_request::Action;
 
+use super::kept;
 use crate::client::args::caller::{CallerArgs, origin};
 use crate::client::args::selector::{no_match, parse_selector};
 use crate::client::connection::Connection;
@@ -60,7 +61,7 @@ impl TargetArgs {
 #[command(next_help_heading = "Several circuits")]
 pub(crate) struct BulkArgs {
     /// Instead of NAME: all circuits that match, e.g.
-    /// scope=shop,name=pay*,metadata.team=pay,state=open or condition=down,idle=7d. "all" selects
+    /// scope=shop,name=pay*,metadata.team=pay,state=open or condition=down,idle=7d,removable. "all" selects
     /// every circuit
     #[arg(long, value_name = "CONDITIONS", value_parser = parse_selector)]
     select: Option<v1::Selector>,
@@ -110,13 +111,22 @@ impl Selection {
         caller: CallerArgs,
     ) -> CommandResult {
         let changes_state = matches!(action, Action::Open(_) | Action::Close(_) | Action::Reset(_));
+        let stops_calls = matches!(action, Action::Open(_) | Action::SetMode(_));
         let changes_policy = matches!(action, Action::Configure(_));
         let command = v1::BulkRequest {
             action: Some(action),
             reason,
             ..Default::default()
         };
-        let result = self.send(connection, command, caller).await?;
+        let result = self.send(connection, command, caller).await;
+        if stops_calls
+            && !result
+                .as_ref()
+                .is_err_and(|error| error.code != ExitCode::NotFound)
+        {
+            kept::note_skipped(connection, &self.selector).await;
+        }
+        let result = result?;
         if !connection.json {
             writeln!(std::io::stdout(), "{}", result.text(self.dry_run))?;
         }

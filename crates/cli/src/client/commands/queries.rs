@@ -7,6 +7,7 @@ use brama_proto::{convert, v1};
 use clap::Args;
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use super::kept;
 use crate::client::args::selector::{no_match, parse_selector, selects_circuit};
 use crate::client::args::{
     ConditionArgs, ConsistencyArg, NameArg, condition_numbers, parse_consistency, parse_state, require_field,
@@ -52,6 +53,9 @@ pub(crate) struct List {
     /// Only circuits that match, as for `brama open --select`. It is an error if there are none
     #[arg(long, value_name = "CONDITIONS", value_parser = parse_selector)]
     select: Option<v1::Selector>,
+    /// List the settings that are kept of idle circuits that the cleanup has removed
+    #[arg(long, conflicts_with_all = ["state", "conditions", "page_size"])]
+    kept: bool,
     /// Number of circuits per request, 1 to 1000; the command always lists all circuits
     #[arg(long, value_name = "N", default_value_t = PAGE_SIZE)]
     page_size: u32,
@@ -88,9 +92,9 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     };
     let policy = circuit.policy.clone().unwrap_or_default();
     let origins = own_origins(&args.connection, name, &policy).await;
-    let state = match format::is_suspended(circuit) {
-        true => "most clients are suspended, and reject their calls".to_owned(),
-        false => format::circuit_state(circuit, now),
+    let state = match format::suspension(circuit) {
+        Some(suspended) => format!("{suspended}, and reject their calls"),
+        None => format::circuit_state(circuit, now),
     };
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}: {}", format::circuit_name(circuit.name.as_ref()), state)?;
@@ -170,6 +174,13 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         totals += &format!(" ({} of them failed)", circuit.slow_failures);
     }
     print_field(&mut out, "totals", &totals)?;
+    if circuit.wrong_requests > 0 {
+        print_field(
+            &mut out,
+            "wrong_requests",
+            &format!("{} of the failures", circuit.wrong_requests),
+        )?;
+    }
     print_field(
         &mut out,
         "registered",
@@ -218,7 +229,28 @@ async fn own_origins(
     origins
 }
 
+async fn list_kept(args: List) -> CommandResult {
+    let request = v1::ListKeptRequest {
+        scope: args.scope,
+        page_token: String::new(),
+        consistency: args.consistency.map(ConsistencyArg::to_proto),
+    };
+    let selects = |each: &v1::KeptSettings| {
+        each.name
+            .as_ref()
+            .is_some_and(|name| name.identifier.starts_with(&args.prefix))
+            && args
+                .select
+                .as_ref()
+                .is_none_or(|selector| kept::matches(selector, each))
+    };
+    kept::list(&args.connection, request, selects).await
+}
+
 pub(crate) async fn list(args: List) -> CommandResult {
+    if args.kept {
+        return list_kept(args).await;
+    }
     let mut request = v1::ListRequest {
         scope: args.scope,
         states: args.state.iter().map(|state| i32::from(*state)).collect(),

@@ -26,6 +26,15 @@ const SELECT_UNUSED: Feature = Feature {
     level: FeatureLevel::ELEVENTH,
 };
 
+const SELECT_REMOVABLE: Feature = twelfth("a selector with removable");
+
+const fn twelfth(name: &'static str) -> Feature {
+    Feature {
+        name,
+        level: FeatureLevel::TWELFTH,
+    }
+}
+
 const fn eighth(name: &'static str) -> Feature {
     Feature {
         name,
@@ -85,12 +94,17 @@ pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
     } else {
         add(request.is::<v1::SetLimitsRequest>(), eighth("a change of limits"));
         add(request.is::<v1::ExportPoliciesRequest>(), eighth("export"));
+        add(request.is::<v1::ListKeptRequest>(), twelfth("--kept"));
         add(request.is::<v1::DiffPoliciesRequest>(), eighth("diff"));
         add(request.is::<v1::ApplyPoliciesRequest>(), eighth("apply"));
     }
     add(
         selector.is_some_and(|selector| !selector.conditions.is_empty() || selector.idle_ms > 0),
         SELECT_UNUSED,
+    );
+    add(
+        selector.is_some_and(|selector| selector.removable),
+        SELECT_REMOVABLE,
     );
     // The node explains an invalid policy.
     let policy = convert::policy(policy.cloned()).unwrap_or_default();

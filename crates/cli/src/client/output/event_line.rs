@@ -137,12 +137,30 @@ fn details(event: &v1::Event, hosts: &[String]) -> Vec<String> {
 fn of_subtype(event: &v1::Event) -> Option<String> {
     match event.subtype() {
         "suspension_started" => event.incident.as_ref().map(|incident| {
+            let service = incident
+                .service
+                .as_deref()
+                .map(|name| format!(" of {}", unicode::escape_text(name)));
             format!(
-                "{} of {} clients stay suspended",
-                incident.suspended_clients, incident.calling_clients
+                "{} of {} clients{} stay suspended",
+                incident.suspended_clients,
+                incident.calling_clients,
+                service.unwrap_or_default()
             )
         }),
-        "suspension_ended" => Some("the suspension of most clients is over".to_owned()),
+        "suspension_ended" => Some(
+            match event
+                .incident
+                .as_ref()
+                .and_then(|incident| incident.service.as_deref())
+            {
+                Some(service) => format!("the suspension of {} is over", unicode::escape_text(service)),
+                None => "the suspension of most clients is over".to_owned(),
+            },
+        ),
+        "wrong_requests_started" => Some("only wrong requests for a minute".to_owned()),
+        "wrong_requests_ended" => Some("the incident of wrong requests is over".to_owned()),
+        "settings_forgotten" => Some("the kept settings are forgotten".to_owned()),
         "condition_updated" => Some("the condition has changed".to_owned()),
         _ => None,
     }

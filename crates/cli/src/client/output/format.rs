@@ -136,10 +136,18 @@ pub(crate) fn is_stopped(circuit: &v1::Circuit) -> bool {
     circuit.state() == v1::State::Closed && convert::condition_of(circuit) == Condition::Down
 }
 
-/// Whether most clients of a closed circuit reject their calls. Its state alone would hide that.
-pub(crate) fn is_suspended(circuit: &v1::Circuit) -> bool {
-    convert::condition_of(circuit) == Condition::Failing
-        && (circuit.incident.as_ref()).is_some_and(|incident| incident.rule == "suspension")
+/// Whose suspension is the incident of a closed circuit. Its state alone would hide that.
+pub(crate) fn suspension(circuit: &v1::Circuit) -> Option<String> {
+    let incident = circuit
+        .incident
+        .as_ref()
+        .filter(|incident| incident.rule == "suspension")?;
+    let clients = match &incident.service {
+        Some(service) => format!("clients of {}", unicode::escape_text(service)),
+        None if incident.suspended_clients > incident.calling_clients / 2 => "most clients".to_owned(),
+        None => "the busiest clients".to_owned(),
+    };
+    (convert::condition_of(circuit) == Condition::Failing).then(|| format!("{clients} are suspended"))
 }
 
 /// The closed state, and how close the circuit is to opening.
@@ -153,8 +161,15 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
     if let Some(admitted) = admitted(circuit) {
         return format!("{text}, {admitted}");
     }
-    if is_suspended(circuit) {
-        return text + ", most clients are suspended";
+    if let Some(suspended) = suspension(circuit) {
+        return format!("{text}, {suspended}");
+    }
+    if circuit
+        .incident
+        .as_ref()
+        .is_some_and(|incident| incident.rule == "wrong_requests")
+    {
+        return text + ", only wrong requests";
     }
     match (circuit.failure_count, policy.max_attempts) {
         (0, _) => {}

@@ -18,7 +18,7 @@ pub(crate) fn start_text(incident: &v1::Incident) -> String {
 pub(crate) fn why(incident: &v1::Incident) -> String {
     let trigger = match incident.shedding.as_ref().filter(|shedding| shedding.throttled) {
         Some(shedding) => format!("{}, {}", shedding.cause, shedding.reason),
-        None => convert::trigger_text(&convert::incident(incident).trigger),
+        None => convert::cause_text(&convert::incident(incident)),
     };
     let reason = incident.reason.as_ref().map(|reason| format!(", {reason:?}"));
     let code = incident

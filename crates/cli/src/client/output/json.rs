@@ -33,7 +33,7 @@ named! {
     RemoveWebhookResponse TestWebhookResponse WebhookResponse
 }
 
-named! { ApplyPoliciesResponse ExportPoliciesResponse }
+named! { ApplyPoliciesResponse ExportPoliciesResponse KeptSettings }
 
 /// Prints a message as one line of JSON.
 pub(crate) fn print_json<M: Named>(message: &M) -> CommandResult {

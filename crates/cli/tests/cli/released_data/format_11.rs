@@ -23,13 +23,17 @@ impl Cluster {
 
     /// An offline probe counts only if it began after the stored failure. This changes the cluster.
     pub(crate) fn check_offline_probes(&self, node: u64) {
-        let time = |text: &Value| humantime::parse_rfc3339_weak(text.as_str().expect("a text")).expect("a time");
+        let time =
+            |text: &Value| humantime::parse_rfc3339_weak(text.as_str().expect("a text")).expect("a time");
         let status = |old: &Value| self.run_on(node, "status", &old["name"]);
         let mut sequence = 0;
         for old in self.listed("offline_probes") {
             let before = status(old);
             let age = time(&before["header"]["cluster_time"]).duration_since(time(&old["too_early"]));
-            for (age_ms, state) in [(age.expect("a past time").as_millis() as u64, "half_open"), (0, "closed")] {
+            for (age_ms, state) in [
+                (age.expect("a past time").as_millis() as u64, "half_open"),
+                (0, "closed"),
+            ] {
                 sequence += 1;
                 let request = json!({
                     "client": { "instance": "offline" },

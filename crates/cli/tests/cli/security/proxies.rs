@@ -148,6 +148,25 @@ async fn clients_continue_behind_haproxy_when_nodes_are_killed() {
     clients_continue(Proxy::Haproxy).await;
 }
 
+#[test]
+fn haproxy_falls_back_on_a_node_without_a_quorum() {
+    let Some(mut all) = Proxied::start(Proxy::Haproxy, &[1, 2, 3]) else {
+        return;
+    };
+    all.site.sh("brama register a && brama mode a forced_open");
+    all.site
+        .sh(&format!("brama status a --endpoints {}", all.site.address(3)));
+    for node in ["node1", "node2"] {
+        all.site.end(node, "KILL");
+    }
+    all.site
+        .until("grep -E \"backend '?nodes'? has no server available\" proxy.log");
+    all.site.until(&format!(
+        "{} | grep -i forced_open",
+        all.curl("/v1/circuits/a?consistency=local")
+    ));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_error_page_of_a_proxy_is_an_unreachable_node() {
     for proxy in [Proxy::Nginx, Proxy::Haproxy] {
@@ -162,8 +181,9 @@ async fn the_error_page_of_a_proxy_is_an_unreachable_node() {
         all.site.restart(1);
         if let Proxy::Haproxy = proxy {
             // While one node counts as up, it retries that one for seconds, and sends no page.
-            all.site
-                .until("grep -E 'is UP|no server available' proxy.log | tail -1 | grep 'no server'");
+            all.site.until(
+                "grep -E 'is UP|without_quorum.* no server available' proxy.log | tail -1 | grep 'no server'",
+            );
         }
         all.site
             .until(&format!("{} && exit 1; [ $? = 22 ]", all.curl("/livez")));

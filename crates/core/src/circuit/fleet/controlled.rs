@@ -104,6 +104,17 @@ impl Circuit {
         None
     }
 
+    /// Moves the last successes of its callers forward, but not beyond `now`.
+    pub(crate) fn postpone_callers(&mut self, ms: u64, now: ClusterTime) {
+        for caller in self
+            .controlled_mut()
+            .into_iter()
+            .flat_map(|fleet| &mut fleet.callers)
+        {
+            caller.succeeded_at = caller.succeeded_at.plus_ms(ms).min(now);
+        }
+    }
+
     /// Whether the item has only failures of a suspended client.
     pub(in crate::circuit) fn is_own_failure(&self, input: &RuleInput<'_>) -> bool {
         input.reporter.decides

@@ -53,6 +53,7 @@ impl Circuit {
             (Action::OrderProbes(order), _) if takes_order => fleet.probe_order = Some(order.clone()),
             (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
             (Action::EndShedding, true) => self.end_shedding(rules, effect),
+            (Action::ConfirmRecovery, true) => effect.get_or_insert_default().shedding = self.end_outage(),
             (Action::Measure(effect), _) => self.set_limit_effect(*effect),
             _ => {}
         }

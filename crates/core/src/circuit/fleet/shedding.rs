@@ -105,8 +105,15 @@ impl Circuit {
         if input.reporter.decides {
             fleet.adaptive_at = Some(rules.now);
         }
-        let has_answer = input.ended().summary.successes > 0 || input.spared(rules) > 0;
-        let outage = fleet.outage.take_if(|_| has_answer && !is_late)?;
+        let has_answer =
+            input.ended().summary.successes > 0 || (input.spared(rules) > 0 && !fleet.needs_success);
+        (has_answer && !is_late).then(|| self.end_outage())?
+    }
+
+    /// Ends the wait for an answer. Returns the end of the shedding if nothing else is left of it.
+    pub(in crate::circuit) fn end_outage(&mut self) -> Option<SheddingChange> {
+        let fleet = self.controlled_mut()?;
+        let outage = fleet.outage.take()?;
         fleet.shed.is_none().then(|| SheddingChange::end_of(*outage))
     }
 
@@ -149,6 +156,7 @@ impl Circuit {
         if shed.shedding.cause == SheddingCause::Overload {
             fleet.outage = None;
         } else if (stops || has_new_cause) && rules.level.outages_await_success() {
+            fleet.needs_success = shed.needs_success || (fleet.needs_success && fleet.outage.is_some());
             fleet.outage = Some(Box::new(shed.shedding.lifted()));
         }
         if stops {

@@ -40,6 +40,9 @@ pub(crate) struct RuleState {
     /// Only with `min_reporters` and a rate, from the first failure on.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) shares: Option<Box<WindowShares>>,
+    /// The failures that were wrong requests while the policy was adaptive.
+    #[serde(with = "crate::feature_level::since_12")]
+    pub(crate) wrong_requests: u64,
 }
 
 /// The shares of [`RuleState::window`] and of [`RuleState::results`].
@@ -228,10 +231,10 @@ impl RuleState {
 mod tests {
     use super::*;
 
-    /// Common sizes of allocations are 80 and 224 bytes.
+    /// Common sizes of allocations are 96 and 224 bytes.
     #[test]
-    fn a_window_adds_at_most_304_bytes_to_a_circuit() {
-        assert!(size_of::<RuleState>() <= 80, "{} bytes", size_of::<RuleState>());
+    fn a_window_adds_at_most_320_bytes_to_a_circuit() {
+        assert!(size_of::<RuleState>() <= 96, "{} bytes", size_of::<RuleState>());
         assert!(
             size_of::<WindowCounts>() <= 224,
             "{} bytes",

@@ -14,6 +14,7 @@ pub(super) fn batches(level: FeatureLevel) -> Vec<Batch> {
             knows_added_options: true,
             caller: caller(),
             is_restricted: false,
+            registrant: Default::default(),
         }))
     };
     let item = |circuit, outcome, calls| ReportItem {

@@ -45,6 +45,7 @@ pub(super) fn batch() -> Batch {
         offline: Some(Box::new(OfflineCalls {
             probe_age_ms: Some(500),
             failure_age_ms: Some(4000),
+            successes: 0,
         })),
         ..ReportDetails::default()
     };
@@ -86,16 +87,19 @@ pub(super) fn batch() -> Batch {
 }
 
 pub(super) fn incidents() -> impl Iterator<Item = Incident> {
-    Ending::ALL.into_iter().map(|ending| Incident {
-        id: 9,
-        started_at: TIME,
-        ended_at: Some(TIME),
-        trigger: Trigger::Suspension(FLEET),
-        reason: None,
-        failures: 1,
-        rejected: 2,
-        code: Some("card_error".into()),
-        ended_as: Some(ending),
-        limit_effect: Some(Box::new(EFFECT)),
-    })
+    [Ending::Unused, Ending::Replaced]
+        .into_iter()
+        .map(|ending| Incident {
+            id: 9,
+            started_at: TIME,
+            ended_at: Some(TIME),
+            trigger: Trigger::Suspension(FLEET),
+            reason: None,
+            failures: 1,
+            rejected: 2,
+            code: Some("card_error".into()),
+            ended_as: Some(ending),
+            limit_effect: Some(Box::new(EFFECT)),
+            service: None,
+        })
 }

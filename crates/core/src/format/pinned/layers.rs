@@ -19,6 +19,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
                 knows_added_options: true,
                 caller: caller(),
                 is_restricted: false,
+                registrant: Default::default(),
             },
             process: Process {
                 service: "checkout".into(),

@@ -41,6 +41,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             knows_added_options: true,
             caller: caller(),
             is_restricted: false,
+            registrant: Default::default(),
         }))
     };
     let report = |id, outcome| {
@@ -130,6 +131,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         rate: 310.0,
         is_stopped: true,
         client_rate: if level.has_shed_details() { 31.0 } else { 0.0 },
+        needs_success: level.pages_for_harm(),
         retry_at: level.follows_throttling().then_some(TIME),
         wait: level.has_shed_details().then_some(LimitWait {
             sign: 2,

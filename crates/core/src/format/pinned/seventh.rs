@@ -14,6 +14,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             knows_added_options: true,
             caller: caller(),
             is_restricted: true,
+            registrant: Default::default(),
         }))
     };
     let report = |circuit| {

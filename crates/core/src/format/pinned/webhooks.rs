@@ -47,6 +47,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             knows_added_options: true,
             caller: caller(),
             is_restricted: false,
+            registrant: Default::default(),
         }))
     };
     let open = |circuit| Command::Open {

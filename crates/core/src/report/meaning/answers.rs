@@ -167,7 +167,7 @@ const VIOLATED_CONSTRAINT: Answer = Answer {
     ],
 };
 
-const INVALID_VALUE: Answer = Answer {
+pub(super) const INVALID_VALUE: Answer = Answer {
     name: Some("invalid_value"),
     meaning: Meaning::WrongRequest,
     sqlstates: &["22"],

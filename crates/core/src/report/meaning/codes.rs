@@ -130,6 +130,16 @@ pub const CODES: [(Meaning, &[&str]); 4] = [
     ),
 ];
 
+/// The classes and codes of APIs that say the same as a missing row or a violated constraint.
+pub(super) const ROUTINE: &[&str] = &[
+    "304",
+    "409",
+    "ABORTED",
+    "ALREADY_EXISTS",
+    "ConditionalCheckFailedException",
+    "NoSuchKey",
+];
+
 /// Slack's wrong requests, which have the status 200 or none. Beside another status, the same words
 /// can mean a failure: a 401 with `user_not_found` is a deleted account.
 pub(super) const SLACK: &[&str] = &[

@@ -1,7 +1,7 @@
 //! Looks up the facts of a database's error in the table of answers.
 
 use super::answers::{
-    ANSWERS, Answer, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES, SQLITE_TYPES, VAGUE_SQLSTATES,
+    ANSWERS, Answer, INVALID_VALUE, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES, SQLITE_TYPES, VAGUE_SQLSTATES,
 };
 use super::{Facts, Finding, Meaning};
 use crate::types::ids::Name;
@@ -87,6 +87,16 @@ pub(super) fn find_type(name: &str) -> Option<Finding> {
         .iter()
         .find(|answer| answer.types.contains(&name))
         .map(finding)
+}
+
+/// Whether the code of a wrong request is that of a database, and says more than "invalid value".
+pub(super) fn is_routine(code: &str) -> bool {
+    let has_code = |answer: &&Answer| {
+        answer.name == Some(code)
+            || answer.codes.contains(&code)
+            || (code.len() == 5 && answer.sqlstates.iter().any(|start| code.starts_with(start)))
+    };
+    (ANSWERS.iter().find(has_code)).is_some_and(|answer| answer.name != INVALID_VALUE.name)
 }
 
 fn finding(answer: &Answer) -> Finding {

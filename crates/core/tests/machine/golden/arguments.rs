@@ -119,6 +119,7 @@ impl<'a> Arguments<'a> {
         let offline = OfflineCalls {
             probe_age_ms: self.duration("probe_age")?,
             failure_age_ms: self.duration("failure_age")?,
+            successes: self.number("offline_successes")?.unwrap_or(0),
         };
         let mut details = ReportDetails {
             classes,

@@ -2,11 +2,13 @@
 
 use brama_core::command::query::ListQuery;
 use brama_core::command::{
-    Bootstrap, CircuitId, ClusterId, Configure, Due, IfExists, Register, ReportBatch, ReportItem,
+    Bootstrap, CircuitId, ClusterId, Configure, Due, IfExists, Register, Registrant, ReportBatch, ReportItem,
     SessionStamp,
 };
 use brama_core::event::EventSelector;
 use brama_core::limits::Limits;
+use brama_core::policy::Policy;
+use brama_core::policy::layers::{Field, Settings};
 use brama_core::report::Outcome;
 use brama_core::{CircuitName, Command, Summary};
 
@@ -62,6 +64,11 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
         "declare" | "entry" | "apply" | "layers" => layers::run(script, command, arguments),
         "decide" => decisions::run(script, arguments),
         "admits" => decisions::admits(script, arguments),
+        "kept" => Ok(kept(script)),
+        "resume" => match script.machine.resumption(script.now(), false) {
+            Some(command) => script.apply(command),
+            None => Ok("no stall".to_owned()),
+        },
         "many" => many(script, arguments),
         "suspended" => suspended(script, arguments),
         "success" | "failure" | "ignored" | "report" | "summary" => {
@@ -110,6 +117,26 @@ fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
         )?))))?;
     }
     Ok(format!("{n} registered"))
+}
+
+/// `kept`: the settings of removed circuits.
+fn kept(script: &Script) -> String {
+    let options = |policy: &Policy| {
+        let settings = Settings::from(policy.clone());
+        let set = Field::all().filter(|field| settings.value(*field).is_some());
+        set.map(Field::name).collect::<Vec<_>>()
+    };
+    let lines = script.machine.kept_settings(None).map(|(name, kept)| {
+        let metadata: Vec<_> = kept.metadata.iter().collect();
+        format!(
+            "{name} hand={:?} registered={:?} metadata={metadata:?}\n",
+            options(&kept.hand),
+            options(&kept.registered)
+        )
+    });
+    Some(lines.collect::<String>())
+        .filter(|text| !text.is_empty())
+        .unwrap_or("none".to_owned())
 }
 
 /// `suspended a`: the suspended clients, and whether the circuit waits.
@@ -247,6 +274,11 @@ pub(crate) fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Comm
             },
             knows_added_options: arguments.number("vocabulary")?.unwrap_or(3) >= 3,
             is_restricted: arguments.text("role") == Some("report"),
+            registrant: match arguments.text("by") {
+                Some("operator") => Registrant::Operator,
+                Some("cluster") => Registrant::Cluster,
+                _ => Registrant::Program,
+            },
             caller: arguments.caller(),
         })),
         "configure" => {

@@ -188,6 +188,7 @@ pub(crate) fn selector(arguments: &mut Arguments<'_>) -> Result<Selector> {
         .into_iter()
         .collect(),
         idle_ms: arguments.duration("idle")?.unwrap_or(0),
+        removable: arguments.number("removable")?.unwrap_or(false),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use brama_core::controller::decision::{Action, Decision, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
-use brama_core::event::incident::SuspendedFleet;
+use brama_core::event::incident::{Ending, SuspendedFleet, Trigger};
 use brama_core::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use brama_core::{ClusterTime, Command};
 
@@ -62,6 +62,12 @@ fn action(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Action> {
             calling: 3,
         }),
         "end_incident" => Action::EndSuspensionIncident,
+        "wrong_requests" => Action::BeginIncident {
+            trigger: Trigger::WrongRequests { count: 600 },
+            service: None,
+        },
+        "silence" => Action::EndIncident(Some(Ending::Silence)),
+        "confirm_recovery" => Action::ConfirmRecovery,
         other => return Err(format!("unknown action {other}").into()),
     })
 }
@@ -81,6 +87,7 @@ fn shed(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Shed> {
     Ok(Shed {
         client_rate: arguments.number("client_rate")?.unwrap_or(0.0),
         wait: None,
+        needs_success: arguments.number("needs_success")?.unwrap_or(false),
         retry_at: arguments.duration("retry_in")?.map(|ms| now.plus_ms(ms)),
         shedding: Shedding {
             share_ppm: (share * f64::from(ALL_CALLS)) as u32,

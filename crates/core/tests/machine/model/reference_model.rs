@@ -296,6 +296,7 @@ impl ReferenceModel {
             slow_calls: 0,
             mode: None,
             slow_failures: 0,
+            wrong_requests: 0,
             incident: None,
             shedding: None,
             condition: None,

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 use brama_core::circuit::StateName;
 use brama_core::command::query::{Availability, CircuitStatus, ListQuery};
 use brama_core::command::reply::{Admission, BatchReply, ItemReply, Reply};
-use brama_core::command::{Command, PermitId};
+use brama_core::command::{Command, PermitId, Registrant};
 use brama_core::policy::layers::{Field, Target};
 use brama_core::status::ramp;
 use brama_core::{CircuitName, Machine, Refusal};
@@ -40,6 +40,9 @@ impl Circuits for Api {
         let mut declared = None;
         if let Command::Register(register) = &mut command {
             register.is_restricted = !access::may_operate();
+            if !register.is_restricted {
+                register.registrant = Registrant::Operator;
+            }
             declared = has_policy.then(|| register.policy.clone());
         }
         let process = process.filter(|_| has_policy);
@@ -299,7 +302,9 @@ impl Circuits for Api {
         request: Request<v1::OpenCircuitRequest>,
     ) -> Result<Response<v1::ManualResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let done = self.apply(convert::open_circuit(message), deadline).await?;
+        let done = self
+            .apply_to_watched(convert::open_circuit(message), deadline)
+            .await?;
         self.manual_response(done).map(Response::new)
     }
 

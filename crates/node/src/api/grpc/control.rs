@@ -29,7 +29,10 @@ impl Control for Api {
         request: Request<v1::SetModeRequest>,
     ) -> Result<Response<v1::SetModeResponse>, Status> {
         let (message, deadline) = open(request)?;
-        match self.apply(convert::set_mode(message), deadline).await? {
+        match self
+            .apply_to_watched(convert::set_mode(message), deadline)
+            .await?
+        {
             (Reply::Changed { circuit }, revision) => Ok(Response::new(v1::SetModeResponse {
                 header: self.header(revision),
                 circuit: Some(self.described(&circuit)),

@@ -329,7 +329,13 @@ impl Api {
         let count = items.len();
         let instance = request.client.as_ref().map_or("", |client| &client.instance);
         let session = convert::session(request.session.take()).map_err(errors::refusal)?;
-        let client = info.filter(|_| items.iter().any(ReportItem::has_failures));
+        // The controller counts the successes of each service too, so it needs each name once.
+        let is_unnamed = |machine: &Machine| {
+            machine.feature_level().pages_for_harm()
+                && session.is_some_and(|session| machine.service_of(session.id).is_none())
+        };
+        let client =
+            info.filter(|_| items.iter().any(ReportItem::has_failures) || self.replica.read(is_unnamed));
         let batch = ReportBatch {
             session,
             items,

@@ -11,6 +11,7 @@ mod events;
 mod fleet;
 pub(super) mod history;
 mod incidents;
+mod kept;
 mod monitor;
 mod nodes;
 mod pagination;

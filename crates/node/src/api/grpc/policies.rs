@@ -67,6 +67,14 @@ impl Policies for Api {
         Ok(Response::new(response))
     }
 
+    async fn list_kept(
+        &self,
+        request: Request<v1::ListKeptRequest>,
+    ) -> Result<Response<v1::ListKeptResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        self.kept_page(message, deadline).await.map(Response::new)
+    }
+
     async fn diff(
         &self,
         request: Request<v1::DiffPoliciesRequest>,

@@ -88,8 +88,9 @@ impl Api {
     ) -> Result<Vec<v1::PolicyNote>, Status> {
         let is_missing = |wanted: &Wanted| {
             self.replica.read(|machine| {
-                machine.available(&wanted.name, machine.time()).is_none()
-                    && !wanted.was_unregistered(machine.unregistered_at(&wanted.name))
+                let is_absent = machine.available(&wanted.name, machine.time()).is_none()
+                    && !wanted.was_unregistered(machine.unregistered_at(&wanted.name));
+                is_absent || machine.awaits_registration(&wanted.name)
             })
         };
         let may_write = |(wanted, register): &(Wanted, Option<v1::CircuitRegistration>)| {

@@ -23,6 +23,7 @@ fn full_selector() -> v1::Selector {
         modes: vec![v1::Mode::ForcedOpen.into()],
         conditions: vec![v1::Condition::Forced.into()],
         idle_ms: 7,
+        removable: true,
     }
 }
 
@@ -44,6 +45,7 @@ fn selectors_survive_a_round_trip() {
         modes: vec![Mode::ForcedOpen],
         conditions: vec![brama_core::status::condition::Condition::Forced],
         idle_ms: 7,
+        removable: true,
     };
     assert_eq!(read, expected);
     assert_eq!(v1::Selector::from(&read), full_selector());
@@ -246,6 +248,7 @@ fn full_profile() -> v1::Profile {
             modes: Vec::new(),
             conditions: Vec::new(),
             idle_ms: 0,
+            removable: false,
             ..full_selector()
         }],
         priority: 3,

@@ -147,6 +147,7 @@ impl Episode {
             is_stopped: matches!(self.phase, Phase::Stopped { .. }),
             client_rate: 0.0,
             retry_at: None,
+            needs_success: false,
             wait: None,
         }
     }

@@ -135,6 +135,7 @@ fn shed() -> impl Strategy<Value = Action> {
                 client_rate: 0.0,
                 retry_at: None,
                 wait: None,
+                needs_success: false,
             };
             Action::Shed { shed, lease_ms }
         },

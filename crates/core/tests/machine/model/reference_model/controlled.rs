@@ -157,6 +157,9 @@ impl ReferenceModel {
             Action::FollowRelease(_)
             | Action::BeginSuspensionIncident(_)
             | Action::EndSuspensionIncident
+            | Action::BeginIncident { .. }
+            | Action::EndIncident(_)
+            | Action::ConfirmRecovery
             | Action::Measure(_) => {}
             Action::Resume { client } => drop(fleet.stops.remove(&client)),
             Action::OrderProbes(order) => fleet.order = Some(order).filter(|_| !is_closed),

@@ -50,7 +50,7 @@ pub(super) fn is_wanted(route: &Route, headers: &HeaderMap) -> bool {
 }
 
 pub(super) fn is_of_policies(route: &Route) -> bool {
-    route.method.parent_service().name() == "Policies"
+    route.method.parent_service().name() == "Policies" && route.method.name() != "ListKept"
 }
 
 fn names_toml(headers: &HeaderMap, header: HeaderName) -> bool {

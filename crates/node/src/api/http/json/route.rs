@@ -19,7 +19,7 @@ pub(super) const VOCABULARY: &str = "vocabulary";
 /// The field that makes a report exactly-once.
 pub(super) const SESSION: &str = "session";
 /// The fields of a selector that streams refuse.
-const ONLY_FOR_LISTS: [&str; 2] = ["selector.conditions", "selector.idle_ms"];
+const ONLY_FOR_LISTS: [&str; 3] = ["selector.conditions", "selector.idle_ms", "selector.removable"];
 
 /// A method of HTTP and a path that call a method.
 #[derive(Debug)]

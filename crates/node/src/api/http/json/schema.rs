@@ -201,7 +201,8 @@ fn limits() -> BTreeMap<String, Value> {
     let pattern = json!({ "maxLength": MAX_PATTERN_BYTES });
     let none = json!({ "maxItems": 0 });
     let binding = json!({
-        "properties": { "states": none, "modes": none, "conditions": none, "idle_ms": { "maximum": 0 } },
+        "properties": { "states": none, "modes": none, "conditions": none, "idle_ms": { "maximum": 0 },
+            "removable": { "enum": [false] } },
     });
     let mode_ms = json!({ "minimum": 1, "maximum": MAX_MODE_MS });
     let normal_with_end =

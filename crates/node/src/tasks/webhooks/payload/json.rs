@@ -98,6 +98,9 @@ pub(super) fn incident_json(incident: &Incident) -> Value {
     if let Some(ending) = message.ended_as {
         json["ended_as"] = ending.into();
     }
+    if let Some(service) = message.service {
+        json["service"] = service.into();
+    }
     if message.calling_clients > 0 {
         json["suspended_clients"] = message.suspended_clients.into();
         json["calling_clients"] = message.calling_clients.into();

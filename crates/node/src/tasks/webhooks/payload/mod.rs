@@ -8,7 +8,7 @@ mod slack;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brama_core::event::incident::{Ending, Trigger};
+use brama_core::event::incident::{Ending, Incident, Trigger};
 use brama_core::status::mode::Mode;
 use brama_core::types::text::cut;
 use brama_core::webhook::{Change, Format, Gap, Notice, Settings, Subject};
@@ -108,6 +108,10 @@ fn kind(change: &Change) -> &'static str {
     }
 }
 
+fn is_of_most_clients(incident: &Incident) -> bool {
+    matches!(incident.trigger, Trigger::Suspension(fleet) if fleet.suspended > fleet.calling / 2)
+}
+
 /// One sentence for people.
 fn summary(change: &Change) -> String {
     let name = circuit(&change.name);
@@ -117,18 +121,27 @@ fn summary(change: &Change) -> String {
                 "Incident: {name} {} at {}: {}",
                 match incident.trigger {
                     Trigger::Shedding(_) => "began to shed calls",
-                    Trigger::Suspension(_) => "rejects the calls of most clients",
+                    Trigger::Suspension(_) if incident.service.is_some() =>
+                        "rejects most calls of one service",
+                    Trigger::Suspension(_) if is_of_most_clients(incident) =>
+                        "rejects the calls of most clients",
+                    Trigger::Suspension(_) => "rejects most calls",
+                    Trigger::WrongRequests { .. } => "gets only wrong requests",
                     _ => "opened",
                 },
                 second(change.time),
-                convert::trigger_text(&incident.trigger)
+                convert::cause_text(incident)
             ),
             Some(end) => format!(
                 "{}: {name} after {}, with {} failed and {} rejected calls",
                 match incident.ended_as {
                     None => "Resolved",
                     Some(Ending::Unused) => "Removed as unused",
-                    Some(_) => "Suspension replaced by another incident or a mode",
+                    Some(Ending::Removed) => "Unregistered, and no recovery was seen",
+                    Some(Ending::Silence) => "Ended by silence, and no recovery was seen",
+                    Some(_) if matches!(incident.trigger, Trigger::Suspension(_)) =>
+                        "Suspension replaced by another incident or a mode",
+                    Some(_) => "Replaced by another incident or a mode",
                 },
                 humantime::format_duration(Duration::from_secs(end.since(incident.started_at).as_secs())),
                 incident.failures,

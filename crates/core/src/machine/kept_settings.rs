@@ -1,0 +1,145 @@
+//! Keeps what an operator has set when the cleanup removes a circuit, and gives it back.
+//!
+//! The values of `Configure` always return. What an operator has registered returns like this:
+//!
+//! | the name is registered | options and metadata |
+//! | --- | --- |
+//! | by a program | the kept ones, as if the circuit had stayed. The program's, where none are kept |
+//! | by an operator | the new ones over the kept ones |
+//! | with `if_exists = update` | the new ones. For an operator, they also replace `Configure` |
+//! | with a deployment | the new options, and the kept metadata |
+
+use super::Machine;
+use crate::circuit::Circuit;
+use crate::circuit::controls::Registration;
+use crate::command::reply::Refusal;
+use crate::command::{Caller, IfExists, Register, Registrant};
+use crate::event::{Cause, Event, EventSubkind};
+use crate::policy::Policy;
+use crate::tables::kept_table::KeptSettings;
+use crate::types::ids::{CircuitId, CircuitName};
+use crate::types::metadata::Metadata;
+
+/// What a new circuit gets.
+pub(super) struct FirstSettings {
+    pub(super) hand: Policy,
+    pub(super) code: Policy,
+    pub(super) metadata: Metadata,
+    pub(super) registration: Registration,
+}
+
+impl FirstSettings {
+    pub(super) fn new(kept: KeptSettings, register: &Register, is_declared: bool) -> Self {
+        let is_operator = register.registrant == Registrant::Operator;
+        let is_update = register.if_exists == IfExists::Update && !is_declared;
+        let keeps_code = !is_update && !is_declared && !kept.registered.is_empty();
+        let keeps_metadata = !is_update && !kept.metadata.is_empty();
+        Self {
+            hand: if is_update && is_operator {
+                Policy::default()
+            } else {
+                kept.hand
+            },
+            code: match (keeps_code, is_operator) {
+                (true, true) => kept.registered.overlaid(&register.policy),
+                (true, false) => kept.registered,
+                (false, _) => register.policy.clone(),
+            },
+            metadata: match (keeps_metadata, is_operator) {
+                (true, true) => Some(kept.metadata.overlaid(&register.metadata))
+                    .filter(|both| both.len() <= crate::limits::MAX_METADATA_ENTRIES)
+                    .unwrap_or_else(|| register.metadata.clone()),
+                (true, false) => kept.metadata,
+                (false, _) => register.metadata.clone(),
+            },
+            registration: Registration {
+                has_operator_options: keeps_code || (is_operator && !register.policy.is_empty()),
+                has_operator_metadata: keeps_metadata || (is_operator && !register.metadata.is_empty()),
+                is_pending: register.registrant == Registrant::Cluster,
+            },
+        }
+    }
+}
+
+impl Machine {
+    /// The kept settings of removed circuits after this name, ordered by name.
+    pub fn kept_settings<'a>(
+        &'a self,
+        after: Option<&CircuitName>,
+    ) -> impl Iterator<Item = (&'a CircuitName, &'a KeptSettings)> + use<'a> {
+        self.state.kept.after(after)
+    }
+
+    /// Whether the cleanup has removed the last circuit of this name. A machine remembers about
+    /// 100,000 names; after a snapshot, those in the events that it keeps.
+    pub fn was_cleaned_up(&self, name: &CircuitName) -> bool {
+        self.state.feature_level.keeps_settings()
+            && self.circuits.id(name).is_none()
+            && self.state.events.changes.was_cleaned_up(name)
+    }
+
+    /// Whether a manual command has brought the circuit back, and no program has registered it yet.
+    pub fn awaits_registration(&self, name: &CircuitName) -> bool {
+        (self.circuit(name)).is_some_and(|circuit| circuit.registration().is_pending)
+    }
+
+    /// The id of a circuit. If only its settings are left, it is registered with them.
+    pub(super) fn require_or_restore(
+        &mut self,
+        name: &CircuitName,
+        caller: &Caller,
+    ) -> Result<CircuitId, Refusal> {
+        if self.state.kept.get(name).is_none() {
+            return self.require(name);
+        }
+        let register = Register {
+            caller: caller.clone(),
+            ..Register::placeholder(name.clone())
+        };
+        self.create_circuit(&register, None)
+    }
+
+    /// What an operator has set on a circuit.
+    pub(super) fn settings_to_keep(&self, id: CircuitId, circuit: &Circuit) -> KeptSettings {
+        let (layers, registration) = (self.circuit_layers(id), circuit.registration());
+        let mut kept = KeptSettings {
+            hand: layers.hand.policy,
+            removed_at: self.state.time,
+            ..KeptSettings::default()
+        };
+        if registration.has_operator_options {
+            kept.registered = layers.code.policy;
+        }
+        if registration.has_operator_metadata {
+            kept.metadata = Metadata::clone(&circuit.metadata);
+        }
+        kept
+    }
+
+    /// Stores the settings of a removed circuit, and records which ones have no room.
+    pub(super) fn keep_settings(&mut self, name: &CircuitName, settings: KeptSettings) {
+        for name in self.state.kept.keep(name, settings) {
+            let event = Event {
+                reason: Some("the limit for kept settings is reached".into()),
+                ..settings_forgotten(name, Cause::Cleanup)
+            };
+            self.events().record(event, None);
+        }
+    }
+
+    /// Replaces the kept values of `Configure`, after a file has adopted some.
+    pub(super) fn set_kept_hand(&mut self, name: &CircuitName, hand: Policy) {
+        if let Some(kept) = self.state.kept.remove(name) {
+            self.state.kept.insert(name, KeptSettings { hand, ..kept });
+        }
+    }
+}
+
+pub(super) fn settings_forgotten(name: CircuitName, cause: Cause) -> Event {
+    Event {
+        name: Some(name),
+        subkind: Some(EventSubkind::SettingsForgotten),
+        cause,
+        ..Event::default()
+    }
+}
