@@ -1,10 +1,14 @@
 package brama
 
+import "math"
+
 // A recovery is what a circuit has seen of its dependency while it was offline. The cluster can
 // count it as a probe. All methods of this file need the gate's lock.
 type recovery struct {
 	// When the last successful probe began, and when the last failure ended. 0: there was none.
 	probeAt, failureAt instant
+	// The successes from the first such probe on, or since a later failure.
+	successes int32
 	// The generation of the view that has made its report due, or 0.
 	generation int64
 }
@@ -14,15 +18,18 @@ func (r *recovery) isEmpty() bool { return r.probeAt == 0 && r.failureAt == 0 }
 // noteRecovery follows the end of a call, before the breaker learns of it.
 func (g *gate) noteRecovery(t *ticket, o *outcome) {
 	isProbe := o.kind == succeeded && !o.wasSlow && g.breaker.owns(t.grant) && !g.isOldProbe(t.grant)
+	if r := &g.recovery; o.kind == succeeded && !o.wasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
+		r.successes++
+	}
 	if g.client.alone.Load() || !(isProbe || (o.kind == failed && !g.view.ignores(o.class))) {
 		return
 	}
 	now := clock()
 	isOffline := (now >= min(g.offlineAt, g.unansweredAt) || g.view.missing()) && !g.suspended && now >= g.view.modeUntil
 	if isProbe && isOffline {
-		g.recovery.probeAt = t.admittedAt
+		g.recovery.probeAt, g.recovery.successes = t.admittedAt, max(g.recovery.successes, 1)
 	} else if !isProbe && (isOffline || !g.recovery.isEmpty()) {
-		g.recovery.failureAt = now
+		g.recovery.failureAt, g.recovery.successes = now, 0
 	}
 }
 
@@ -48,7 +55,7 @@ func (r *recovery) take(circuit name, now instant) []takenItem {
 		ms := now.since(at).Milliseconds()
 		return &ms
 	}
-	generation, ages := r.generation, offlineAges{age(r.probeAt), age(r.failureAt)}
+	generation, ages := r.generation, offlineAges{age(r.probeAt), age(r.failureAt), r.successes}
 	*r = recovery{}
 	return []takenItem{{&reportItem{Name: circuit, Generation: &generation, Offline: &ages}, now}}
 }

@@ -111,6 +111,7 @@ type reportItem struct {
 type offlineAges struct {
 	ProbeAgeMs   *int64 `json:"probe_age_ms,omitempty"`
 	FailureAgeMs *int64 `json:"failure_age_ms,omitempty"`
+	Successes    int32  `json:"successes,omitempty"`
 }
 
 type failureFacts struct {

@@ -148,7 +148,8 @@ defmodule Brama do
 
   `events: [:condition_change]` selects the events with which the fleet starts and stops rejecting
   calls, with any policy. `:condition_updated` selects all other changes of the replicated
-  condition. `:suspension_started` and `:suspension_ended` tell that most clients stay suspended.
+  condition. `:suspension_started` and `:suspension_ended` tell that suspensions reject most calls,
+  and `:wrong_requests_started` and `:wrong_requests_ended` that only wrong requests are left.
 
   With `:connection` or `:scope`, this includes circuits that this VM has not registered.
   """

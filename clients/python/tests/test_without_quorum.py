@@ -89,7 +89,14 @@ def test_failures_stop_no_call_until_forced_closed_ends() -> None:
     assert not all(offline.admits(fails=True) for _ in range(10))
 
 
-@pytest.mark.parametrize(("failures", "ages"), [(0, {}), (3, {"failure_age_ms": 60_000})])
+@pytest.mark.parametrize(
+    ("failures", "ages"),
+    [
+        (0, {"successes": 4}),
+        (1, {"failure_age_ms": 62_000, "successes": 2}),
+        (3, {"failure_age_ms": 60_000}),
+    ],
+)
 def test_a_probe_is_told_once_with_the_last_failure(failures: int, ages: Json) -> None:
     offline = Offline()
     offline.get(HALF_OPEN, 5, quorum=True)

@@ -159,7 +159,7 @@ export interface Item extends Tally {
   load?: Load;
   consecutive?: Counts;
   facts?: FailureFacts[];
-  offline?: { probe_age_ms: number | undefined; failure_age_ms: number | undefined };
+  offline?: { probe_age_ms: number | undefined; failure_age_ms: number | undefined; successes: number };
   reason?: string;
   retry_after_ms?: number | undefined;
 }

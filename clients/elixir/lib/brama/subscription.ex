@@ -13,7 +13,8 @@ defmodule Brama.Subscription do
     circuit_half_opened: :expiry,
     connection_removed: :cleanup
   }
-  @on_request ~w(condition_change condition_updated suspension_started suspension_ended)a
+  @on_request ~w(condition_change condition_updated suspension_started suspension_ended
+                 wrong_requests_started wrong_requests_ended)a
   @last_events_timeout 100
 
   @spec start_link({pid(), map()}) :: GenServer.on_start()

@@ -98,7 +98,8 @@ class Recorder:
         item.failure = streak.failure
         item.facts.add(streak.failure, calls.count(FAILED))
         if streak.failed_at is not None and self.recovery.has_news():
-            self.recovery.failed_at = streak.failed_at
+            self.recovery.on_failure(streak.failed_at)
+        self.recovery.on_successes(len(calls) - 1 - calls.rfind(FAILED))
         if SUCCEEDED in calls:
             self._standing.own.close()
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
@@ -114,6 +115,7 @@ class Recorder:
             standing, self._successes = self._standing, 0
             item = self._record(standing.ticket, "successes", now, count=count)
             item.picked.add("successes", count if standing.report.share is None else 0)
+            self.recovery.on_successes(count)
             self._window.add(count, 0, standing.view.offline, now)
             standing.own.close()
 
@@ -192,13 +194,15 @@ class Recorder:
         if failure:
             standing.own.add(1, True, standing.view.offline, now)
             if offline or self.recovery.has_news():
-                self.recovery.failed_at = now
+                self.recovery.on_failure(now)
         else:
             standing.own.close()
         if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.half_open.probes)):
             self._end_local_probe(breaker, failure, now)
             if offline and not failure:
                 self.recovery.probed_at = call.began
+        if offline and not (failure or call.was_slow):
+            self.recovery.on_successes(1)
         if not (standing.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
             return
         if report.failures if failure else self.report_next_success:

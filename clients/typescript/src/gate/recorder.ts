@@ -159,8 +159,9 @@ export class Recorder {
     if (failure) state.own.add(1, true, view.offline, now);
     else state.own.close();
     if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
-      if (failure) this.offline.failureEnded = now;
+      if (failure) this.offline.onFailure(now);
       else if (ticket.probes && ticket.probes === breaker?.probes) this.offline.probeBegan = ticket.began;
+      if (!failure && !ticket.wasSlow) this.offline.onSuccess();
     }
     // The success of a probe counts also after it has lost its place.
     if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {

@@ -7,12 +7,24 @@ defmodule Brama.Circuit.OfflineCalls do
   alias Brama.Clock
   alias Brama.Circuit.{Outbox, View}
 
-  defstruct [:probe_began, :failure_ended, :generation]
+  defstruct [:probe_began, :failure_ended, :generation, successes: 0]
+
+  @max_successes 2 ** 31 - 1
 
   @type t :: %__MODULE__{}
 
   @spec empty?(t()) :: boolean()
   def empty?(calls), do: calls.probe_began == nil and calls.failure_ended == nil
+
+  @spec failure(t()) :: t()
+  def failure(calls), do: %{calls | failure_ended: Clock.now(), successes: 0}
+
+  @doc "Successes count from the first successful probe on, or since a later failure."
+  @spec successes(t(), non_neg_integer()) :: t()
+  def successes(%{probe_began: began, generation: nil} = calls, count) when began != nil,
+    do: %{calls | successes: min(calls.successes + count, @max_successes)}
+
+  def successes(calls, _count), do: calls
 
   @doc "The circuit is online again, with this view."
   @spec online(t(), View.t()) :: t()
@@ -30,6 +42,7 @@ defmodule Brama.Circuit.OfflineCalls do
     {now, _} = stamp = Clock.stamp()
     times = [probe_age_ms: calls.probe_began, failure_age_ms: calls.failure_ended]
     ages = for {field, time} <- times, time != nil, into: %{}, do: {field, now - time}
-    {[{stamp, %{generation: calls.generation, summary: %{}, offline: ages}}], %__MODULE__{}}
+    offline = Map.put(ages, :successes, calls.successes)
+    {[{stamp, %{generation: calls.generation, summary: %{}, offline: offline}}], %__MODULE__{}}
   end
 end

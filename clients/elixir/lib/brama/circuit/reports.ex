@@ -74,7 +74,11 @@ defmodule Brama.Circuit.Reports do
 
   defp collect(circuit, gate, kind, count) do
     outcome = %Outcome{kind: kind, count: count}
-    circuit |> note(outcome, Gate.last_success(gate)) |> record(outcome, gate.epoch)
+
+    circuit
+    |> note(outcome, Gate.last_success(gate))
+    |> count_offline(outcome)
+    |> record(outcome, gate.epoch)
   end
 
   @doc "Updates the gate, and tells it which success cannot wait."
@@ -169,6 +173,7 @@ defmodule Brama.Circuit.Reports do
         circuit
         |> note(outcome, System.system_time(:millisecond))
         |> note_offline(outcome, epoch, started)
+        |> count_offline(outcome)
         |> record(outcome, epoch)
         |> announce(name, outcome, circuit)
       end
@@ -191,7 +196,7 @@ defmodule Brama.Circuit.Reports do
 
   defp note_offline(circuit, %{kind: :failures}, _epoch, _started) do
     if circuit.reports.offline.generation || State.cut_off?(circuit),
-      do: put_in(circuit.reports.offline.failure_ended, Clock.now()),
+      do: update_in(circuit.reports.offline, &OfflineCalls.failure/1),
       else: circuit
   end
 
@@ -210,6 +215,13 @@ defmodule Brama.Circuit.Reports do
   end
 
   defp note_offline(circuit, _outcome, _epoch, _started), do: circuit
+
+  defp count_offline(%{reports: %{offline: %{probe_began: nil}}} = circuit, _outcome), do: circuit
+
+  defp count_offline(circuit, %{kind: :successes, was_slow: false, count: count}),
+    do: update_in(circuit.reports.offline, &OfflineCalls.successes(&1, count))
+
+  defp count_offline(circuit, _outcome), do: circuit
 
   @doc "The view is current. Reports what the circuit has seen offline, also for a waiting flush."
   @spec online(State.t()) :: State.t()

@@ -13,9 +13,10 @@ defmodule Brama.Cluster.EventFeed do
 
   @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
             connection_unregistered connection_removed)a
-  @subtypes ~w(condition_updated suspension_started suspension_ended)a
-  # The names of 0.11.0 and of 0.10.0.
-  @newer [@subtypes, [:condition_change]]
+  @wrong_requests ~w(wrong_requests_started wrong_requests_ended)a
+  @subtypes ~w(condition_updated suspension_started suspension_ended)a ++ @wrong_requests
+  # The names of 0.12.0, of 0.11.0 and of 0.10.0.
+  @newer [@wrong_requests, @subtypes -- @wrong_requests, [:condition_change]]
   @by_name Map.new(@types ++ @subtypes, &{Atom.to_string(&1), &1})
   @first_message 2_000
   # Nodes send their progress every 3 seconds by default.

@@ -76,6 +76,7 @@ final class Recorder {
       // They are from after the last tick, and so perhaps from before a standstill.
       long time = Math.max(Math.min(gate.context.clock.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
+      gate.recovery.addSuccesses(count);
       countResult(new Calls(gate.lane.origin, "", false, count), null, 1, time);
     }
   }

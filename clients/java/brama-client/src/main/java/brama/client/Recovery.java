@@ -19,6 +19,9 @@ final class Recovery {
   private long probeAt = NEVER;
   private long failureAt = NEVER;
 
+  /** The successes from the first such probe on, or since a later failure. */
+  private long successes;
+
   /** The generation of the view that has made the report due, or 0. */
   private long generation;
 
@@ -36,11 +39,19 @@ final class Recovery {
         && isOffline(now)) {
       probeAt = probeAt == NEVER ? ticket.began : Math.max(probeAt, ticket.began);
     }
+    addSuccesses(1);
+  }
+
+  void addSuccesses(long count) {
+    if (probeAt != NEVER && generation == 0) {
+      successes = Math.min(successes + count, Integer.MAX_VALUE);
+    }
   }
 
   void onFailure(long now) {
     if (!isEmpty() || isOffline(now)) {
       failureAt = now;
+      successes = 0;
     }
   }
 
@@ -59,7 +70,14 @@ final class Recovery {
   void addTo(List<Taken> items) {
     if (generation != 0) {
       long now = Clock.read();
-      Json ages = Json.of("probe_age_ms", age(probeAt, now), "failure_age_ms", age(failureAt, now));
+      Json ages =
+          Json.of(
+              "probe_age_ms",
+              age(probeAt, now),
+              "failure_age_ms",
+              age(failureAt, now),
+              "successes",
+              successes);
       items.add(
           new Taken(
               Json.of("generation", generation, "summary", Json.EMPTY, "offline", ages), now, 0));
@@ -70,6 +88,7 @@ final class Recovery {
   void forget() {
     probeAt = NEVER;
     failureAt = NEVER;
+    successes = 0;
     generation = 0;
   }
 
