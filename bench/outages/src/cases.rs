@@ -20,7 +20,7 @@ pub use self::generate::Limits;
 pub use self::properties::{OutageFigures, Property, Trial, Verdict};
 pub use self::run::Run;
 pub use self::tally::Tally;
-use crate::fleet::Nonsense;
+use crate::fleet::{Nonsense, Stall};
 use crate::simulation::Request;
 
 /// The longest call that succeeds without a queue, as a multiple of the mean.
@@ -166,6 +166,8 @@ pub struct Case {
     pub leader_dies_at: Option<f64>,
     /// When a node is down, before that.
     restart: Option<Range<f64>>,
+    /// When the whole cluster takes no writes.
+    pub stall: Option<Stall>,
     /// What is wrong in the reports of the first process.
     nonsense: Option<Nonsense>,
     /// The policy of the circuit.

@@ -35,6 +35,10 @@ use crate::simulation::{self, Clock, Ending, Guard, Load, Request};
 use crate::world::World;
 
 const NODES: usize = 3;
+/// The seconds after which a client without a node decides alone.
+const UNREACHABLE_AFTER: f64 = 3.0;
+/// The most seconds that a client needs to find a node after a stall.
+const RECONNECT_TIME: f64 = 2.0;
 
 /// The cluster and the processes of a run.
 #[derive(Clone, Debug)]
@@ -52,8 +56,19 @@ pub struct Setup {
     /// When a random node is down, in seconds. It returns with an empty controller. The time must
     /// outlast an election, and end before the leader is killed.
     pub restart: Option<Range<f64>>,
+    /// When the whole cluster takes no writes. It excludes the other faults of the cluster.
+    pub stall: Option<Stall>,
     /// What is wrong in the reports of the first process.
     pub nonsense: Option<Nonsense>,
+}
+
+/// A time in which no node answers.
+#[derive(Clone, Debug)]
+pub struct Stall {
+    /// In seconds.
+    pub time: Range<f64>,
+    /// Whether the nodes return with empty controllers.
+    pub is_restart: bool,
 }
 
 impl Setup {
@@ -66,6 +81,7 @@ impl Setup {
             leader_dies_at: None,
             has_released_clients: false,
             restart: None,
+            stall: None,
             nonsense: None,
         }
     }
@@ -123,6 +139,10 @@ enum Event {
     KillLeader,
     Kill(usize),
     Restart(usize),
+    Stall(Stall),
+    /// The processes have had no node for [`UNREACHABLE_AFTER`].
+    Offline,
+    Resume,
 
     /// A process begins.
     Start(usize),
@@ -169,6 +189,9 @@ impl Fleet {
             clock.after(down.start, Event::Kill(node));
             clock.after(down.end, Event::Restart(node));
         }
+        if let Some(stall) = &setup.stall {
+            clock.after(stall.time.start, Event::Stall(stall.clone()));
+        }
         fleet
     }
 
@@ -205,10 +228,37 @@ impl Fleet {
         }
     }
 
-    /// Clients try the nodes in a random order.
-    fn live_node(&self, clock: &mut Clock<Self>) -> usize {
+    fn stall(&mut self, stall: &Stall, clock: &mut Clock<Self>) {
+        let seconds = stall.time.end - stall.time.start;
+        self.servers.fill_with(|| None);
+        self.log.stall(seconds, stall.is_restart, clock);
+        self.processes.iter_mut().for_each(Process::lose_node);
+        if seconds > UNREACHABLE_AFTER {
+            clock.after(UNREACHABLE_AFTER, Event::Offline);
+        }
+        clock.after(seconds, Event::Resume);
+    }
+
+    fn resume(&mut self, clock: &mut Clock<Self>) {
+        self.log.resume(clock);
+        self.servers = (0..NODES)
+            .map(|node| Some(Server::new(node, self.log.state(), clock)))
+            .collect();
+        for (index, _) in self
+            .processes
+            .iter()
+            .enumerate()
+            .filter(|(_, process)| process.has_started())
+        {
+            let seconds = clock.dice.random_range(0.0..RECONNECT_TIME);
+            clock.after(seconds, Event::Broken(index));
+        }
+    }
+
+    /// Clients try the nodes in a random order. `None`: the cluster stalls.
+    fn live_node(&self, clock: &mut Clock<Self>) -> Option<usize> {
         let live: Vec<_> = (0..NODES).filter(|node| self.servers[*node].is_some()).collect();
-        live[clock.dice.random_range(0..live.len())]
+        (!live.is_empty()).then(|| live[clock.dice.random_range(0..live.len())])
     }
 }
 
@@ -242,6 +292,7 @@ impl Guard for Fleet {
                 self.serve(node, clock, |s, clock| s.tick(has_quorum, clock));
             }
             Event::FastTick(node) => self.serve(node, clock, |s, _| s.fast_tick()),
+            Event::Commit(_) if self.log.is_stalled() => {}
             Event::Commit(entry) => self.commit(entry, clock),
             Event::Timer => self.log.fire_timers(clock),
             Event::Follow => self.log.follow(clock),
@@ -251,10 +302,16 @@ impl Guard for Fleet {
                 self.log.add(node);
                 self.servers[node] = Some(Server::new(node, self.log.state(), clock));
             }
-            Event::Start(process) | Event::Broken(process) => {
-                let node = self.live_node(clock);
-                self.processes[process].connect(node, clock);
-            }
+            Event::Stall(stall) => self.stall(&stall, clock),
+            Event::Offline => self
+                .processes
+                .iter_mut()
+                .for_each(|process| process.go_offline(clock)),
+            Event::Resume => self.resume(clock),
+            Event::Start(process) | Event::Broken(process) => match self.live_node(clock) {
+                Some(node) => self.processes[process].connect(node, clock),
+                None => self.processes[process].start_offline(clock),
+            },
             Event::Wake(process) => self.processes[process].on_wake(clock),
             Event::Response(process, response) => self.processes[process].on_response(*response, clock),
             Event::Message(process, message) => self.processes[process].on_message(*message, clock),

@@ -58,10 +58,16 @@ impl Arguments {
 
     /// The command that repeats a case.
     fn command(&self, seed: impl std::fmt::Display) -> String {
-        let Limits { clients, load, basic } = self.limits;
+        let Limits {
+            clients,
+            load,
+            basic,
+            stalls,
+        } = self.limits;
+        let stalls = if stalls { " --stalls" } else { "" };
         let (policy, basic) = (name(&self.policy), if basic { " --basic" } else { "" });
         format!(
-            "scripts/bench cases --policy {policy} --clients {clients} --load {load}{basic} --cases 1 --seed {seed}"
+            "scripts/bench cases --policy {policy} --clients {clients} --load {load}{basic}{stalls} --cases 1 --seed {seed}"
         )
     }
 }

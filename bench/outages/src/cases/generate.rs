@@ -10,7 +10,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 use super::{Case, Fault, Kind, LONGEST_CALL, Process, QuickPath, Spacing};
-use crate::fleet::Nonsense;
+use crate::fleet::{Nonsense, Stall};
 use crate::scenario::positive;
 use crate::simulation::{Request, Shape, exponential};
 
@@ -44,6 +44,10 @@ pub struct Limits {
     /// to 5 s at random times
     #[arg(long)]
     pub basic: bool,
+    /// In each case, the whole cluster stalls or restarts for 3 to 100 s, around the start of the
+    /// first fault
+    #[arg(long)]
+    pub stalls: bool,
 }
 
 impl Limits {
@@ -143,6 +147,7 @@ impl Case {
                 .then(|| dice.uniform(near_fault.start - 1.0, near_fault.end + 1.0)),
             policy: policy(is_adaptive, (timeout / 2.0).max(LONGEST_CALL * latency), dice),
             restart: None,
+            stall: None,
             nonsense: (more.feature(0.1))
                 .then(|| Nonsense::ALL[more.random.random_range(0..Nonsense::ALL.len())]),
             quick_path: has_paths.then(|| QuickPath {
@@ -187,6 +192,16 @@ impl Case {
             let latest = case.leader_dies_at.unwrap_or(near_fault.end + 1.0);
             let end = more.uniform((near_fault.start - 5.0).min(latest - 1.0), latest - 0.5);
             case.restart = Some(end - more.uniform(2.0, 5.0)..end);
+        }
+        if limits.stalls {
+            let seconds = variants.log_uniform(3.0, 100.0);
+            let start = (fault_at + variants.uniform(-seconds, 5.0)).max(fault_at - FAULT_AT / 2.0);
+            case.stall = Some(Stall {
+                time: start..start + seconds,
+                is_restart: variants.chance(0.5),
+            });
+            (case.leader_dies_at, case.restart) = (None, None);
+            case.scored_until = case.scored_until.max(start + seconds + SCORED_AFTER);
         }
         case.processes[0].loop_pause.take_if(|_| parts > 1);
         case.load = case.processes.iter().map(|process| process.rate).sum();

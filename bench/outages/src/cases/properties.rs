@@ -214,6 +214,7 @@ impl<'a> Trial<'a> {
                 .collect(),
             leader_dies_at: case.leader_dies_at,
             restart: case.restart.clone(),
+            stall: case.stall.clone(),
             nonsense: case.nonsense,
             ..Setup::new(case.policy.clone(), 0)
         };

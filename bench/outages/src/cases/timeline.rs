@@ -88,6 +88,15 @@ impl Trial<'_> {
             marks.push((down.start, "A NODE STOPS".to_owned()));
             marks.push((down.end, "THE NODE RETURNS".to_owned()));
         }
+        if let Some(stall) = &case.stall {
+            let what = if stall.is_restart {
+                "ALL NODES STOP"
+            } else {
+                "THE CLUSTER STALLS"
+            };
+            marks.push((stall.time.start, what.to_owned()));
+            marks.push((stall.time.end, "THE CLUSTER RETURNS".to_owned()));
+        }
         for fault in &case.faults {
             marks.push((fault.time.start, format!("FAULT BEGINS: {}", fault.kind)));
             marks.push((fault.time.end, format!("FAULT ENDS: {}", fault.kind)));

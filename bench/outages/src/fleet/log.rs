@@ -55,6 +55,8 @@ pub(super) struct Log {
     /// When the last election ends, and when the last entry is applied, in nanoseconds.
     elected_at: u64,
     applied_at: u64,
+    /// Set during a stall: its start.
+    stalled_at: Option<ClusterTime>,
     timer: Alarm,
     /// Whether an entry that fires timers is on its way.
     is_firing: bool,
@@ -75,6 +77,7 @@ impl Log {
             term: 1,
             elected_at: 0,
             applied_at: 0,
+            stalled_at: None,
             timer: Alarm::default(),
             is_firing: false,
         };
@@ -147,6 +150,34 @@ impl Log {
         self.await_timers(clock);
     }
 
+    /// No entry is applied for this time. Those that were on their way are lost.
+    pub(super) fn stall(&mut self, seconds: f64, is_restart: bool, clock: &Clock<Fleet>) {
+        self.stalled_at = Some(self.state.now());
+        self.elected_at = clock.nanos() + (1e9 * seconds) as u64;
+        (self.term, self.is_firing) = (self.term + 1, false);
+        if is_restart {
+            (0..NODES).for_each(|node| self.add(node));
+        }
+    }
+
+    /// Applies the first entry after a stall. The model has no entries that only carry the time, so
+    /// it states the start of the stall itself.
+    pub(super) fn resume(&mut self, clock: &mut Clock<Fleet>) {
+        let is_recorded = self
+            .state
+            .read(|machine| machine.resumption(self.state.now(), true).is_some());
+        let since = self.stalled_at.take().filter(|_| is_recorded);
+        let entry = Entry {
+            proposer: None,
+            commands: Vec::from_iter(since.map(|since| Command::Resume { since })),
+        };
+        self.apply(entry, clock);
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.stalled_at.is_some()
+    }
+
     /// Entries are applied in the order in which they are proposed.
     pub(super) fn propose(
         &mut self,
@@ -207,7 +238,7 @@ impl Log {
     pub(super) fn fire_timers(&mut self, clock: &mut Clock<Fleet>) {
         if !self.has_leader(clock) {
             return self.timer.set(self.elected_at, Event::Timer, clock);
-        } else if self.is_firing {
+        } else if self.is_firing || self.is_stalled() {
             return;
         }
         let term = self.term;

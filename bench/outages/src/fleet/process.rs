@@ -49,7 +49,9 @@ pub(super) struct Process {
     closes_at: Option<Instant>,
     alarm: Alarm,
 
-    /// `None`: it has not started.
+    has_started: bool,
+    is_offline: bool,
+    /// `None`: it has not started, or the cluster stalls.
     node: Option<usize>,
     /// That of the last message of the stream.
     pace: v1::Pace,
@@ -84,6 +86,8 @@ impl Process {
             nonsense: None,
             closes_at: lifetime.map(|lifetime| network::instant(clock) + lifetime),
             alarm: Alarm::default(),
+            has_started: false,
+            is_offline: false,
             node: None,
             pace: v1::Pace::default(),
             session: new_session(clock),
@@ -105,13 +109,35 @@ impl Process {
         self.node.filter(|_| self.life != Life::Ended)
     }
 
+    pub(super) fn has_started(&self) -> bool {
+        self.has_started
+    }
+
+    pub(super) fn lose_node(&mut self) {
+        self.node = None;
+    }
+
+    /// The process begins while no node answers.
+    pub(super) fn start_offline(&mut self, clock: &mut Clock<Fleet>) {
+        self.has_started = true;
+        self.go_offline(clock);
+    }
+
+    /// It decides alone until it has a stream again.
+    pub(super) fn go_offline(&mut self, clock: &mut Clock<Fleet>) {
+        if self.has_started && self.life != Life::Ended && !std::mem::replace(&mut self.is_offline, true) {
+            self.logic.go_offline(network::instant(clock));
+            self.advance(clock);
+        }
+    }
+
     /// Changes over to a node, and repeats the requests in flight. The clients of a crowded node
     /// open their streams at random times.
     pub(super) fn connect(&mut self, node: usize, clock: &mut Clock<Fleet>) {
         if self.life == Life::Ended {
             return;
         }
-        self.node = Some(node);
+        (self.node, self.has_started) = (Some(node), true);
         let spread = (1e6 * f64::from(self.pace.spread_ms) * clock.dice.random_range(0.5..2.0)) as u64;
         let (nanos, process) = (network::arrival(clock) + spread, self.index);
         clock.at_nanos(nanos, Event::Watch { node, process });
@@ -174,6 +200,9 @@ impl Process {
                 let spread = Duration::from_millis(self.pace.spread_ms.into());
                 self.logic.spread_permit_requests(spread, network::instant(clock));
             }
+        }
+        if std::mem::take(&mut self.is_offline) {
+            self.logic.go_online(network::instant(clock));
         }
         self.advance(clock);
     }

@@ -1,18 +1,20 @@
 //! Brama in a fixed sample of the generated cases.
 
-use brama_outages::cases::{Case, Limits, Property, Trial};
+use brama_outages::cases::{Case, Kind, Limits, Property, Trial};
 
 /// A low load keeps the sample cheap in a debug build.
 const LIMITS: Limits = Limits {
     clients: 12,
     load: 10.0,
     basic: false,
+    stalls: false,
 };
 /// Those of `scripts/bench cases`.
 const USUAL_LIMITS: Limits = Limits {
     clients: 40,
     load: 150.0,
     basic: false,
+    stalls: false,
 };
 /// Three of each kind.
 const CASES: u64 = 57;
@@ -106,6 +108,35 @@ fn an_outage_costs_fewer_calls_than_with_breakers_of_3_s() {
 fn busy_sick_clients_do_not_take_all_probes() {
     let verdict = Trial::of_brama(&Case::generate(921_734, &USUAL_LIMITS, false)).verdict();
     assert_eq!(verdict.holds(Property::NotWorse), Some(true));
+}
+
+/// The first client that returns from a stall can be the sick one.
+#[test]
+fn after_a_stall_one_sick_client_stops_no_other_and_an_outage_stops_all() {
+    let limits = Limits {
+        basic: true,
+        stalls: true,
+        ..LIMITS
+    };
+    for is_adaptive in [false, true] {
+        let cases = |kind| {
+            (1..)
+                .filter(move |seed| limits.kind_of(*seed) == kind)
+                .map(move |seed| Case::generate(seed, &limits, is_adaptive))
+        };
+        let is_busy =
+            |case: &Case| case.clients >= 3 && case.processes.iter().all(|process| process.rate >= 0.5);
+        for case in cases(Kind::SickClient).filter(is_busy).take(8) {
+            let trial = Trial::of_brama(&case);
+            assert!(!trial.to_string().contains("an incident begins"), "{trial}");
+        }
+        let outlasts_stall =
+            |case: &Case| case.stall.as_ref().unwrap().time.end + 10.0 < case.faults[0].time.end;
+        for case in cases(Kind::Refuse).filter(is_busy).filter(outlasts_stall).take(4) {
+            let trial = Trial::of_brama(&case);
+            assert!(trial.to_string().contains("an incident begins"), "{trial}");
+        }
+    }
 }
 
 /// Each run has hash tables with other keys.

@@ -14,6 +14,7 @@ const LIMITS: Limits = Limits {
     clients: 40,
     load: 20.0,
     basic: false,
+    stalls: false,
 };
 
 /// One breaker for all processes, without any delay.

@@ -7,6 +7,7 @@ const LIMITS: Limits = Limits {
     clients: 40,
     load: 150.0,
     basic: false,
+    stalls: false,
 };
 
 fn assert_holds(seed: u64, property: Property) {

@@ -58,6 +58,7 @@ mod sigterm;
 mod slow_disk;
 mod snapshot_twice;
 mod stale_reads;
+mod stalls;
 mod starved;
 mod stopped;
 mod takeover;
@@ -117,6 +118,7 @@ scenarios! {
     Damage(damage) needs Nothing,
     Modes(modes) needs Nothing,
     NewClients(new_clients) needs Nothing,
+    Stalls(stalls) needs Nothing,
     Conditions(conditions) needs Nothing,
     Fleet(fleet) needs Nothing,
     Busy(busy) needs Nothing,

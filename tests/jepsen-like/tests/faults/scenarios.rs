@@ -64,6 +64,8 @@ tests! {
     a_damaged_file_is_reported_or_loses_nothing: "damage --short --seed 1",
     clients_obey_a_mode_of_many_circuits_in_time: "modes --circuits 500 --times 1",
     new_clients_obey_a_mode_during_faults: "new-clients --clients 3",
+    one_sick_replica_opens_no_circuit_after_a_restart: "stalls --circuits 12 --seconds 4 --fault restart",
+    one_sick_replica_opens_no_circuit_after_a_pause: "stalls --circuits 12 --seconds 4 --fault paused-majority",
     subscribers_keep_a_true_copy_of_the_conditions: "conditions",
     many_clients_agree_on_a_circuit: "fleet --clients 60 --processes 2 --times 5",
     many_outcomes_need_few_batches_and_count_once: "busy --rate 20000 --seconds 10",
