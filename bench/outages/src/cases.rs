@@ -145,7 +145,7 @@ pub struct Process {
     /// When it takes requests.
     pub life: Range<f64>,
     /// Its requests a second.
-    rate: f64,
+    pub rate: f64,
     is_sick: bool,
     /// If it has a worker that loops on rejections: the pause of that worker.
     loop_pause: Option<f64>,
