@@ -14,7 +14,7 @@ import brama
 
 
 def load(owner: ExitStack, folder: Path, page: str) -> Any:
-    """Imports the examples of a page in docs/service from `folder`, and registers their circuits."""
+    """Imports the examples of a page of the manual from `folder`, and registers their circuits."""
     text, name = Path(f"docs/service/{page}.md").read_text("utf-8"), f"{page.replace('-', '_')}_examples"
     (folder / f"{name}.py").write_text("\n".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL)))
     sys.path.insert(0, str(folder))
