@@ -69,9 +69,9 @@ export const WAYS: Record<string, Way> = {
     lacks: ["fallback"],
     make: (circuit) => async (work, signal) => {
       // The work takes the place of the request, so nothing is sent.
-      const send = async (_: string, init: { signal: AbortSignal }): Promise<object> => ({
+      const send = async (_: string, init?: { signal: AbortSignal }): Promise<object> => ({
         status: 200,
-        value: await work(init.signal),
+        value: await work(init?.signal ?? new AbortController().signal),
       });
       const response = await guardFetch(circuit, { fetch: send })("http://127.0.0.1/", { signal });
       return "value" in response ? response.value : response;

@@ -135,7 +135,8 @@ final class Probes {
     for (Probe probe : running) {
       if (probe.siblings == null || askedAt - probe.admitted >= SiblingRule.SIBLING_AGE) {
         continue;
-      } else if (!probe.siblings.mustWait()) {
+      }
+      if (!probe.siblings.mustWait()) {
         unprotected.add(probe.siblings);
       } else if (overdue && probe.siblings.tryPass()) {
         return new Decision(true, addWithoutPlace(call.get()));
