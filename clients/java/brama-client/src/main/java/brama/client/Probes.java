@@ -49,6 +49,7 @@ final class Probes {
 
   void add(Ticket ticket, Ask ask) {
     var probe = new Probe(ticket, rule.onProbe(outage(), ask.hasWaitedForProbe));
+    probe.siblings.onPermit(ticket.began - ask.askedAt);
     if (rejectedAt >= ask.askedAt) {
       probe.siblings.onRejected(rejectedAt);
     }

@@ -118,6 +118,17 @@ final class SiblingsTest {
   }
 
   @Test
+  void neitherLaterRejectionsNorASlowPermitMakeATimeLimitLookLikeAGroup() {
+    for (long waited : new long[] {0, 200, 450}) {
+      var siblings = new SiblingRule().onProbe(1, false);
+      siblings.onPermit(waited * Clock.MILLI);
+      siblings.onRejected(waited * Clock.MILLI);
+      siblings.onRejected((waited + 49) * Clock.MILLI);
+      assertFalse(siblings.onProbeCancelled((waited == 0 ? 290 : 500) * Clock.MILLI));
+    }
+  }
+
+  @Test
   void theAdviceGrowsBesideAProbeWhileCallersReturn() {
     suspend(1);
     decide(ask(0), 0);

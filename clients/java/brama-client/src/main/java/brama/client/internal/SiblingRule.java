@@ -56,6 +56,7 @@ public final class SiblingRule {
 
     private final boolean canBeBlamed;
     private @Nullable Long rejectedAt;
+    private long blameWithin = BLAME_WITHIN;
     private int passed;
     private boolean probeHasEnded;
     private boolean blamed;
@@ -78,9 +79,22 @@ public final class SiblingRule {
       return passes;
     }
 
-    /** Notes the rejection of a sibling that has not waited for a probe. */
+    /**
+     * Notes how long the probe has waited for its permit. Its caller's time limit is nearer by that
+     * time, so a cancellation must follow a rejection more closely.
+     */
+    public void onPermit(long waited) {
+      blameWithin = BLAME_WITHIN - waited;
+    }
+
+    /**
+     * Notes the rejection of a sibling that has not waited for a probe. Only the first one counts,
+     * because a group cancels at its first error, and a busy process always has later ones.
+     */
     public void onRejected(long now) {
-      rejectedAt = now;
+      if (rejectedAt == null) {
+        rejectedAt = now;
+      }
     }
 
     /**
@@ -92,7 +106,7 @@ public final class SiblingRule {
         return blamed;
       }
       probeHasEnded = true;
-      blamed = canBeBlamed && rejectedAt != null && now - rejectedAt <= BLAME_WITHIN;
+      blamed = canBeBlamed && rejectedAt != null && now - rejectedAt <= blameWithin;
       if (blamed) {
         waitIn = outage;
       } else if (isTrial) {
