@@ -62,7 +62,14 @@ async fn play(
     findings: &mut Findings,
 ) -> Result<()> {
     let (has_begun, calls) = (Arc::new(AtomicBool::new(false)), Tasks::default());
-    let connect = |_| cluster.processes.client_settings().timeout(TIMEOUT).connect();
+    let connect = |_| {
+        cluster
+            .processes
+            .client_settings()
+            .endpoints(cluster.processes.endpoints())
+            .timeout(TIMEOUT)
+            .connect()
+    };
     let clients: Vec<Client> = try_join_all((0..REPLICAS).map(connect)).await?;
     let mut circuits = Vec::new();
     for number in 0..DYING + arguments.circuits {
