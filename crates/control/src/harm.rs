@@ -1,4 +1,4 @@
-//! Begins and ends the incidents of a closed circuit that sheds nothing, but whose users are harmed.
+//! Begins and ends the incidents of a closed circuit that sheds nothing, but harms its users.
 
 mod lost_calls;
 mod wrong_requests;

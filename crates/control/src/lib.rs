@@ -43,8 +43,8 @@
 //! only wrong requests are left for a minute (`harm/wrong_requests.rs`).
 //!
 //! # Stalls
-//! A [stall](brama_core::types::stalls) of the cluster is no silence of a client. Right after it, the
-//! failures of a few clients do not open the circuit.
+//! A [stall](brama_core::types::stalls) of the cluster is no silence of a client. Right after it,
+//! the failures of a few clients do not open the circuit.
 //!
 //! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
 

@@ -130,7 +130,8 @@ impl FeatureLevel {
     /// Differences to the eleventh level:
     ///
     /// - Reports have the [times of their failures](crate::report::FailureTimes).
-    /// - A shedding can have the cause throttling, and the time to retry that the dependency states.
+    /// - A shedding can have the cause throttling, and the time to retry that the dependency
+    ///   states.
     /// - With `adaptive`, throttled calls open a circuit only for their stated time.
     /// - What an operator has set outlasts the removal of an idle circuit.
     /// - The stalls of the cluster are stored, and do not count as idle time.

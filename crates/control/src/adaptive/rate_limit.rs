@@ -22,7 +22,8 @@ pub(super) struct RateLimit {
     run: u64,
     /// The ends of the times that the last reports of that run have stated, the newest first.
     stated: [ClusterTime; 3],
-    /// Whether the last run has stated a time above [`MAX_PAUSE_MS`], as a quota for each minute does.
+    /// Whether the last run has stated a time above [`MAX_PAUSE_MS`], as a quota for each minute
+    /// does.
     pub(super) has_long_window: bool,
 }
 

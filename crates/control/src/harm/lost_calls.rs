@@ -114,7 +114,7 @@ impl Report {
     fn new(session: u128, calls: &ReportedCalls, table: &Table, at: ClusterTime) -> Self {
         let (summary, row) = (&calls.summary, table.clients.get(&session));
         let suspension = row.and_then(|client| client.suspension.as_deref());
-        // The state machine forgets the suspension of a client that pauses, and the client does not.
+        // The state machine forgets the suspension of a client that pauses. The client does not.
         let is_obeyed = suspension.is_some() && row.is_some_and(|client| client.is_rejecting);
         let lost = match calls.is_suspended || is_obeyed {
             true => summary.rejected as f64 + summary.failures as f64,

@@ -11,11 +11,12 @@ const OUTLASTS: f32 = 1.1;
 /// The seconds for which the longest success is remembered.
 const MEMORY: f32 = 60.0;
 
-/// What the durations of one client's calls say about its timeout. Each row has one, so it is small.
+/// What the durations of one client's calls say about its timeout. Each row has one, so it is
+/// small.
 #[derive(Debug, Default)]
 pub(super) struct ObservedTimeout {
-    /// The timeout in milliseconds. 0: none is known but the stated one. It does not expire, because
-    /// a good limit leaves no further timeouts to observe.
+    /// The timeout in milliseconds. 0: none is known but the stated one. It does not expire,
+    /// because a good limit leaves no further timeouts to observe.
     timeout_ms: u32,
     /// The longest recent success, in milliseconds.
     longest_ms: f32,
@@ -39,7 +40,8 @@ impl ObservedTimeout {
         }
     }
 
-    /// Follows a timeout. `fleet_latency`, in seconds, stands in for the successes of a quiet client.
+    /// Follows a timeout. `fleet_latency`, in seconds, stands in for the successes of a quiet
+    /// client.
     pub(super) fn on_timeout(&mut self, after_ms: u32, stated_ms: u64, fleet_latency: f64) {
         let took_ms = after_ms as f32;
         self.refute(took_ms);

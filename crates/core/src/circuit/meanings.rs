@@ -9,7 +9,8 @@ use crate::types::ids::Name;
 pub(super) struct Meanings {
     pub(super) timeouts: u64,
     pub(super) throttled: u64,
-    /// The part of `throttled` that a rate limit has refused. The others only state a time to retry.
+    /// The part of `throttled` that a rate limit has refused. The others only state a time to
+    /// retry.
     pub(super) rate_limited: u64,
     pub(super) wrong: u64,
     /// The part of `wrong` that is [routine](Finding::is_routine). Only the controller reads it.

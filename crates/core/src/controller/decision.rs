@@ -153,8 +153,8 @@ pub struct Shed {
     /// Set if all calls pass because a limit did not help.
     #[serde(with = "crate::feature_level::since_11_or_left_out")]
     pub wait: Option<LimitWait>,
-    /// If all calls are throttled: when the dependency accepts calls again, by its own word. It sets
-    /// the advice of rejections, and delays no call.
+    /// If all calls are throttled: when the dependency accepts calls again, by its own word. It
+    /// sets the advice of rejections, and delays no call.
     #[serde(with = "crate::feature_level::since_12")]
     pub retry_at: Option<ClusterTime>,
     /// For a stop: whether the circuit had regular successes. A wrong request then ends the stop,

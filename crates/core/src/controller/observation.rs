@@ -75,8 +75,8 @@ pub struct AdaptiveCalls {
     pub timeouts: u64,
     /// The failures with which the dependency has asked for fewer calls.
     pub throttled: u64,
-    /// The part of `throttled` that a rate limit has refused. A 503 that only states a time to retry
-    /// is not among them.
+    /// The part of `throttled` that a rate limit has refused. A 503 that only states a time to
+    /// retry is not among them.
     pub rate_limited: u64,
     /// The time to retry of the last of those, in milliseconds. 0: it states none.
     pub retry_after_ms: u64,

@@ -4,7 +4,7 @@
 //!
 //! | the name is registered | options and metadata |
 //! | --- | --- |
-//! | by a program | the kept ones, as if the circuit had stayed. The program's, where none are kept |
+//! | by a program | the kept ones. The program's, where none are kept |
 //! | by an operator | the new ones over the kept ones |
 //! | with `if_exists = update` | the new ones. For an operator, they also replace `Configure` |
 //! | with a deployment | the new options, and the kept metadata |

@@ -61,8 +61,8 @@ impl TargetArgs {
 #[command(next_help_heading = "Several circuits")]
 pub(crate) struct BulkArgs {
     /// Instead of NAME: all circuits that match, e.g.
-    /// scope=shop,name=pay*,metadata.team=pay,state=open or condition=down,idle=7d,removable. "all" selects
-    /// every circuit
+    /// scope=shop,name=pay*,metadata.team=pay,state=open or condition=down,idle=7d,removable. "all"
+    /// selects every circuit
     #[arg(long, value_name = "CONDITIONS", value_parser = parse_selector)]
     select: Option<v1::Selector>,
     /// With --select: print the circuits that would change, and change nothing
