@@ -1515,8 +1515,8 @@ pub struct FailureFacts {
     /// The SQLSTATE of a database. Empty: there is none.
     #[prost(string, tag = "8")]
     pub sqlstate: ::prost::alloc::string::String,
-    /// The qualified names of the error's types and of their bases, the innermost error first. The node
-    /// reads 16, and keeps none.
+    /// The qualified names of the error's types and of their bases, the innermost error first. The
+    /// node reads 16, and keeps none.
     #[prost(string, repeated, tag = "9")]
     pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The driver's own number of the error. It counts only beside a known type. 0: there is none.
