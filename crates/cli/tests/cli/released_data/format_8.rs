@@ -63,7 +63,11 @@ impl Cluster {
     /// Whether the circuit with this name has a shedding or a suspension that can end meanwhile.
     pub(crate) fn changes_by_itself(&self, name: &Value) -> bool {
         let scope = name["scope"].as_str().unwrap_or_default();
-        self.format() >= 8 && !self.is_slow && ["fleet-", "quota-"].iter().any(|kind| scope.starts_with(kind))
+        self.format() >= 8
+            && !self.is_slow
+            && ["fleet-", "quota-", "revoked-"]
+                .iter()
+                .any(|kind| scope.starts_with(kind))
     }
 
     /// Repeats the HTTP requests of a list in `expected.json`, and compares the replies.
