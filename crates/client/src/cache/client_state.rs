@@ -27,6 +27,9 @@ use crate::outcome::{class, facts};
 use crate::process::hooks::Hooks;
 use crate::process::stalls::Stalls;
 
+/// Programs filter their logs by this released name.
+const LOG_TARGET: &str = "brama_client::cache::client_state";
+
 #[derive(Debug, Default)]
 pub(crate) struct ClientState {
     /// For new circuits.
@@ -158,6 +161,7 @@ impl ClientState {
         if !self.decides_alone.load(Ordering::Relaxed) && !self.decides_alone.swap(true, Ordering::Relaxed) {
             let on_unreachable = self.settings.on_unreachable;
             tracing::warn!(
+                target: LOG_TARGET,
                 ?on_unreachable,
                 "this client decides about calls without the cluster"
             );

@@ -14,6 +14,9 @@ use parking_lot::Mutex;
 use crate::logic::CircuitLogic;
 use crate::types::call_error::{Rejection, RejectionCause};
 
+/// Programs filter their logs by this released name.
+const LOG_TARGET: &str = "brama_client::cache::rejection_log";
+
 const PERIOD: Duration = Duration::from_secs(10);
 const MAX_LINES: u32 = 20;
 
@@ -147,14 +150,20 @@ impl Line {
         match self {
             Self::Rejects(name, cause, shedding_reason) => {
                 let (name, why) = (escaped(&name), cause.explanation(shedding_reason.as_deref()));
-                tracing::warn!("the circuit {name} rejects calls ({}): {why}", cause.name());
+                tracing::warn!(target: LOG_TARGET, "the circuit {name} rejects calls ({}): {why}", cause.name());
             }
-            Self::Admits(name) => tracing::info!("the circuit {} admits calls again", escaped(&name)),
+            Self::Admits(name) => {
+                tracing::info!(target: LOG_TARGET, "the circuit {} admits calls again", escaped(&name))
+            }
             Self::Missing(name) => {
-                tracing::info!("the circuit {} is not registered any more", escaped(&name))
+                tracing::info!(target: LOG_TARGET, "the circuit {} is not registered any more", escaped(&name))
             }
-            Self::MoreReject(count) => tracing::warn!("{count} more circuits reject calls"),
-            Self::MoreAdmit(count) => tracing::info!("{count} more circuits admit calls again"),
+            Self::MoreReject(count) => {
+                tracing::warn!(target: LOG_TARGET, "{count} more circuits reject calls")
+            }
+            Self::MoreAdmit(count) => {
+                tracing::info!(target: LOG_TARGET, "{count} more circuits admit calls again")
+            }
         }
     }
 }

@@ -33,6 +33,9 @@ use super::outcomes::Outcomes;
 use super::pending_item::PendingItem;
 use super::view::{CachedView, FORCED_OPEN, KnownStatus, ModeId, Ramp, underlying_reason};
 
+/// Programs filter their logs by this released name.
+const LOG_TARGET: &str = "brama_client::logic::local_breaker";
+
 /// The only term: there are no other leaders.
 const TERM: u64 = 1;
 /// How many openings in a row are repeated at the start. With more, the next opening is hardly
@@ -502,7 +505,7 @@ impl LocalBreaker {
     fn apply_at(&mut self, time: ClusterTime, command: Command) -> Option<Reply> {
         self.try_apply(time, command)?
             .inspect_err(
-                |refusal| tracing::error!(%refusal, name = %self.name, "the local breaker refused a command"),
+                |refusal| tracing::error!(target: LOG_TARGET, %refusal, name = %self.name, "the local breaker refused a command"),
             )
             .ok()
     }

@@ -27,6 +27,9 @@ use crate::types::error::Error;
 use crate::types::from_proto::required;
 use crate::types::requests::{Register, Registered};
 
+/// Programs filter their logs by this released name.
+const LOG_TARGET: &str = "brama_client::session::registration";
+
 /// The longest time of one attempt of [`send_unanswered`].
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -128,6 +131,7 @@ pub(crate) async fn send_register(
     if !look_alikes.is_empty() {
         let others: Vec<_> = look_alikes.iter().map(escaped).collect();
         tracing::warn!(
+            target: LOG_TARGET,
             circuit = escaped(name),
             others = others.join(", "),
             "other circuits have names that look the same; each counts its own calls"
@@ -140,6 +144,7 @@ pub(crate) async fn send_register(
     });
     match (&kept, &response.note) {
         (Some(kept), _) => tracing::warn!(
+            target: LOG_TARGET,
             circuit = escaped(name),
             options = option_names(&kept.options.options(), &kept.options.added_options()).join(", "),
             manual_opening = kept.opening,
@@ -149,7 +154,7 @@ pub(crate) async fn send_register(
         (None, None) => policy_notes::compare(circuit, &register.policy, &status.policy),
     }
     for warning in status.policy.warnings() {
-        tracing::warn!(circuit = escaped(name), "{warning}");
+        tracing::warn!(target: LOG_TARGET, circuit = escaped(name), "{warning}");
     }
     Ok(Registered {
         circuit: status,
@@ -208,7 +213,7 @@ pub(crate) async fn register_for_report(
             }
             Err(error) => {
                 let name = escaped(circuit.name());
-                tracing::warn!(%error, circuit = name, "the outcomes of a circuit do not count");
+                tracing::warn!(target: LOG_TARGET, %error, circuit = name, "the outcomes of a circuit do not count");
                 return false;
             }
         }
@@ -230,7 +235,7 @@ pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, st
                     && error.is_temporary()
                 {
                     let name = escaped(circuit.name());
-                    tracing::debug!(%error, circuit = name, "could not register a circuit yet");
+                    tracing::debug!(target: LOG_TARGET, %error, circuit = name, "could not register a circuit yet");
                     tokio::time::sleep(pauses.next().unwrap_or(TIMEOUT)).await;
                     continue;
                 }
@@ -242,7 +247,7 @@ pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, st
                     Err(Error::AlreadyRegistered { .. }) if is_created => {}
                     Err(error) => {
                         let name = escaped(circuit.name());
-                        tracing::warn!(%error, circuit = name, "the cluster refused to register a circuit");
+                        tracing::warn!(target: LOG_TARGET, %error, circuit = name, "the cluster refused to register a circuit");
                     }
                 }
             }

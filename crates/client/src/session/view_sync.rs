@@ -24,6 +24,9 @@ use crate::process::time::sleep_until;
 use crate::types::error::Error;
 use crate::types::from_proto;
 
+/// Programs filter their logs by this released name.
+const LOG_TARGET: &str = "brama_client::session::view_sync";
+
 /// After this process was stopped, its connection needs a moment to read what has arrived.
 const SILENCE_GRACE: Duration = Duration::from_millis(100);
 /// A client of a large fleet tries to return to its first node within this time.
@@ -279,7 +282,7 @@ impl ViewSync<'_> {
         }
         for view in message.views {
             if let Err(error) = self.on_view(view, time) {
-                tracing::warn!(%error, "received an invalid view; watching again");
+                tracing::warn!(target: LOG_TARGET, %error, "received an invalid view; watching again");
                 self.plan.open_within(Duration::from_secs(1));
             }
         }
@@ -333,6 +336,7 @@ impl ViewSync<'_> {
         } else {
             if self.denied.insert(&name) {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     circuit = escaped(&name),
                     "the token does not include this scope, so its circuits cannot be watched"
                 );
@@ -360,7 +364,7 @@ impl ViewSync<'_> {
         }
         self.leave(delay);
         if let Some(streams) = self.streams.take() {
-            tracing::debug!(node = %self.sync.pool.address(streams.node), error, "a watch broke");
+            tracing::debug!(target: LOG_TARGET, node = %self.sync.pool.address(streams.node), error, "a watch broke");
             self.sync.pool.drop_connection(streams.node);
         }
         (self.silence, self.return_at) = (None, None);
