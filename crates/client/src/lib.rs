@@ -44,14 +44,14 @@
 //!   have been applied are retried only if applying them twice changes nothing.
 
 // The layers, from the bottom. A module imports only those before it; a test checks that.
-mod outcome;
-
 mod types;
+
+mod process;
+
+mod outcome;
 
 #[doc(hidden)]
 pub mod logic;
-
-mod process;
 
 mod cache;
 

@@ -30,9 +30,10 @@ use super::fast_path::{CallKey, FastPath, Place};
 use super::rejection_log::Rejections;
 use super::shown_state::ShownState;
 use crate::logic::{
-    Call, CircuitLogic, Effects, MIN_LOST, Picker, ReportKind, Source, Stalled, Verdict, View, status_views,
+    Call, CircuitLogic, Effects, Picker, ReportKind, Source, Stalled, Verdict, View, status_views,
 };
 use crate::outcome::ending::{CallOutcome, Ending};
+use crate::process::lost_time::MIN_LOST;
 use crate::process::stalls::Tick;
 use crate::process::{random, time};
 use crate::types::call_error::Rejection;

@@ -18,11 +18,7 @@ use super::outcomes::Outcomes;
 use super::siblings::ProbeEnd;
 use crate::outcome::class;
 use crate::outcome::ending::{CallOutcome, Ending};
-
-/// Less lost time explains no timeout.
-pub(crate) const MIN_LOST: Duration = Duration::from_millis(10);
-/// A stall of the process that is this long is a pause: its connections may have broken.
-pub(crate) const MIN_PAUSE: Duration = Duration::from_secs(3);
+use crate::process::lost_time::{MIN_LOST, MIN_PAUSE, Stalled};
 
 /// What is needed to count the outcome of an admitted call.
 #[derive(Clone, Copy, Debug)]
@@ -70,17 +66,6 @@ pub(super) enum HeldPermit {
         /// Set if the call is a probe.
         permit: Option<PermitId>,
     },
-}
-
-/// The stalls of the process during a call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stalled {
-    /// Their sum.
-    pub total: Duration,
-    /// The longest one.
-    pub longest: Duration,
-    /// About how long the call has run.
-    pub span: Duration,
 }
 
 /// The running calls that can become slow. All have the same limit, so they pass it in the order of

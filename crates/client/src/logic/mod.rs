@@ -56,8 +56,7 @@ mod update;
 mod view;
 
 pub use self::admission::{Inside, Next, Verdict, Wait};
-pub use self::call::{Call, Stalled};
-pub(crate) use self::call::{MIN_LOST, MIN_PAUSE};
+pub use self::call::Call;
 pub use self::circuit::{CircuitLogic, Effects, OnUnreachable, Settings};
 pub use self::outcomes::Outcomes;
 pub(crate) use self::picker::Picker;
@@ -70,3 +69,4 @@ pub use self::update::Source;
 pub(crate) use self::view::Ramp;
 pub use self::view::View;
 pub use crate::outcome::ending::Ending;
+pub use crate::process::lost_time::Stalled;

@@ -5,10 +5,9 @@
 //! text as a rejection has. So the rejection itself says that it is being displayed, through any
 //! wrapper that shows it.
 
-use std::cell::Cell;
-
 use crate::outcome::class;
 use crate::outcome::search::causes;
+use crate::types::displayed::NOT_MADE;
 
 /// How the errors of reqwest, http and hyper describe a request that the caller has made wrong.
 /// The last one is that of a semaphore of tokio, with which a process limits its own calls.
@@ -21,16 +20,6 @@ pub(super) const MISTAKES: [&str; 5] = [
     "error from user's Body stream",
     "no permits available",
 ];
-
-thread_local! {
-    /// Set if the last error was a [`NotMade`](crate::NotMade): whether its circuit was half-open.
-    static NOT_MADE: Cell<Option<bool>> = const { Cell::new(None) };
-}
-
-/// The `Display` of a [`NotMade`](crate::NotMade) calls this.
-pub(crate) fn on_not_made_displayed(is_half_open: bool) {
-    NOT_MADE.set(Some(is_half_open));
-}
 
 /// The text that `display` makes of an error. `None`: the error is not that of the dependency.
 pub(crate) fn text_if_blamed(display: impl FnOnce() -> String) -> Option<String> {

@@ -3,6 +3,7 @@
 pub(crate) mod age;
 pub(crate) mod caller;
 pub(crate) mod hooks;
+pub(crate) mod lost_time;
 #[cfg(feature = "metrics")]
 pub(crate) mod metrics;
 pub(crate) mod random;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 use tokio::sync::{Notify, watch};
 
-use crate::logic::{MIN_PAUSE, Stalled};
+use crate::process::lost_time::{MIN_PAUSE, Stalled};
 
 /// Programs filter their logs by this released name.
 const LOG_TARGET: &str = "brama_client::process::stalls";

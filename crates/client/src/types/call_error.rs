@@ -9,7 +9,7 @@ use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
 use brama_core::command::reply::Admission;
 
-use crate::outcome::blame;
+use crate::types::displayed;
 use crate::types::error::Error;
 
 /// Why [`Circuit::call`](crate::Circuit::call) has no result.
@@ -109,7 +109,7 @@ struct RejectionText<'a>(StateName, RejectionCause, Option<&'a str>);
 impl fmt::Display for RejectionText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(state, cause, reason) = *self;
-        blame::on_not_made_displayed(state == StateName::HalfOpen);
+        displayed::on_not_made_displayed(state == StateName::HalfOpen);
         let (name, why) = (cause.name(), cause.explanation(reason));
         if matches!(
             cause,
@@ -124,7 +124,7 @@ impl fmt::Display for RejectionText<'_> {
 
 /// What is wrong. The error itself has the details.
 fn summary(error: &Error) -> &'static str {
-    blame::on_not_made_displayed(false);
+    displayed::on_not_made_displayed(false);
     match error {
         Error::NoClient => "the program has no client",
         Error::NotFound { .. } => "its circuit is not registered",

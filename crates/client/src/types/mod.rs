@@ -2,6 +2,7 @@
 
 pub(crate) mod call_error;
 pub(crate) mod cursor;
+pub(crate) mod displayed;
 pub(crate) mod error;
 pub(crate) mod from_proto;
 pub(crate) mod item;
