@@ -153,7 +153,7 @@ export class Cluster {
     if (streamed || !this.context.settings.stream) {
       const spread = pace?.spread_ms ?? 0;
       this.context.pace = pace?.report_ms ?? 0;
-      this.context.patience = spread >= CROWDED_SPREAD ? 2 * spread : 0;
+      this.context.extraWait = spread >= CROWDED_SPREAD ? 2 * spread : 0;
     }
     for (const view of views ?? []) {
       const gate = this.gates.get(wire.keyOf(view.name));

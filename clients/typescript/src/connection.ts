@@ -51,7 +51,7 @@ export class Connection {
     context.explain(error);
     // If all clients of a crowded node left it during an election, they would overload the next.
     const stays =
-      context.patience > 0 && error.reason === "NO_LEADER" && this.node === context.nodes.streaming;
+      context.extraWait > 0 && error.reason === "NO_LEADER" && this.node === context.nodes.streaming;
     if (!stays) this.use(context.nodes.after(this.node));
     const rounds = ++this.failures / (stays ? 1 : context.nodes.count);
     let pause = Number.isInteger(rounds) ? Math.min(10 * 2 ** rounds, 500) * between(0.5, 1) : 0;

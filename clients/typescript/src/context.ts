@@ -40,7 +40,7 @@ export class Context {
   pace = 0;
   maxShare = 1;
   /** What each timeout gets in addition. 0 unless the node is crowded. */
-  patience = 0;
+  extraWait = 0;
   /** After the loss of a crowded node, reports that can wait do so until this time. */
   reconnectAt = 0;
 
@@ -62,7 +62,7 @@ export class Context {
   }
 
   get attemptTimeout(): number {
-    return ATTEMPT_TIMEOUT + this.patience;
+    return ATTEMPT_TIMEOUT + this.extraWait;
   }
 
   get reportInterval(): number {

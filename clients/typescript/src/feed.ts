@@ -6,7 +6,7 @@ import type { Context } from "./context.js";
 import type { ClusterError } from "./errors.js";
 import type { Gate } from "./gate/gate.js";
 import type { Node } from "./nodes.js";
-import { Scout } from "./scout.js";
+import { NodeSearch } from "./scout.js";
 import { cancel, later, now, Signal } from "./time.js";
 
 /** The most circuits in a request. */
@@ -15,7 +15,7 @@ export const MAX_CIRCUITS = 1000;
 /** Keeps the views of up to `MAX_CIRCUITS` circuits current. */
 export abstract class Feed {
   readonly gates: Gate[] = [];
-  readonly scout: Scout;
+  readonly search: NodeSearch;
   /** The connection on which it asks for views that it lacks. */
   abstract readonly attempt: Connection | undefined;
   /** When the circuits begin to decide offline. Infinite while a node answers. */
@@ -33,7 +33,7 @@ export abstract class Feed {
     private readonly onChange: () => void,
   ) {
     this.context = cluster.context;
-    this.scout = new Scout(cluster, this);
+    this.search = new NodeSearch(cluster, this);
     this.offlineAt = now() + this.context.settings.unreachableAfter;
     this.awaitOffline();
   }
@@ -48,20 +48,20 @@ export abstract class Feed {
   abstract resume(since: number, now: number): void;
 
   add(gate: Gate): void {
-    const { scout } = this;
+    const { search } = this;
     const position = this.gates.push(gate) - 1;
     gate.state.feed = this;
     gate.state.search = {
-      hurry: (now, wait) => scout.hurry(now, wait),
-      expectsMode: () => scout.expects(position),
+      hurry: (now, wait) => search.hurry(now, wait),
+      expectsMode: () => search.expects(position),
     };
-    scout.hurry(now(), Infinity);
+    search.hurry(now(), Infinity);
     this.work.notify();
   }
 
   stop(): void {
     for (const gate of this.gates) gate.state.feed = gate.state.search = undefined;
-    this.scout.rest();
+    this.search.rest();
     this.setOfflineAt(-Infinity);
     this.work.notify();
   }
@@ -78,7 +78,7 @@ export abstract class Feed {
       this.context.log.write("info", `the cluster decides again, through ${node.endpoint.label}`);
     this.warned = false;
     this.awaitUntil = 0;
-    this.scout.rest();
+    this.search.rest();
     this.context.moveTo(node, (other) => other.lacksQuorum);
     for (const each of this.context.nodes.all) each.lacksQuorum = false;
     if (now() >= this.offlineAt) for (const gate of this.gates) gate.recorder.onOnline();
@@ -87,10 +87,10 @@ export abstract class Feed {
 
   /** `since` is when the node was last expected to answer. */
   protected onLost(error: ClusterError, since: number): void {
-    const { settings, log, alone, patience } = this.context;
+    const { settings, log, alone, extraWait } = this.context;
     if (alone) return;
-    this.scout.wake();
-    if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter + patience);
+    this.search.wake();
+    if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter + extraWait);
     if (now() >= this.offlineAt && !this.warned) {
       this.warned = true;
       log.write("warn", `deciding without the cluster (${settings.onUnreachable}): ${error.message}`);
@@ -115,7 +115,7 @@ export abstract class Feed {
     this.offlineTimer = later(left, () => {
       // After a standstill, this gives the cluster its full time.
       this.context.clock.now();
-      this.scout.wake();
+      this.search.wake();
       this.awaitOffline();
       this.onChange();
     });

@@ -117,7 +117,7 @@ function invoke<Result>(
   args: unknown[],
 ): Promise<Result> {
   try {
-    if (!ticket.lends) return Promise.resolve(action.apply(context, args as never[]));
+    if (!ticket.canShare) return Promise.resolve(action.apply(context, args as never[]));
     return gate.admission.nesting.run(ticket, () => Promise.resolve(action.apply(context, args as never[])));
   } catch (error) {
     return Promise.reject(error);
@@ -155,7 +155,7 @@ function follow<Result>(
   ): Promise<IteratorResult<unknown>> => {
     started.add(generator);
     try {
-      const next = await (ticket.lends ? gate.admission.nesting.run(ticket, advance) : advance());
+      const next = await (ticket.canShare ? gate.admission.nesting.run(ticket, advance) : advance());
       if (next.done && ticket.running) judge.end(gate, ticket, "success");
       return next;
     } catch (error) {

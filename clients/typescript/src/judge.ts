@@ -61,9 +61,9 @@ export class Judge {
 
   /** Records the end of a call, and tells the hook. */
   end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
-    if (ticket.lends) gate.admission.nesting.end();
+    if (ticket.canShare) gate.admission.nesting.end();
     const recorded = gate.recorder.end(ticket, outcome);
-    if (ticket.lender && recorded === "failure") ticket.lender.innerFailures++;
+    if (ticket.slotOwner && recorded === "failure") ticket.slotOwner.innerFailures++;
     if (ticket.probes) {
       ticket.probes.onEnd(ticket, recorded);
       gate.state.changed();

@@ -86,13 +86,13 @@ const ENCODERS: Record<keyof Policy, Encoder> = {
   windowPerClient: oneOf(false, true),
 };
 /** The fields that the local breaker obeys. `rulesOf` reads them. */
-const LOCAL_FIELDS = ["max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes"];
+const OFFLINE_FIELDS = ["max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes"];
 
 /** @internal The options of a policy that have no effect without a cluster. */
 export function ignoredOptions(policy: wire.Policy): string[] {
   return Object.entries(policy).flatMap(([field, value]) => {
     if (field === "window") return policy.window?.calls === undefined ? [] : ["windowCalls"];
-    if (LOCAL_FIELDS.includes(field) || value === false || value === "fixed") return [];
+    if (OFFLINE_FIELDS.includes(field) || value === false || value === "fixed") return [];
     return Object.keys(ENCODERS).filter((name) => fieldOf(name) === field.replace(/_ms$/, ""));
   });
 }

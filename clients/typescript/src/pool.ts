@@ -10,20 +10,20 @@ const SIZE = 8;
 export class Pool {
   private readonly idle: Connection[] = [];
   private readonly waiting = new Set<Signal>();
-  private lent = 0;
+  private borrowed = 0;
 
   constructor(private readonly context: Context) {}
 
   /** Throws a `ClusterError` if no connection is free by `deadline`. */
   async borrow(deadline: number): Promise<Connection> {
-    while (this.lent >= SIZE) {
+    while (this.borrowed >= SIZE) {
       if (now() >= deadline) throw new ClusterError("all connections are in use", "NOT_CONNECTED");
-      const turn = new Signal();
-      this.waiting.add(turn);
-      await awaited(turn.wait(deadline - now()));
-      this.waiting.delete(turn);
+      const freed = new Signal();
+      this.waiting.add(freed);
+      await awaited(freed.wait(deadline - now()));
+      this.waiting.delete(freed);
     }
-    this.lent++;
+    this.borrowed++;
     const connection = this.idle.pop() ?? new Connection(this.context);
     connection.failures = 0;
     connection.use(this.context.nodes.preferred);
@@ -31,7 +31,7 @@ export class Pool {
   }
 
   giveBack(connection: Connection): void {
-    this.lent--;
+    this.borrowed--;
     if (this.context.alone) connection.close();
     else this.idle.push(connection);
     const [next] = this.waiting;

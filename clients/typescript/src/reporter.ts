@@ -64,7 +64,7 @@ export class Reporter {
    * Whether the cluster took all outcomes in time. Without patience, it gives up when each node has
    * refused another attempt.
    */
-  async flush(timeout: number, patient = true): Promise<boolean> {
+  async flush(timeout: number, waitsIfUnreachable = true): Promise<boolean> {
     const { context } = this;
     const { dropped } = context;
     if (context.alone || this.cluster.gates.size === 0) return true;
@@ -73,7 +73,7 @@ export class Reporter {
     const wanted = ++this.flushes;
     this.work.notify();
     while (this.flushed < wanted && clock() < deadline && !this.context.alone) {
-      if (!patient && this.hasWork && context.nodes.allFailedSince(began)) break;
+      if (!waitsIfUnreachable && this.hasWork && context.nodes.allFailedSince(began)) break;
       await awaited(this.progress.wait(deadline - clock()));
     }
     return this.flushed >= wanted && dropped === this.context.dropped;

@@ -77,7 +77,7 @@ export class Requester {
       }
     }
     // That this short time has passed says nothing against a crowded node.
-    if (context.patience > 0) connection.failures = 0;
+    if (context.extraWait > 0) connection.failures = 0;
     permits.forEach(([gate, permit], index) => {
       this.permits.delete(gate);
       this.answer(gate, permit, results?.[index] ?? {}, unsure, askedAt);

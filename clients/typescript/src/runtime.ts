@@ -91,7 +91,7 @@ export class Runtime {
         this.tellConnectivity(),
       );
       this.feeds.push(feed);
-      for (const task of [feed, feed.scout]) void this.repeat(() => task.step());
+      for (const task of [feed, feed.search]) void this.repeat(() => task.step());
     }
     feed.add(gate);
     gate.registration.request(now);
@@ -153,9 +153,9 @@ export class Runtime {
     this.exitFailed = !(await this.reporter.flush(EXIT_TIMEOUT, false));
   }
 
-  flush(timeout: number, patient = true): Promise<boolean> {
+  flush(timeout: number, waitsIfUnreachable = true): Promise<boolean> {
     this.returnPermits();
-    return this.reporter.flush(timeout, patient);
+    return this.reporter.flush(timeout, waitsIfUnreachable);
   }
 
   close(timeout: number): Promise<boolean> {

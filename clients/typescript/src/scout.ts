@@ -20,7 +20,7 @@ const MAX_SILENCE = 250;
 const INTERVAL = 1000;
 
 /** What a scout needs to know about its feed. */
-export interface Scouted {
+export interface SearchedFeed {
   /** Circuits are only ever appended. */
   readonly gates: readonly Gate[];
   readonly offlineAt: number;
@@ -38,7 +38,7 @@ interface Inquiry {
   covered: number;
 }
 
-export class Scout {
+export class NodeSearch {
   private readonly inquiries = new Map<Node, Inquiry>();
   /** Until this time, calls can be waiting for views. */
   private urgentUntil = 0;
@@ -50,7 +50,7 @@ export class Scout {
 
   constructor(
     private readonly cluster: Cluster,
-    private readonly feed: Scouted,
+    private readonly feed: SearchedFeed,
   ) {
     this.context = cluster.context;
   }
@@ -135,7 +135,7 @@ export class Scout {
     const circuits = gates.map(({ name, registration }) => ({ name, seen: registration.seen }));
     this.inquiries.set(node, inquiry);
     inquiry.since = since;
-    if (first === 0) inquiry.repeatAt = since + INTERVAL + between(1, 2) * context.patience;
+    if (first === 0) inquiry.repeatAt = since + INTERVAL + between(1, 2) * context.extraWait;
     const error = await this.cluster
       .syncWith(inquiry.connection, { circuits })
       .then(() => undefined, asClusterError);

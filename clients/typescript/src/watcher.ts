@@ -71,7 +71,7 @@ export class Watcher extends Feed {
     const { context } = this;
     this.onLost(error, Math.min(clock(), this.expectedAt));
     context.nodes.streaming = undefined;
-    if (context.patience > 0) context.reconnectAt = clock() + delay;
+    if (context.extraWait > 0) context.reconnectAt = clock() + delay;
     await this.route.pause(delay);
     await this.route.failOver(error);
   }
@@ -116,7 +116,7 @@ export class Watcher extends Feed {
       const now = context.clock.now();
       if (stream !== this.current && stream !== this.opening) throw new ClusterError("the stream is old");
       if (!message.has_quorum) {
-        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.patience);
+        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.extraWait);
         // Only a new stream would send these views again.
         if (now >= leaveAt || stream !== this.current || message.views?.length) {
           connection.node.lacksQuorum = true;

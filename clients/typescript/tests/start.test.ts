@@ -39,7 +39,7 @@ for (const stream of [true, false]) {
     order.mock.restore();
     t.after(() => client.close());
     // No attempt ends by its own deadline.
-    client.runtime.context.patience = 600_000;
+    client.runtime.context.extraWait = 600_000;
     await assert.rejects(client.circuit("pay").call(String), { rejectionCause: "forced" });
     assert(await client.flush());
     await until(() => client.health().connected);

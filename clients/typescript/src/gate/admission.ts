@@ -6,10 +6,10 @@ import { onAbort } from "../signals.js";
 import { awaited } from "../time.js";
 import { RETRY_SOON } from "../view.js";
 import { Backlog } from "./backlog.js";
-import type { LocalBreaker } from "./local-breaker.js";
+import type { OfflineBreaker } from "./local-breaker.js";
 import { Nesting } from "./nesting.js";
 import type { Permits } from "./permits.js";
-import { PROBE_PATIENCE, type Probes } from "./probes.js";
+import { PROBE_WAIT_LIMIT, type Probes } from "./probes.js";
 import type { Recorder } from "./recorder.js";
 import type { Registration } from "./registration.js";
 import type { CircuitState } from "./state.js";
@@ -21,7 +21,7 @@ const SIGNAL_DEADLINE = 500;
 const VIEW_PART = 0.1;
 const PERMIT_PART = 0.25;
 /** The longest wait of a sibling that has no timeout. */
-const SIBLING_PATIENCE = 120_000;
+const SIBLING_WAIT_LIMIT = 120_000;
 /** A sibling outlasts an equal timeout of its probe, which then fails and is not cancelled. */
 const SIBLING_GRACE = 20;
 
@@ -35,7 +35,7 @@ interface Caller {
   /** The running call of its circuit inside which it has begun. */
   readonly outer: Ticket | undefined;
   /** It waits for probes until this time at most. The first such wait sets it. */
-  patientUntil: number;
+  siblingDeadline: number;
   /** The end of its last wait for a probe. */
   detainedUntil: number;
   /** When the call's waits begin, except that for a probe. They are parts of `deadline`. */
@@ -75,13 +75,13 @@ export class Admission {
     if (outer?.isOfProbe) return this.start(new Ticket(0, "", now), outer);
     if (timeout < Infinity) this.recorder.load.timeout = timeout;
     const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
-    const patientUntil = signal?.aborted ? now : Infinity;
+    const siblingDeadline = signal?.aborted ? now : Infinity;
     const caller = {
       askedAt: now,
       timeout,
       signal,
       outer,
-      patientUntil,
+      siblingDeadline,
       detainedUntil: -Infinity,
       since: now,
       deadline,
@@ -107,7 +107,7 @@ export class Admission {
           caller.since = now;
           caller.deadline = Math.min(deadline, (answer - now) / PERMIT_PART);
         }
-        if (signal?.aborted) caller.patientUntil = 0;
+        if (signal?.aborted) caller.siblingDeadline = 0;
         answer = this.decide(now, caller);
       }
       if (answer instanceof Ticket) answer.waited = answer.began - caller.askedAt;
@@ -130,13 +130,13 @@ export class Admission {
     const waitUntil = this.endOfWait(caller, VIEW_PART);
     const viewAt = this.awaitView(now, caller, waitUntil);
     if (now < viewAt) return viewAt;
-    const lender = caller.outer?.lendsPlace(view, state.cluster) ? caller.outer : undefined;
-    const breaker = state.localBreaker(now);
-    if (breaker) return this.decideLocally(breaker, now, caller, lender);
+    const slotOwner = caller.outer?.sharesSlot(view, state.cluster) ? caller.outer : undefined;
+    const breaker = state.offlineBreaker(now);
+    if (breaker) return this.decideOffline(breaker, now, caller, slotOwner);
     const forcing = state.heard.forcing(now);
     if (forcing?.admit === "none")
       return this.reject(now, forcing.state, forcing.reason, forcing.retryAt - now, "forced");
-    if (forcing) return this.start(new Ticket(view.generation, state.cluster, now), lender);
+    if (forcing) return this.start(new Ticket(view.generation, state.cluster, now), slotOwner);
     if (state.hold) {
       if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
       return this.reject(now, view.state, state.hold.reason, RETRY_SOON, "hold");
@@ -150,16 +150,16 @@ export class Admission {
         view.modeUntil ? "forced" : undefined,
       );
     }
-    if (view.admit === "ask") return this.decideProbe(now, caller, lender);
+    if (view.admit === "ask") return this.decideProbe(now, caller, slotOwner);
     const { shedding } = view;
     if (shedding) {
       if (shedding.isDown) state.endSilence(now);
-      if (!lender && !this.recorder.load.admits(now, shedding.share))
+      if (!slotOwner && !this.recorder.load.admits(now, shedding.share))
         return this.reject(now, view.state, shedding.reason, this.backlog.add(shedding, now), "shedding");
     } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
       return this.reject(now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
     }
-    return this.start(new Ticket(view.generation, state.cluster, now), lender);
+    return this.start(new Ticket(view.generation, state.cluster, now), slotOwner);
   }
 
   /** The time until which the caller waits for a view. Its deadline has set `limit`. */
@@ -180,19 +180,19 @@ export class Admission {
     return until;
   }
 
-  private decideProbe(now: number, caller: Caller, lender: Ticket | undefined): Decision | number {
+  private decideProbe(now: number, caller: Caller, slotOwner: Ticket | undefined): Decision | number {
     const { permits } = this;
     const { view, probes, advice } = this.state;
-    if (probes.coversCall(now)) return this.start(new Ticket(0, "", now), lender);
+    if (probes.coversCall(now)) return this.start(new Ticket(0, "", now), slotOwner);
     const grant = permits.take();
     if (grant) {
       const { generation, cluster, permit } = grant;
       const ticket = new Ticket(generation, cluster, now, permit);
-      return permit ? this.startProbe(ticket, lender, probes, caller) : this.start(ticket, lender);
+      return permit ? this.startProbe(ticket, slotOwner, probes, caller) : this.start(ticket, slotOwner);
     }
     const waitUntil = this.endOfWait(caller, PERMIT_PART);
     if (now < permits.askAt || now >= waitUntil) {
-      const canWait = now < caller.patientUntil && !this.context.nodes.unreachable;
+      const canWait = now < caller.siblingDeadline && !this.context.nodes.unreachable;
       if (canWait && probes.detains(caller.askedAt)) return this.decideSibling(probes, now, caller);
       const error = this.reject(now, view.state, view.reason, advice.next(now, permits.askAt - now));
       if (!hasWaited(caller)) probes.onRejected(error, caller.askedAt, now);
@@ -202,61 +202,61 @@ export class Admission {
     return waitUntil;
   }
 
-  private decideLocally(
-    breaker: LocalBreaker,
+  private decideOffline(
+    breaker: OfflineBreaker,
     now: number,
     caller: Caller,
-    lender: Ticket | undefined,
+    slotOwner: Ticket | undefined,
   ): Decision | number {
     const { view, cluster, suspended, unansweredAt } = this.state;
     // The call does not wait for the answer.
     if (now >= Math.max(unansweredAt, this.permits.askAt) && !this.state.isOffline(now)) this.permits.ask();
-    const choice = this.state.localChoice();
+    const choice = this.state.offlineChoice();
     if (choice === "reject") {
       return this.reject(now, "open", "the cluster does not decide about this circuit now", 1000, "offline");
     }
     const state = this.state.at(now);
     const cause = suspended ? "suspended" : this.context.standalone ? undefined : "offline";
     if (choice === "allow" || state === "closed")
-      return this.start(new Ticket(view.generation, cluster, now), lender);
+      return this.start(new Ticket(view.generation, cluster, now), slotOwner);
     if (state === "open") return this.reject(now, state, breaker.reason, breaker.retryAt - now, cause);
-    if (breaker.probes.coversCall(now)) return this.start(new Ticket(0, "", now), lender);
+    if (breaker.probes.coversCall(now)) return this.start(new Ticket(0, "", now), slotOwner);
     if (breaker.probe) {
-      if (now < caller.patientUntil && breaker.probes.detains(caller.askedAt))
+      if (now < caller.siblingDeadline && breaker.probes.detains(caller.askedAt))
         return this.decideSibling(breaker.probes, now, caller);
       const error = this.reject(now, state, breaker.reason, this.state.advice.next(now), cause);
       if (!hasWaited(caller)) breaker.probes.onRejected(error, caller.askedAt, now);
       return error;
     }
-    breaker.retryAt = now + PROBE_PATIENCE;
-    return (breaker.probe = this.startProbe(new Ticket(0, "", now), lender, breaker.probes, caller));
+    breaker.retryAt = now + PROBE_WAIT_LIMIT;
+    return (breaker.probe = this.startProbe(new Ticket(0, "", now), slotOwner, breaker.probes, caller));
   }
 
   /** Its rejection would cancel a probe, so it waits or passes. */
   private decideSibling(probes: Probes, now: number, caller: Caller): Ticket | number {
     const { askedAt, timeout } = caller;
-    const patience = timeout < Infinity ? timeout + SIBLING_GRACE : SIBLING_PATIENCE;
-    caller.patientUntil = Math.min(caller.patientUntil, now + patience);
-    const overdueAt = askedAt + Math.min(timeout * PERMIT_PART, PROBE_PATIENCE);
+    const waitLimit = timeout < Infinity ? timeout + SIBLING_GRACE : SIBLING_WAIT_LIMIT;
+    caller.siblingDeadline = Math.min(caller.siblingDeadline, now + waitLimit);
+    const overdueAt = askedAt + Math.min(timeout * PERMIT_PART, PROBE_WAIT_LIMIT);
     if (now < overdueAt) return (caller.detainedUntil = overdueAt);
     const probe = probes.letPass(askedAt);
-    if (!probe) return (caller.detainedUntil = caller.patientUntil);
+    if (!probe) return (caller.detainedUntil = caller.siblingDeadline);
     const ticket = new Ticket(0, "", now);
     ticket.beside = probe;
     return this.start(ticket, undefined);
   }
 
-  private startProbe(ticket: Ticket, lender: Ticket | undefined, probes: Probes, caller: Caller): Ticket {
+  private startProbe(ticket: Ticket, slotOwner: Ticket | undefined, probes: Probes, caller: Caller): Ticket {
     ticket.probes = probes;
     probes.begin(ticket, hasWaited(caller));
     if (caller.signal) probes.watch(ticket, caller.signal, this.context.clock);
-    return this.start(ticket, lender);
+    return this.start(ticket, slotOwner);
   }
 
-  private start(ticket: Ticket, lender: Ticket | undefined): Ticket {
-    ticket.lender = lender;
+  private start(ticket: Ticket, slotOwner: Ticket | undefined): Ticket {
+    ticket.slotOwner = slotOwner;
     this.recorder.begin(ticket);
-    if (ticket.lends) this.nesting.begin();
+    if (ticket.canShare) this.nesting.begin();
     return ticket;
   }
 

@@ -156,7 +156,7 @@ export class Gate {
     if (isNew || view.modeUntil) {
       state.followView();
       // Otherwise all clients of a large fleet would ask for a permit at once.
-      permits.askAt = view.admit === "ask" ? now + Math.random() * context.patience : 0;
+      permits.askAt = view.admit === "ask" ? now + Math.random() * context.extraWait : 0;
     }
     if (isNew) this.recorder.forgetCalls();
     if (isNew && view.admit === "all") state.onClosed();

@@ -3,9 +3,9 @@
 import type { Failure } from "../failure.js";
 import { soon } from "../time.js";
 import type * as wire from "../wire.js";
-import { SHARED_PLACE, type Ticket } from "./ticket.js";
+import { SHARED_SLOT, type Ticket } from "./ticket.js";
 
-const TURN_WITHOUT_LIMIT = 600_000;
+const DEFAULT_COHORT_TIME = 600_000;
 const LARGEST = 2 ** 32 - 1;
 
 export class Load {
@@ -15,8 +15,8 @@ export class Load {
   /** The calls that began in this turn and in the last one. Older ones are forgotten. */
   private young = { running: 0 };
   private old = { running: 0 };
-  private turn = TURN_WITHOUT_LIMIT;
-  private turnedAt = 0;
+  private cohortTime = DEFAULT_COHORT_TIME;
+  private cohortBegan = 0;
   /** Decides whether the fraction of the limit is a place. */
   private rounding = Math.random();
   /** The draw of `wouldAdmit`, which the next call takes in place of its own. */
@@ -31,9 +31,9 @@ export class Load {
     this.advance(now);
     this.limit = limit;
     const longest = limit?.max_call_ms ?? 0;
-    this.turn = longest > 0 ? longest : TURN_WITHOUT_LIMIT;
+    this.cohortTime = longest > 0 ? longest : DEFAULT_COHORT_TIME;
     // A shorter turn must not forget the calls that have just begun.
-    this.turnedAt = Math.max(this.turnedAt, now - this.turn);
+    this.cohortBegan = Math.max(this.cohortBegan, now - this.cohortTime);
   }
 
   /** Takes a token if the call passes. `share` is that of the shedding, which a limit replaces. */
@@ -57,13 +57,13 @@ export class Load {
   }
 
   begin(ticket: Ticket): void {
-    ticket.cohort = ticket.lender ? SHARED_PLACE : this.young;
-    if (!ticket.lender) this.young.running++;
+    ticket.cohort = ticket.slotOwner ? SHARED_SLOT : this.young;
+    if (!ticket.slotOwner) this.young.running++;
   }
 
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): void {
     if (!ticket.cohort) return;
-    if (ticket.cohort !== SHARED_PLACE) {
+    if (ticket.cohort !== SHARED_SLOT) {
       ticket.cohort.running--;
       if (this.limit) this.rounding = Math.random();
     }
@@ -90,8 +90,8 @@ export class Load {
 
   private hasRoom(now: number): boolean {
     if (!this.limit) return true;
-    const places = Math.max(1, Math.floor((this.limit.running ?? 0) + this.rounding));
-    return this.advance(now) < places && this.tokens >= 1;
+    const slots = Math.max(1, Math.floor((this.limit.running ?? 0) + this.rounding));
+    return this.advance(now) < slots && this.tokens >= 1;
   }
 
   /** Lets the time pass, and returns the running calls. */
@@ -99,11 +99,11 @@ export class Load {
     const rate = this.limit?.rate ?? 0;
     this.tokens = rate ? Math.min(2 + rate / 2, this.tokens + (rate * (now - this.filledAt)) / 1000) : 1;
     this.filledAt = now;
-    const age = now - this.turnedAt;
-    if (age >= this.turn) {
-      this.old = age < 2 * this.turn ? this.young : { running: 0 };
+    const age = now - this.cohortBegan;
+    if (age >= this.cohortTime) {
+      this.old = age < 2 * this.cohortTime ? this.young : { running: 0 };
       this.young = { running: 0 };
-      this.turnedAt = now - (age % this.turn);
+      this.cohortBegan = now - (age % this.cohortTime);
     }
     return this.young.running + this.old.running;
   }

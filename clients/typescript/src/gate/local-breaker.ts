@@ -5,7 +5,7 @@ import type { Advice } from "./advice.js";
 import { Probes } from "./probes.js";
 import { RateWindow } from "./rate-window.js";
 
-export class LocalBreaker {
+export class OfflineBreaker {
   state: State = "closed";
   reason: string | undefined;
   retryAt = 0;

@@ -11,24 +11,24 @@ interface Outer {
 
 /** The calls around the current task that lend a permit or a place, of any circuits. */
 const around = new AsyncLocalStorage<readonly Outer[]>();
-let allLenders = 0;
+let allSharing = 0;
 
 export class Nesting {
-  private lenders = 0;
+  private sharing = 0;
 
   /** The innermost running call of this circuit around the current task. */
   get outer(): Ticket | undefined {
-    if (this.lenders === 0) return undefined;
+    if (this.sharing === 0) return undefined;
     return around.getStore()?.find(({ nesting, ticket }) => nesting === this && ticket.running)?.ticket;
   }
 
-  /** Each admitted call that `lends` needs this and `end`, once. */
+  /** Each admitted call that `canShare` needs this and `end`, once. */
   begin(): void {
-    this.lenders++;
-    allLenders++;
+    this.sharing++;
+    allSharing++;
   }
 
-  /** Runs the action of a call that `lends`. All that it starts is inside it, until it ends. */
+  /** Runs the action of a call that `canShare`. All that it starts is inside it, until it ends. */
   run<T>(ticket: Ticket, action: () => T): T {
     const own = { nesting: this, ticket };
     const running = around.getStore()?.filter((outer) => outer.ticket.running);
@@ -36,8 +36,8 @@ export class Nesting {
   }
 
   end(): void {
-    this.lenders--;
+    this.sharing--;
     // An enabled storage makes each promise of the process slower.
-    if (--allLenders === 0) around.disable();
+    if (--allSharing === 0) around.disable();
   }
 }

@@ -94,7 +94,7 @@ export class Item {
   readonly summary = new Tally();
   /** All calls that have ended, slow or not. */
   readonly results = new Tally();
-  readonly picked = new Tally();
+  readonly sampled = new Tally();
   hasSlow = false;
   /** It takes no further outcome. */
   complete: boolean;
@@ -135,8 +135,8 @@ export class Item {
   encode(name: wire.Name, report: Reporting, period: Item | undefined): wire.Item {
     const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
     if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
-    if (this.generation !== 0 && (report.share !== undefined || this.picked.calls !== this.results.calls)) {
-      item.consecutive = this.picked.counts();
+    if (this.generation !== 0 && (report.share !== undefined || this.sampled.calls !== this.results.calls)) {
+      item.consecutive = this.sampled.counts();
     }
     if (this.generation !== undefined) item.generation = this.generation;
     if (this.permit) item.permit_id = this.permit;
@@ -238,17 +238,17 @@ export class Outcomes {
       this.totals = new Item(0);
     }
     items.unshift(...this.full.splice(0, MAX_ITEMS / 4));
-    let sampled: Item | undefined;
+    let withSample: Item | undefined;
     if (regular && period.began < Infinity) {
       this.period = new Item(0);
       if (report.rates) {
-        sampled = items.findLast((item) => item.generation === generation && !item.permit);
-        if (!sampled) items.push((sampled = new Item(generation, period.began)));
+        withSample = items.findLast((item) => item.generation === generation && !item.permit);
+        if (!withSample) items.push((withSample = new Item(generation, period.began)));
       }
     }
     return items.map((item) => {
       const empty = report.rates && item.generation ? new Item(0) : undefined;
-      return { began: item.began, item: item.encode(name, report, item === sampled ? period : empty) };
+      return { began: item.began, item: item.encode(name, report, item === withSample ? period : empty) };
     });
   }
 }

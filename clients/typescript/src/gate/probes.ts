@@ -14,7 +14,7 @@ const LATE_ROUNDS = 3;
 /** So many overdue siblings of a probe pass without a permit. */
 const MAX_OVERDUE = 8;
 /** After this time, a probe's siblings are overdue, and it loses its place in the local breaker. */
-export const PROBE_PATIENCE = 30_000;
+export const PROBE_WAIT_LIMIT = 30_000;
 
 /** The ticket of a probe. */
 interface Ticket {
@@ -87,7 +87,7 @@ export class Probes {
 
   begin(ticket: Ticket, hasWaited: boolean): void {
     // A program can forget to end a probe.
-    this.forget((other) => other.began + SIBLING_AGE + PROBE_PATIENCE < ticket.began);
+    this.forget((other) => other.began + SIBLING_AGE + PROBE_WAIT_LIMIT < ticket.began);
     const probe = new Probe(hasWaited);
     probe.isTrial = this.late.rounds >= LATE_ROUNDS;
     if (probe.isTrial) this.late.rounds = 0;
@@ -103,7 +103,7 @@ export class Probes {
   /** Whether a call must be taken for one inside a probe. */
   coversCall(now: number): boolean {
     if (!this.hidesInnerCalls) return false;
-    return [...this.pending.keys()].some(({ running, began }) => running && now < began + PROBE_PATIENCE);
+    return [...this.pending.keys()].some(({ running, began }) => running && now < began + PROBE_WAIT_LIMIT);
   }
 
   /** Whether a call that cannot be a probe should wait for one. */

@@ -7,7 +7,7 @@ import type { Failure } from "../failure.js";
 import type { Outcome } from "../hooks.js";
 import type * as wire from "../wire.js";
 import { Load } from "./load.js";
-import type { LocalBreaker } from "./local-breaker.js";
+import type { OfflineBreaker } from "./local-breaker.js";
 import { OfflineCalls } from "./offline-calls.js";
 import { Item, type Kind, Outcomes, type Taken } from "./outcomes.js";
 import { RateAlarm } from "./rate-alarm.js";
@@ -148,14 +148,14 @@ export class Recorder {
     const { report, view } = state;
     const kind = failure ? "failures" : "successes";
     const share = Math.min(report.share ?? 0, this.context.maxShare) * (failure ? report.failureFactor : 1);
-    const picked = report.share === undefined || ticket.permit !== "" || Math.random() < share;
+    const sampled = report.share === undefined || ticket.permit !== "" || Math.random() < share;
     const item = this.record(ticket, kind, now, failure);
-    if (picked) item.picked.add(kind, 1);
+    if (sampled) item.sampled.add(kind, 1);
     if (failure?.retryAfter && report.retryAfter) {
       item.complete = true;
       this.hurry();
     }
-    const breaker = state.localBreaker(now);
+    const breaker = state.offlineBreaker(now);
     if (failure) state.own.add(1, true, view.offline, now);
     else state.own.close();
     if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
@@ -165,16 +165,16 @@ export class Recorder {
     }
     // The success of a probe counts also after it has lost its place.
     if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
-      this.endLocalProbe(breaker, failure, now);
+      this.endOfflineProbe(breaker, failure, now);
     }
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
     if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
 
     if (failure ? report.failures : this.reportNextSuccess) this.hurry();
-    else if (picked && report.share !== undefined) this.hurry({ canWait: true });
+    else if (sampled && report.share !== undefined) this.hurry({ canWait: true });
     if (failure) {
       this.reportNextSuccess ||= report.failures && report.share === undefined;
-      this.extendRun(item, failure, picked, now);
+      this.extendRun(item, failure, sampled, now);
     } else {
       this.reportNextSuccess = false;
       if (state.runs.size > 0) state.runs.clear();
@@ -186,21 +186,21 @@ export class Recorder {
     }
   }
 
-  private extendRun(item: Item, failure: Failure, picked: boolean, now: number): void {
+  private extendRun(item: Item, failure: Failure, sampled: boolean, now: number): void {
     const { state } = this;
     const { view, breaker, runs } = state;
     const { settings } = this.context;
     const rule = (item.rule = view.classes.ruleOf(failure.errorClass));
-    const run = runs.get(rule) ?? { began: now, failures: 0, unpicked: 0 };
+    const run = runs.get(rule) ?? { began: now, failures: 0, unsampled: 0 };
     runs.set(rule, run);
     run.failures++;
-    if (!picked) run.unpicked++;
+    if (!sampled) run.unsampled++;
     const limit = view.classes.get(rule)?.holdAfter ?? (breaker ? view.offline.failures : view.holdAfter);
     if (run.failures < limit || state.heard.forcing(now)) return;
     if (breaker) {
       if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
     } else if (!state.hold) {
-      if (now - run.began <= limit * state.report.burst) item.picked.add("failures", run.unpicked);
+      if (now - run.began <= limit * state.report.burst) item.sampled.add("failures", run.unsampled);
       this.hurry();
       if (settings.onUnreachable === "allow") return runs.clear();
       state.hold = { until: now + settings.acquireTimeout, reason: failure.reason, sent: false };
@@ -208,7 +208,7 @@ export class Recorder {
     }
   }
 
-  private endLocalProbe(breaker: LocalBreaker, failure: Failure | undefined, now: number): void {
+  private endOfflineProbe(breaker: OfflineBreaker, failure: Failure | undefined, now: number): void {
     const { state } = this;
     if (failure) {
       const rules = state.view.offline;

@@ -29,7 +29,7 @@ export class Registration {
 
   constructor(
     private readonly declaration: Declaration,
-    private readonly patience: number,
+    private readonly waitLimit: number,
     private readonly send: () => void,
   ) {}
 
@@ -52,13 +52,13 @@ export class Registration {
 
   request(now: number): void {
     if (this.unregistered || this.awaitUntil || now < this.retryAt) return;
-    this.awaitUntil = now + this.patience;
+    this.awaitUntil = now + this.waitLimit;
     this.send();
   }
 
   /** A call finds no view. The first one has the whole wait, however long the start has taken. */
   onCall(now: number): void {
-    if (!this.wasCalled && this.awaitUntil) this.awaitUntil = now + this.patience;
+    if (!this.wasCalled && this.awaitUntil) this.awaitUntil = now + this.waitLimit;
     this.wasCalled = true;
     this.request(now);
   }

@@ -8,7 +8,7 @@ import { Reporting, type Shedding, type View } from "../view.js";
 import type * as wire from "../wire.js";
 import { Advice } from "./advice.js";
 import { HeardMode } from "./heard-mode.js";
-import { LocalBreaker } from "./local-breaker.js";
+import { OfflineBreaker } from "./local-breaker.js";
 import { OwnBreaker } from "./own-breaker.js";
 import { Probes } from "./probes.js";
 
@@ -32,7 +32,7 @@ export interface ViewSearch {
 export interface Run {
   readonly began: number;
   failures: number;
-  unpicked: number;
+  unsampled: number;
 }
 
 export class CircuitState {
@@ -43,8 +43,8 @@ export class CircuitState {
   feed: ViewSource | undefined;
   search: ViewSearch | undefined;
   readonly heard = new HeardMode();
-  /** Set while it decides. `localBreaker` brings this up to date. */
-  breaker: LocalBreaker | undefined;
+  /** Set while it decides. `offlineBreaker` brings this up to date. */
+  breaker: OfflineBreaker | undefined;
   readonly own = new OwnBreaker();
   /** When this circuit alone goes offline, because its requests for permits get no answer. */
   unansweredAt = Infinity;
@@ -100,7 +100,7 @@ export class CircuitState {
   }
 
   /** The breaker of this process, if it decides now. */
-  localBreaker(now: number): LocalBreaker | undefined {
+  offlineBreaker(now: number): OfflineBreaker | undefined {
     const { view, hold, heard } = this;
     if (heard.isKnown && this.isOffline(now)) heard.obey();
     const hadMode = view.modeUntil > 0 || !!heard.obeyed?.modeUntil;
@@ -116,7 +116,7 @@ export class CircuitState {
     )) {
       this.breaker = undefined;
     } else if (!this.breaker) {
-      this.breaker = new LocalBreaker(this.advice);
+      this.breaker = new OfflineBreaker(this.advice);
       if (hold) {
         this.breaker.inherit(hold.reason, this.own.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit === "none" || view.admit === "ask") && !hadMode) {
@@ -128,7 +128,7 @@ export class CircuitState {
 
   /** What this process knows. The observers learn of each change that this finds. */
   at(now: number): State {
-    const breaker = this.localBreaker(now);
+    const breaker = this.offlineBreaker(now);
     const view = this.heard.forcing(now) ?? this.view;
     const state = breaker ? breaker.stateAt(now) : view.state;
     const { stop, rejections } = this;
@@ -156,7 +156,7 @@ export class CircuitState {
   }
 
   /** How calls are decided while the local breaker has the state. */
-  localChoice(): Context["settings"]["onUnreachable"] {
+  offlineChoice(): Context["settings"]["onUnreachable"] {
     return this.suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
   }
 
@@ -171,7 +171,7 @@ export class CircuitState {
   /** Opens or closes the circuit of a client without a cluster. */
   force(state: State, reason: string | undefined, expiry = this.view.offline.open): void {
     const now = this.context.clock.now();
-    this.localBreaker(now)?.enter(state, reason, now + expiry);
+    this.offlineBreaker(now)?.enter(state, reason, now + expiry);
     this.runs.clear();
     this.changed();
   }
@@ -201,7 +201,7 @@ export class CircuitState {
     this.suspended = true;
     this.lastSuspension = revision;
     this.own.open(this.view.offline, now);
-    this.localBreaker(now)?.inherit(reason, now + (remaining ?? Infinity));
+    this.offlineBreaker(now)?.inherit(reason, now + (remaining ?? Infinity));
   }
 
   onNewCluster(): void {
@@ -212,7 +212,7 @@ export class CircuitState {
   private admitsAll(state: State, now: number): boolean {
     const view = this.heard.forcing(now) ?? this.view;
     if (!this.breaker) return view.admit === "all" && !this.hold && !view.shedding && now >= view.rampUntil;
-    const choice = this.localChoice();
+    const choice = this.offlineChoice();
     return choice === "allow" || (choice === "local" && state === "closed");
   }
 

@@ -4,7 +4,7 @@ import type { View } from "../view.js";
 import type { Probes } from "./probes.js";
 
 /** The cohort of a call inside another one. It is timed, but does not count as running. */
-export const SHARED_PLACE = { running: 0 };
+export const SHARED_SLOT = { running: 0 };
 /** After so many failures of its inner calls, a call no longer lends its place. */
 const MAX_INNER_FAILURES = 3;
 
@@ -16,7 +16,7 @@ export class Ticket {
   /** The probe for whose sake it has passed, as an overdue sibling. */
   beside: { readonly running: boolean } | undefined;
   /** The outer call whose place it shares. */
-  lender: Ticket | undefined;
+  slotOwner: Ticket | undefined;
   innerFailures = 0;
   /** How long it has waited for the client before `began`. */
   waited = 0;
@@ -39,8 +39,8 @@ export class Ticket {
   ) {}
 
   /** Whether it runs as a probe, beside one, or with a place that is not shared. */
-  get lends(): boolean {
-    return this.running && (!!this.probes || !!this.beside || (!!this.cohort && !this.lender));
+  get canShare(): boolean {
+    return this.running && (!!this.probes || !!this.beside || (!!this.cohort && !this.slotOwner));
   }
 
   /** Whether the rejection of a call inside it would end a probe. */
@@ -48,8 +48,8 @@ export class Ticket {
     return !!this.probes || !!this.beside?.running;
   }
 
-  /** For a call that `lends`. It can last for hours, and must not turn the guard off. */
-  lendsPlace({ generation, shedding }: View, cluster: string): boolean {
+  /** For a call that `canShare`. It can last for hours, and must not turn the guard off. */
+  sharesSlot({ generation, shedding }: View, cluster: string): boolean {
     const isCurrent = this.running && this.generation === generation && this.cluster === cluster;
     return isCurrent && this.innerFailures < (shedding?.isDown ? 1 : MAX_INNER_FAILURES);
   }

@@ -1,0 +1,4 @@
+# Lets the tests of releases up to 0.11.0 find the private code that has moved since.
+# `check released-tests` applies this file. No rule may match a test of a later release.
+
+s/context\.patience/context.extraWait/
