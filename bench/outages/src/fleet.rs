@@ -263,7 +263,7 @@ impl Fleet {
 }
 
 impl Guard for Fleet {
-    type Ticket = brama_client::logic::Call;
+    type Ticket = brama_client::admission::Call;
     type Event = Event;
 
     fn ask(&mut self, request: Request, clock: &mut Clock<Self>) {

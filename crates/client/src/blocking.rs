@@ -30,13 +30,13 @@ use brama_core::command::query::CircuitStatus;
 use brama_core::{CircuitName, Name};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::cache::connectivity::Health;
 use crate::calls::admission::Decision;
 use crate::calls::permit::Permit;
 use crate::calls::running::Running;
 use crate::client::builder::ClientBuilder;
 use crate::client::{self, circuit};
 use crate::outcome::classified::Classified;
+use crate::session::cache::connectivity::Health;
 use crate::session::report_task::ReportStats;
 use crate::types::call_error::{CallError, NotMade};
 use crate::types::error::Error;
@@ -263,7 +263,7 @@ impl Circuit {
     ) -> Result<T, CallError<E>> {
         let mut permit = self.try_acquire().map_err(CallError::widen)?;
         let result = Running::new(&mut permit).enter(work);
-        crate::calls::unseen::check::<T>(&mut permit);
+        crate::outcome::unseen::check::<T>(&mut permit);
         permit.end(classify(&result).ending_of(&result));
         result.map_err(CallError::Inner)
     }

@@ -6,8 +6,8 @@
 
 use brama_proto::v1;
 
+use crate::base::wire::from_proto;
 use crate::types::error::Error;
-use crate::types::from_proto;
 
 pub fn circuit(message: v1::Circuit) -> Result<(), String> {
     let read = |message| from_proto::circuit(message).map(|status| v1::Circuit::from(&status));

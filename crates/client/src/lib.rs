@@ -46,19 +46,18 @@
 // The layers, from the bottom. A module imports only those before it; a test checks that.
 mod types;
 
-mod process;
+mod base;
 
 mod outcome;
 
 #[doc(hidden)]
-pub mod logic;
-
-mod cache;
+pub mod admission;
 
 mod transport;
 
-mod events;
 mod session;
+
+mod events;
 
 mod client;
 
@@ -103,7 +102,7 @@ pub use brama_core::status::mode::{Mode as CircuitMode, ModeStatus, ReplacedMode
 pub use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
 pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};
 
-pub use crate::cache::connectivity::{Health, HealthEvent, Mode};
+pub use crate::admission::OnUnreachable;
 pub use crate::calls::admission::{Decision, TryAcquire};
 #[cfg(feature = "tower")]
 pub use crate::calls::classified::HttpStatusAndHeaders;
@@ -121,16 +120,16 @@ pub use crate::events::subscribe::{ClientEvent, Events, From, Subscription};
 pub use crate::events::watch::{Watch, WatchItem};
 #[cfg(feature = "macros")]
 pub use crate::global::{Installed, install, installed};
-pub use crate::logic::OnUnreachable;
 pub use crate::outcome::classified::Classified;
 pub use crate::outcome::ending::CallOutcome;
 pub use crate::outcome::failure::{Failure, Reasons};
+pub use crate::session::cache::connectivity::{Health, HealthEvent, Mode};
+pub use crate::session::item::Item;
 pub use crate::session::report_task::ReportStats;
 pub use crate::session::reporter::{ReportError, Reporter};
 pub use crate::types::call_error::{CallError, NotMade, Rejection, RejectionCause};
 pub use crate::types::cursor::Cursor;
 pub use crate::types::error::Error;
-pub use crate::types::item::Item;
 pub use crate::types::origins::{LayerValue, OptionOrigin};
 pub use crate::types::requests::{Config, Configure, Consistency, List, Page, Register, Registered};
 /// Guards a function with a circuit.

@@ -241,7 +241,7 @@ fn the_logic_of_the_client_has_no_clock_lock_task_or_randomness_of_its_own() {
         "rand::rng",
         "HashMap",
     ];
-    let files = code_of(&crates().join("client/src/logic"));
+    let files = code_of(&crates().join("client/src/admission"));
     assert!(!files.is_empty());
     for (file, code) in files {
         let code = code.replace("rand::rngs", "");

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use brama_client::logic::{
+use brama_client::admission::{
     self, Call, CircuitLogic, Due, Inside, Next, NoAnswer, Outcomes, ReportKind, ReportSchedule, Settings,
     Source, Stalled, Verdict, View, Wait,
 };
@@ -169,16 +169,16 @@ impl Process {
 
     pub(super) fn end(&mut self, call: Call, ending: Ending, clock: &mut Clock<Fleet>) {
         let failure = |reason, class: Option<&str>| {
-            logic::Ending::Failure(Outcomes::failure(reason, class.map(Into::into), None))
+            admission::Ending::Failure(Outcomes::failure(reason, class.map(Into::into), None))
         };
         let ending = match ending {
-            Ending::Success => logic::Ending::Success,
-            Ending::Ignored => logic::Ending::Ignored,
-            Ending::Cancelled => logic::Ending::Dropped,
+            Ending::Success => admission::Ending::Success,
+            Ending::Ignored => admission::Ending::Ignored,
+            Ending::Cancelled => admission::Ending::Dropped,
             Ending::Invalid => failure("not found", Some("404")),
             Ending::Deferred => {
                 let pause = Some(Duration::from_secs(1));
-                logic::Ending::Failure(Outcomes::failure("unavailable", Some("503".into()), pause))
+                admission::Ending::Failure(Outcomes::failure("unavailable", Some("503".into()), pause))
             }
             Ending::Chance | Ending::Refused => failure("refused", None),
             Ending::TimedOut => failure("timed out", clock.load.has_classes().then_some("timeout")),
@@ -374,7 +374,7 @@ impl Process {
         if self.reported_at.replace(now).is_some_and(is_expired) {
             self.session = new_session(clock);
         }
-        let needs_views = logic::needs_views(can_wait, items.iter());
+        let needs_views = admission::needs_views(can_wait, items.iter());
         let batch = ReportBatch {
             session: Some(self.session),
             items,

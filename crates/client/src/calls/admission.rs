@@ -1,7 +1,7 @@
 //! Asks whether a call is allowed.
 //!
 //! A call tries three ways in turn. It reads the state of a closed circuit with one atomic read.
-//! Then [`decide`] asks the [logic](crate::logic) of the circuit. Only if that is not enough,
+//! Then [`decide`] asks the [logic](crate::admission) of the circuit. Only if that is not enough,
 //! [`ask_cluster`] sends requests and waits.
 
 use std::pin::Pin;
@@ -13,16 +13,17 @@ use brama_core::command::reply::Admission;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::cache::CachedCircuit;
-use crate::cache::fast_path::CallKey;
-use crate::cache::registry::Key;
+use crate::base::clock;
+use crate::base::random;
 use crate::calls::permit::{OwnedPermit, Permit};
 use crate::calls::running::inside;
 use crate::calls::waiting::ask_cluster;
 use crate::client::Client;
 use crate::client::circuit::Circuit;
-use crate::process::{random, time};
-use crate::session::permits::send_acquire;
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::fast_path::CallKey;
+use crate::session::cache::registry::Key;
+use crate::session::requester::permits::send_acquire;
 use crate::types::call_error::{CallError, NotMade, Rejection};
 use crate::types::error::Error;
 
@@ -212,7 +213,7 @@ impl Circuit {
     /// # Errors
     /// As [`Circuit::status`].
     pub async fn acquire(&self) -> Result<Admission, Error> {
-        let deadline = time::now() + self.client().timeout();
+        let deadline = clock::now() + self.client().timeout();
         let permit = PermitId(random::random());
         let (pool, registry) = (self.client().pool(), self.client().registry());
         Ok(send_acquire(pool, registry, None, self.name(), permit, deadline)

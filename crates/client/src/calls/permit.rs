@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use brama_core::CircuitName;
 
-use crate::cache::CachedCircuit;
-use crate::cache::fast_path::CallKey;
 use crate::calls::running::{self, Admitted};
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::fast_path::CallKey;
 
 /// Permission to make one call.
 ///

@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Instant;
 
-use crate::cache::CachedCircuit;
-use crate::cache::fast_path::CallKey;
-use crate::logic::Inside;
+use crate::admission::Inside;
 use crate::outcome::ending::{CallOutcome, Ending};
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::fast_path::CallKey;
 
 /// A call that lends its place or its permit.
 struct OuterCall {

@@ -7,13 +7,13 @@ use brama_core::command::PermitId;
 use brama_proto::convert::escaped;
 use futures::FutureExt;
 
-use crate::cache::CachedCircuit;
-use crate::cache::fast_path::CallKey;
+use crate::admission::{Inside, Next, NoAnswer, Verdict, Wait};
+use crate::base::clock::{self, sleep_until};
 use crate::client::Client;
-use crate::logic::{Inside, Next, NoAnswer, Verdict, Wait};
-use crate::process::time::{self, sleep_until};
-use crate::session::permits::{Answer, send_acquire, why_unanswered};
-use crate::session::registration::register_again;
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::fast_path::CallKey;
+use crate::session::requester::permits::{Answer, send_acquire, why_unanswered};
+use crate::session::requester::registration::register_again;
 use crate::types::call_error::{CallError, NotMade, Rejection};
 use crate::types::error::{Error, not_registered};
 
@@ -29,7 +29,7 @@ pub(super) async fn ask_cluster(
 ) -> Result<CallKey, NotMade> {
     // The circuit may have been looked up outside of a runtime.
     client.start_tasks();
-    let mut wait = Wait::new(limit, time::now()).inside(inside);
+    let mut wait = Wait::new(limit, clock::now()).inside(inside);
     let mut answered = None;
     loop {
         let (changed, is_down) = (cached.changed.notified(), client.pool().is_down());

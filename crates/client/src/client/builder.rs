@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use brama_core::CircuitName;
 
-use crate::cache::client_state::ClientState;
+use crate::admission::{OnUnreachable, Settings};
+use crate::base;
+use crate::base::caller;
+use crate::base::random;
 use crate::client::Client;
 use crate::client::variables::Variables;
-use crate::logic::{OnUnreachable, Settings};
 use crate::outcome::ending::CallOutcome;
 use crate::outcome::failure::{Failure, Reasons};
-use crate::process;
-use crate::process::caller;
-use crate::process::hooks::Hooks;
-use crate::process::random;
-use crate::transport::channel::{CredentialSources, TokenSource};
+use crate::session::cache::client_state::ClientState;
+use crate::session::hooks::Hooks;
 use crate::transport::pool::Pool;
+use crate::transport::tls::{CredentialSources, TokenSource};
 use crate::types::error::Error;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -328,7 +328,7 @@ impl ClientBuilder {
         state.caller.actor = self.actor.clone().or(state.caller.actor);
         state.caller.origin = self.origin.clone().or(state.caller.origin);
         // On some systems, the age counts from here.
-        process::age::get();
+        base::age::get();
         state.info = caller::client_info(&state.caller);
         state.hooks = self.hooks.clone();
         state.reasons = self.reasons.unwrap_or_default();

@@ -15,15 +15,15 @@ use brama_proto::convert::escaped;
 use brama_proto::v1;
 use tokio::time::Instant;
 
-use crate::cache::CachedCircuit;
-use crate::cache::declared::Declaration;
-use crate::cache::registry::Handle;
+use crate::base::wire::from_proto;
 use crate::client::{Client, standalone};
 use crate::outcome::class;
-use crate::session::registration::{PendingRegistration, send_register};
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::declared::Declaration;
+use crate::session::cache::registry::Handle;
+use crate::session::item::Item;
+use crate::session::requester::registration::{PendingRegistration, send_register};
 use crate::types::error::{Error, not_registered};
-use crate::types::from_proto;
-use crate::types::item::Item;
 use crate::types::requests::{Config, Configure, Consistency, Register, Registered};
 
 /// One circuit of the cluster, registered or not. Clones are cheap.

@@ -22,24 +22,24 @@ use tokio_stream::wrappers::BroadcastStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Response;
 
-use crate::cache::CachedCircuit;
-use crate::cache::client_state::ClientState;
-use crate::cache::connectivity::{Health, HealthEvent};
-use crate::cache::registry::{Key, Registry};
+use crate::base::caller;
+use crate::base::wire::from_proto;
+use crate::base::wire::selection;
 use crate::client::builder::{ClientBuilder, clamp};
 use crate::client::circuit::Circuit;
 use crate::events::subscribe::{Events, Subscription};
 use crate::events::watch::Watch;
-use crate::process::caller;
-use crate::session::cache_sync::CacheSync;
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::client_state::ClientState;
+use crate::session::cache::connectivity::{Health, HealthEvent};
+use crate::session::cache::registry::{Key, Registry};
+use crate::session::feed::CacheSync;
 use crate::session::report_task::{ReportQueue, ReportStats};
 use crate::session::reporter::Reporter;
 use crate::transport::pool::Pool;
 use crate::transport::retry::{self, RequestError};
 use crate::types::error::Error;
-use crate::types::from_proto;
 use crate::types::requests::{Config, Configure, List, Page};
-use crate::types::selection;
 
 /// A page of the longest list is larger than tonic's default limit of 4 MiB.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;

@@ -4,8 +4,8 @@ use brama_core::command::query::CircuitStatus;
 use brama_core::policy::Policy;
 use brama_proto::convert::escaped;
 
-use crate::cache::CachedCircuit;
-use crate::session::registration::PendingRegistration;
+use crate::session::cache::CachedCircuit;
+use crate::session::requester::registration::PendingRegistration;
 use crate::types::error::{Error, not_registered};
 use crate::types::requests::{Register, Registered};
 

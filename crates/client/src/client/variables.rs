@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use crate::client::builder::ClientBuilder;
 use crate::outcome::failure::Reasons;
-use crate::transport::channel::{CredentialSources, TokenSource};
+use crate::transport::tls::{CredentialSources, TokenSource};
 use crate::types::error::Error;
 
 /// Finds a variable by its name.

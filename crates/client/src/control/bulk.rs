@@ -7,10 +7,12 @@ use brama_core::command::query::CircuitStatus;
 use brama_core::selector::Selector;
 use brama_proto::v1;
 
+use crate::base::random;
+use crate::base::wire::from_proto;
+use crate::base::wire::selection;
+use crate::base::wire::to_proto;
 use crate::client::Client;
-use crate::process::random;
 use crate::types::error::Error;
-use crate::types::{from_proto, selection, to_proto};
 
 /// Circuits on a page of a preview. Nodes do not send more.
 const PREVIEW_SIZE: u32 = 1000;

@@ -9,13 +9,13 @@ use brama_proto::v1::control_client::ControlClient;
 use tokio::time::Instant;
 use tonic::Request;
 
+use crate::base::wire::from_proto;
 use crate::client::Client;
 use crate::client::circuit::Circuit;
 use crate::session::policy_notes;
-use crate::transport::channel::Channel;
 use crate::transport::retry;
+use crate::transport::tls::Channel;
 use crate::types::error::Error;
-use crate::types::from_proto;
 use crate::types::origins;
 use crate::types::requests::{Config, Configure, Consistency};
 

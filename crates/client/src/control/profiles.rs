@@ -4,10 +4,11 @@ use brama_core::Name;
 use brama_core::policy::profile::{Profile, ProfileStatus};
 use brama_proto::v1;
 
+use crate::base::wire::from_proto;
+use crate::base::wire::selection;
 use crate::client::Client;
 use crate::session::policy_notes;
 use crate::types::error::Error;
-use crate::types::{from_proto, selection};
 
 impl Client {
     /// All profiles, sorted by name.

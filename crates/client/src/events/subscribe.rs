@@ -24,13 +24,13 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use tokio::time::Instant;
 use tonic::Streaming;
 
+use crate::base::wire::from_proto;
+use crate::base::wire::selection;
 use crate::transport::attempt_error::{AttemptError, Unavailable};
 use crate::transport::pool::Pool;
 use crate::transport::retry::pauses;
 use crate::types::cursor::Cursor;
 use crate::types::error::Error;
-use crate::types::from_proto;
-use crate::types::selection;
 
 /// Nodes send progress every few seconds. A node that is silent for this long hangs or is
 /// disconnected.

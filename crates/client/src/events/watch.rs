@@ -17,12 +17,13 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use tokio::time::Instant;
 use tonic::Response;
 
+use crate::base::wire::from_proto;
+use crate::base::wire::selection;
 use crate::events::subscribe::{ClientEvent, Events, From, Subscription};
 use crate::transport::pool::Pool;
 use crate::transport::retry;
 use crate::types::cursor::Cursor;
 use crate::types::error::Error;
-use crate::types::{from_proto, selection};
 
 /// The pause before another attempt to read a snapshot.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);

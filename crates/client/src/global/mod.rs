@@ -13,8 +13,9 @@ use arc_swap::{ArcSwapOption, Guard};
 use brama_core::policy::Policy;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::admission::Registration;
+use crate::base::clock;
 use crate::blocking;
-use crate::cache::registry::Key;
 use crate::calls::admission::Decision;
 use crate::calls::permit::{OwnedPermit, Permit};
 use crate::calls::running::Running;
@@ -22,11 +23,10 @@ use crate::client::Client;
 use crate::client::circuit::Circuit;
 use crate::client::standalone;
 use crate::global::refusal::Refusal;
-use crate::logic::Registration;
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
-use crate::process::time;
+use crate::session::cache::registry::Key;
 use crate::types::call_error::{CallError, NotMade};
 use crate::types::error::Error;
 
@@ -108,7 +108,7 @@ pub async fn acquire(
     match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
         Acquired::Permit(permit) => Ok(permit),
         Acquired::NotClosed(circuit) => {
-            let began = time::now();
+            let began = clock::now();
             let permit = circuit.try_acquire_within(limit).await.map(Permit::into_owned);
             permit.map_err(|not_made| Refusal::new(not_made, &circuit, began))
         }
@@ -129,7 +129,7 @@ pub fn acquire_blocking(
     match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
         Acquired::Permit(permit) => Ok(permit),
         Acquired::NotClosed(circuit) => {
-            let began = time::now();
+            let began = clock::now();
             wait_for_permit(client, &circuit).map_err(|not_made| Refusal::new(not_made, &circuit, began))
         }
     }
@@ -209,7 +209,7 @@ pub fn complete<T, E, O: ErrorOutcome>(
     result: &Result<T, E>,
     on_error: impl FnOnce(&E) -> O,
 ) {
-    crate::calls::unseen::check::<T>(&mut permit);
+    crate::outcome::unseen::check::<T>(&mut permit);
     match result {
         Ok(_) => permit.success(),
         Err(error) => on_error(error).complete(permit, result),

@@ -126,7 +126,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::outcome::blame;
+    use crate::outcome::classifier;
 
     /// The class, by the searches of the standard library.
     fn naive_class(reason: &str) -> Option<&str> {
@@ -164,7 +164,7 @@ mod tests {
                 &TIMEOUT_ENDS[..],
                 &REQWEST_TRANSPORT,
                 &REQWEST_STATUS,
-                &blame::MISTAKES,
+                &classifier::MISTAKES,
             ]
             .concat(),
         );
@@ -184,10 +184,10 @@ mod tests {
             prop_assert_eq!(may_be_timeout(&text), is_possible);
             let is_by_caller = text.split(": ").any(|part| {
                 let id = part.strip_prefix("task ").and_then(|id| id.strip_suffix(" was cancelled"));
-                blame::MISTAKES.contains(&part)
+                classifier::MISTAKES.contains(&part)
                     || id.is_some_and(|id| id.parse::<u64>().is_ok())
             });
-            prop_assert_eq!(blame::text_if_blamed(|| text.clone()).is_none(), is_by_caller && class.is_none());
+            prop_assert_eq!(classifier::text_if_blamed(|| text.clone()).is_none(), is_by_caller && class.is_none());
         }
     }
 

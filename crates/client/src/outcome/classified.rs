@@ -3,9 +3,10 @@
 use std::error::Error;
 use std::fmt::Display;
 
+use crate::outcome::classifier;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
-use crate::outcome::{blame, facts, reason, url_secrets};
+use crate::outcome::{facts, reason, url_secrets};
 
 /// What the result of a call means for its circuit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ impl Classified {
     /// reqwest or hyper cannot build or read from the caller, a task that was aborted, and a
     /// semaphore of tokio without a free permit.
     pub fn from_error(error: &(impl Error + ?Sized)) -> Self {
-        let text = blame::text_if_blamed(|| reason::of_error(error));
+        let text = classifier::text_if_blamed(|| reason::of_error(error));
         let reason = text.map(|text| url_secrets::removed(&text));
         (reason.inspect(|reason| facts::remember(error, reason))).map_or(Self::Ignore, Self::Failure)
     }
@@ -53,7 +54,7 @@ impl Classified {
 
     /// As [`Classified::from_error`], for an error that has only a text.
     pub(crate) fn of_text(error: &impl Display) -> Self {
-        blame::text_if_blamed(|| reason::of_text(error)).map_or(Self::Ignore, Self::Failure)
+        classifier::text_if_blamed(|| reason::of_text(error)).map_or(Self::Ignore, Self::Failure)
     }
 
     /// `failure` describes a failure with the given reason.
@@ -62,7 +63,7 @@ impl Classified {
         match self {
             Self::Success => Ending::Success,
             Self::Failure(reason) => Ending::Failure(failure(reason)),
-            Self::Ignore if blame::take_half_open_rejection() => Ending::Rejected,
+            Self::Ignore if classifier::take_half_open_rejection() => Ending::Rejected,
             Self::Ignore => Ending::Ignored,
         }
     }

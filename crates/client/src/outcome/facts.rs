@@ -4,7 +4,7 @@
 //! most libraries. `Debug` also has their fields, but only an error that implements `Error` is
 //! known to have it.
 
-pub(crate) mod database;
+pub(crate) mod databases;
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -69,7 +69,7 @@ pub(crate) fn remember<E: Debug + ?Sized>(error: &E, reason: &str) {
     catch("Debug", || write!(text, "{error:?}").ok());
     let fields = text.0.replace("r#", "");
     read_fields(&fields, &mut facts);
-    database::sqlstate_in_fields(&fields)
+    databases::sqlstate_in_fields(&fields)
         .unwrap_or_default()
         .clone_into(&mut facts.sqlstate);
     facts.types.extend(variant(type_name::<E>(), &fields));
@@ -82,7 +82,7 @@ pub(crate) fn of_failure(reason: &str, class: Option<&str>, error_type: Option<&
     let of_error = OF_LAST_ERROR.try_with(Cell::take).ok().flatten();
     let of_fields =
         (of_error.filter(|(own, _)| own == reason)).map_or_else(Facts::default, |(_, facts)| facts);
-    let (before_answer, answer) = database::answer_in_text(reason).unzip();
+    let (before_answer, answer) = databases::answer_in_text(reason).unzip();
     let mut facts = joined(of_fields, of_text(before_answer.unwrap_or(reason)));
     let mut is_grpc = false;
     // The facts replace the class, so they need what that says.

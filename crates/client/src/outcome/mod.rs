@@ -1,8 +1,8 @@
 //! What the result of a call means: success or failure, with its class and reason.
 
-pub(crate) mod blame;
 pub(crate) mod class;
 pub(crate) mod classified;
+pub(crate) mod classifier;
 pub(crate) mod ending;
 pub(crate) mod facts;
 pub(crate) mod failure;
@@ -13,4 +13,5 @@ pub(crate) mod reason;
 pub(crate) mod retry_after;
 mod search;
 pub(crate) mod secrets;
+pub(crate) mod unseen;
 pub(crate) mod url_secrets;

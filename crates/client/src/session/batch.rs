@@ -6,9 +6,9 @@ use brama_core::command::reply::ItemReply;
 use brama_core::limits::MAX_REPORT_ITEMS;
 use tokio::sync::oneshot;
 
-use crate::cache::CachedCircuit;
+use crate::session::cache::CachedCircuit;
+use crate::session::item::Item;
 use crate::types::error::Error;
-use crate::types::item::Item;
 
 /// Bytes of the items in one batch. This is half of what a request may have, because the size of an
 /// item is an estimate.
@@ -48,7 +48,7 @@ impl Batch {
         }
         #[cfg(feature = "metrics")]
         {
-            crate::process::metrics::add_outcomes(&item.0);
+            crate::base::metrics::add_outcomes(&item.0);
             if let Origin::Circuit(circuit) = &origin {
                 circuit.shown.export();
             }

@@ -15,8 +15,8 @@ use futures::future::join_all;
 use tonic::Code;
 
 use super::batch::Batch;
-use crate::cache::CachedCircuit;
-use crate::transport::channel::Channel;
+use crate::session::cache::CachedCircuit;
+use crate::transport::tls::Channel;
 
 /// Scopes that are remembered. Further ones are found again in each batch.
 const MAX_REMEMBERED: usize = 1000;

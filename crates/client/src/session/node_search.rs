@@ -25,11 +25,11 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::cache_sync::CacheSync;
-use crate::cache::view_needs::{Needs, SeekingWatch};
-use crate::logic::CircuitLogic;
-use crate::process::random;
-use crate::process::time::sleep_until;
+use super::feed::CacheSync;
+use crate::admission::CircuitLogic;
+use crate::base::clock::sleep_until;
+use crate::base::random;
+use crate::session::cache::view_needs::{Needs, SeekingWatch};
 use crate::transport::fleet;
 
 /// A node is silent after a third of the wait of a call, within these limits.

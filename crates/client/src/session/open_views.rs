@@ -11,12 +11,12 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, SelectAll};
 use tonic::{Code, Status};
 
-use crate::cache::CachedCircuit;
-use crate::cache::client_state::ClientState;
-use crate::logic::CircuitLogic;
-use crate::transport::channel::Channel;
+use crate::admission::CircuitLogic;
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::client_state::ClientState;
 use crate::transport::fleet;
 use crate::transport::pool::Pool;
+use crate::transport::tls::Channel;
 
 /// The time between two requests for all views, for a client without a stream.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

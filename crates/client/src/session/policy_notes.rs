@@ -8,9 +8,9 @@ use brama_proto::convert::escaped;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 
-use crate::cache::CachedCircuit;
+use crate::session::cache::CachedCircuit;
 use crate::session::policy_differences;
-use crate::transport::channel::Channel;
+use crate::transport::tls::Channel;
 use crate::types::requests::Consistency;
 
 /// Whether the log needs a note of this kind.

@@ -1,7 +1,7 @@
 //! The background task that reports outcomes to the cluster, exactly once.
 //!
 //! Outcomes come from two places. The cached circuits sum up the outcomes of their calls (see
-//! [`crate::cache`]), and a bounded queue has the items whose callers wait for the acknowledgement.
+//! [`crate::session::cache`]), and a bounded queue has the items whose callers wait for the acknowledgement.
 //! The task sends all of them as one batch of its session, and retries until the batch is
 //! acknowledged. Then it sends what has accumulated since. So only one batch is in flight, and
 //! batches grow by themselves when the cluster is slow.
@@ -23,16 +23,17 @@ use tonic::Code;
 
 use super::batch::{Batch, Origin, ReplySender};
 use super::denied_scopes::{self, DeniedScopes};
-use crate::cache::CachedCircuit;
-use crate::cache::client_state::ClientState;
-use crate::cache::registry::Registry;
-use crate::logic::{CircuitLogic, Due, ReportKind, ReportSchedule, needs_views};
-use crate::process::{random, time};
-use crate::session::registration::register_for_report;
+use crate::admission::{CircuitLogic, Due, ReportKind, ReportSchedule, needs_views};
+use crate::base::clock;
+use crate::base::random;
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::client_state::ClientState;
+use crate::session::cache::registry::Registry;
+use crate::session::item::Item;
 use crate::session::reporter::{ReportError, Reporter};
+use crate::session::requester::registration::register_for_report;
 use crate::transport::retry::pauses;
 use crate::types::error::Error;
-use crate::types::item::Item;
 
 /// Messages in the queue. Its length is limited, so that a client does not grow while the cluster
 /// is unreachable: further callers wait for space until their timeout.
@@ -256,7 +257,7 @@ impl ReportTask {
     async fn receive(&mut self, queue: &mut mpsc::Receiver<Message>, received: &mut Vec<Message>) -> bool {
         let client = self.client.clone();
         loop {
-            let (has_early, now) = (client.has_urgent(), time::now());
+            let (has_early, now) = (client.has_urgent(), clock::now());
             let (pace, short) = (client.pace.report_interval(), client.short_interval.interval());
             let (due, at) = self.schedule.next(pace, short, has_early, now);
             // A timer would round the time up to the next millisecond.
@@ -278,7 +279,7 @@ impl ReportTask {
             match due {
                 Due::All => self.collect(),
                 Due::Short => self.collect_short(pace),
-                Due::Early => self.schedule.begin(due, None, time::now()),
+                Due::Early => self.schedule.begin(due, None, clock::now()),
             }
             return true;
         }
@@ -286,7 +287,7 @@ impl ReportTask {
 
     /// Puts the outcomes of all circuits into the next batches.
     fn collect(&mut self) {
-        self.schedule.begin(Due::All, None, time::now());
+        self.schedule.begin(Due::All, None, clock::now());
         let queued = self
             .circuits
             .drain(..)
@@ -312,7 +313,7 @@ impl ReportTask {
             intervals.min()
         });
         self.schedule
-            .begin(Due::Short, self.client.short_interval.interval(), time::now());
+            .begin(Due::Short, self.client.short_interval.interval(), clock::now());
     }
 
     fn next_batch(&mut self) -> Batch {

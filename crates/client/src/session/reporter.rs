@@ -20,13 +20,13 @@ use brama_proto::rpc::Rpc as _;
 use brama_proto::v1;
 use tokio::time::Instant;
 
-use crate::cache::client_state::SessionIds;
-use crate::process::random;
+use crate::base::random;
+use crate::base::wire::from_proto;
+use crate::session::cache::client_state::SessionIds;
+use crate::session::item::{Item, merge};
 use crate::transport::pool::Pool;
 use crate::transport::{fleet, retry};
 use crate::types::error::Error;
-use crate::types::from_proto;
-use crate::types::item::{Item, merge};
 
 /// How long a batch that may have been applied is sent again. If the cluster has forgotten the
 /// session, the first batch of a session would start it again and count twice. Two minutes are left

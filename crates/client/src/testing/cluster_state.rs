@@ -13,7 +13,7 @@ use brama_proto::{convert, v1, view};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::logic::status_views::remove_holds;
+use crate::admission::status_views::remove_holds;
 
 /// The only term, because there are no elections.
 const TERM: u64 = 1;
@@ -150,7 +150,7 @@ impl State {
             suspicions: HashMap::new(),
         };
         let bootstrap = Command::Bootstrap(Box::new(Bootstrap {
-            cluster_id: ClusterId(crate::process::random::random()),
+            cluster_id: ClusterId(crate::base::random::random()),
             feature_level: FeatureLevel::NEWEST,
             ..Bootstrap::default()
         }));

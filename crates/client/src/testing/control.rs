@@ -8,7 +8,7 @@ use brama_proto::{convert, v1};
 use tonic::Request;
 
 use super::services::{RpcResult, Services, unexpected};
-use crate::process::random;
+use crate::base::random;
 
 #[tonic::async_trait]
 impl Control for Services {

@@ -86,9 +86,9 @@ use tonic::transport::Server;
 
 use self::cluster_state::ClusterState;
 use self::services::Services;
+use crate::base::random;
 #[cfg(feature = "macros")]
 pub use crate::global::scope::{with_client, with_client_blocking};
-use crate::process::random;
 use crate::transport::in_memory::InMemory;
 use crate::{Circuit, CircuitMode, Client, ClientBuilder, Error};
 

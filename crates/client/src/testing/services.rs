@@ -21,8 +21,8 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::cluster_state::ClusterState;
-use crate::logic::Ramp;
-use crate::process::random;
+use crate::admission::Ramp;
+use crate::base::random;
 use crate::transport::identify::NO_HOLDS_HEADER;
 
 /// The only node of the fake cluster.

@@ -149,7 +149,7 @@ async fn the_response_to_a_report_has_the_suspension() {
     assert!(!cached.read(|logic| logic.is_known(true)));
     assert!(
         cached
-            .change(|logic, now| logic.decide(crate::logic::Inside::Nothing, now))
+            .change(|logic, now| logic.decide(crate::admission::Inside::Nothing, now))
             .unwrap()
             .is_err()
     );

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::Uri;
 
-use super::channel::Credentials;
+use super::tls::Credentials;
 use crate::types::error::Error;
 
 /// The most addresses of one name.

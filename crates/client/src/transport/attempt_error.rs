@@ -13,9 +13,9 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorInfo, StatusExt};
 
 use super::identify::is_from_node;
+use crate::base::wire::from_proto;
 use crate::types::cursor::Cursor;
 use crate::types::error::Error;
-use crate::types::from_proto;
 
 /// The type of the circuit that is attached to `ALREADY_REGISTERED`.
 const CIRCUIT_TYPE_URL: &str = "type.googleapis.com/brama.v1.Circuit";

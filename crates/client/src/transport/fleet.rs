@@ -8,8 +8,8 @@ use brama_proto::v1::fleet_client::FleetClient;
 use tonic::{Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::channel::Channel;
 use super::pool::Pool;
+use super::tls::Channel;
 
 /// The views of 1,000 circuits with the longest texts are larger than tonic's default of 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;

@@ -14,9 +14,9 @@ use brama_proto::v1::circuits_client::CircuitsClient;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
 
-use super::channel::Channel;
+use super::tls::Channel;
+use crate::base::wire::from_proto;
 use crate::outcome::class::TONIC_TIMEOUT;
-use crate::types::from_proto;
 
 /// A node that is still recovering its state waits for this long, and then says so.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);

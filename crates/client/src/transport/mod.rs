@@ -2,8 +2,7 @@
 
 mod address;
 pub(crate) mod attempt_error;
-pub(crate) mod channel;
-pub(crate) mod connect;
+pub(crate) mod connection;
 pub(crate) mod fleet;
 pub(crate) mod identify;
 #[cfg(feature = "testing")]
@@ -11,3 +10,4 @@ pub(crate) mod in_memory;
 mod nodes;
 pub(crate) mod pool;
 pub(crate) mod retry;
+pub(crate) mod tls;

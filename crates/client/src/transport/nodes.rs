@@ -11,7 +11,7 @@ use http::Uri;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::connect::{Connection, NodeChannel};
+use super::connection::{Connection, NodeChannel};
 use super::identify::ConnectError;
 
 /// How long an endpoint is not used after another kind of server answered there.

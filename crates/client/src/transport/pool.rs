@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use super::address;
 use super::attempt_error::{AttemptError, Unavailable};
-use super::channel::{Channel, Credentials};
-use super::connect::{Attempt, NodeChannel};
+use super::connection::{Attempt, NodeChannel};
 use super::nodes::Nodes;
+use super::tls::{Channel, Credentials};
 use crate::types::error::Error;
 
 /// One connection to each node, and the node to use first.

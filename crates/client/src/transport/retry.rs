@@ -20,8 +20,8 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::attempt_error::{AttemptError, Unavailable};
-use super::channel::Channel;
 use super::pool::Pool;
+use super::tls::Channel;
 use crate::types::error::Error;
 
 /// The longest attempt of a request that can be retried: a node that hangs must not use up the

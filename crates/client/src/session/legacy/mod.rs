@@ -23,12 +23,12 @@ use futures::future::BoxFuture;
 
 use self::open_watch::{OpenWatch, OpenedWatch, Position, WatchRequest, open_watch};
 use self::policy_refresh::PolicyRefresh;
-use super::cache_sync::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
-use crate::logic::status_views;
-use crate::process::time::sleep_until;
+use super::feed::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
+use crate::admission::status_views;
+use crate::base::clock::sleep_until;
+use crate::base::wire::from_proto;
 use crate::session::denied_scopes::DeniedScopes;
 use crate::transport::attempt_error::Unavailable;
-use crate::types::from_proto;
 
 /// How often the client looks whether the feature level was raised. A watch does not say it.
 const UPGRADE_CHECK: Duration = Duration::from_secs(20);
@@ -137,7 +137,7 @@ impl SyncLoop<'_> {
             self.plan.open_within(REFRESH_DELAY);
         } else if opened.may_upgrade {
             self.plan
-                .open_within(UPGRADE_CHECK.mul_f64(crate::process::random::factor(0.5, 1.0)));
+                .open_within(UPGRADE_CHECK.mul_f64(crate::base::random::factor(0.5, 1.0)));
         }
         self.has_quorum = true;
         self.note_denied(&opened);

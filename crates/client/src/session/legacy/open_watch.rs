@@ -12,12 +12,12 @@ use brama_proto::{VOCABULARY, v1};
 use tonic::{Code, Status, Streaming};
 
 use super::removals;
-use crate::cache::CachedCircuit;
+use crate::base::wire::from_proto;
+use crate::session::cache::CachedCircuit;
 use crate::session::denied_scopes::{self, DeniedScopes};
 use crate::transport::attempt_error::{AttemptError, Unavailable};
-use crate::transport::channel::Channel;
 use crate::transport::pool::Pool;
-use crate::types::from_proto;
+use crate::transport::tls::Channel;
 
 /// Names in one request. A client with more circuits watches all circuits of the cluster.
 const MAX_NAMES: usize = brama_core::limits::MAX_REPORT_ITEMS;

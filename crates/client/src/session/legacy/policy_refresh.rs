@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::process::random;
+use crate::base::random;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Changes that follow each other closely are read together.

@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::open_watch::{names, unavailable};
-use crate::cache::CachedCircuit;
+use crate::base::wire::from_proto;
+use crate::session::cache::CachedCircuit;
 use crate::transport::attempt_error::{AttemptError, Unavailable};
-use crate::transport::channel::Channel;
+use crate::transport::tls::Channel;
 use crate::types::error::Error;
-use crate::types::from_proto;
 
 /// Nodes send the events in the log at once, but progress only every few seconds. So when each
 /// circuit has an event, this silence means that there are no more.

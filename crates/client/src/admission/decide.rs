@@ -1,0 +1,518 @@
+//! Decides whether a call is allowed, and limits how long it waits for that.
+//!
+//! | state of the circuit | decision |
+//! | --- | --- |
+//! | closed | allowed, unless a ramp, shedding or a suspension stops the call |
+//! | closed, inside an admitted call of the circuit | the same, but shedding does not stop it |
+//! | closed, but the failures of this client would open it | waits, see [`super::hold`] |
+//! | open | rejected |
+//! | half-open | the cluster grants or refuses a permit, see [`super::probes`] |
+//! | not closed, inside a probe of the circuit | allowed |
+//! | not registered | not found, unless this program can register the circuit again |
+//! | unknown: first use | waits for the view, then one of the others |
+//! | offline, or half-open without answers about permits | as [`OnUnreachable`] says |
+//!
+//! A call with a time limit spends only a part of that limit on the wait:
+//!
+//! | a call waits for | part of its limit | at most | then it is |
+//! | --- | --- | --- | --- |
+//! | the first view, a registration | a tenth | the view timeout | decided offline |
+//! | the end of a hold | a tenth | the acquire timeout | rejected |
+//! | a permit | a quarter | the acquire timeout | rejected |
+//! | the probe of a sibling | a quarter | [`MAX_SIBLING_WAIT`] | overdue, see [`super::probes`] |
+//!
+//! No call waits for the cluster while the latest attempt on every node has failed.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use brama_core::circuit::StateName;
+use brama_core::command::PermitId;
+use brama_core::command::reply::Admission;
+use rand::Rng;
+
+use super::gate::{CircuitLogic, OnUnreachable, Phase};
+use super::probes::NoAnswer;
+use super::ticket::{Call, HeldPermit};
+use crate::types::call_error::{Rejection, RejectionCause};
+use crate::types::requests::Register;
+
+const MAX_SIBLING_WAIT: Duration = Duration::from_secs(30);
+/// The wait of a sibling without a time limit that is overdue and may not pass.
+const MAX_OVERDUE_WAIT: Duration = Duration::from_secs(120);
+/// So many attempts of a loop of retries share the place of their outer call.
+const MAX_INNER_FAILURES: u8 = 3;
+
+/// An admitted call, or why it is not allowed.
+pub type Verdict = Result<Call, Rejection>;
+
+/// Inside what a call begins, as its own context shows. Only calls of its circuit matter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Inside {
+    /// It is an ordinary call.
+    Nothing,
+    /// A call that has not ended. It shares the place of that call, so shedding does not apply.
+    Call,
+    /// A probe that has not ended. It also shares the permit.
+    Probe,
+}
+
+/// What a call needs before it has a verdict.
+enum Need {
+    View,
+    Registration,
+    /// The answer that ends a hold. At this time, the client decides without it.
+    Answer(Instant),
+    Permit,
+    /// The end of a probe of this client.
+    Probe,
+}
+
+/// The wait of one call.
+#[derive(Clone, Copy, Debug)]
+pub struct Wait {
+    began: Instant,
+    /// When the acquire timeout began.
+    since: Instant,
+    limit: Option<Duration>,
+    inside: Inside,
+    may_register: bool,
+    waits_for_probe: bool,
+}
+
+/// What a waiting call does next.
+#[derive(Debug)]
+pub enum Next {
+    /// It has its verdict.
+    Decided(Verdict),
+    /// It fails, because the circuit is not registered and this program cannot register it.
+    NotRegistered,
+    /// It is polled again at this time, after [`Effects::wakes`](super::Effects::wakes), or when
+    /// the last node goes down.
+    Wait(Instant),
+    /// It asks the cluster for a permit. Each request ends with [`CircuitLogic::on_permit`],
+    /// [`CircuitLogic::on_late_permit`] or [`CircuitLogic::on_no_answer`].
+    Acquire {
+        /// The id for the request.
+        permit: PermitId,
+        /// When the call [gives up](CircuitLogic::give_up), and leaves the answer to the next one.
+        until: Option<Instant>,
+        /// When the request ends.
+        deadline: Instant,
+    },
+    /// It registers the circuit, and is then polled again. If the wait ends before, the report of
+    /// its outcome registers the circuit.
+    Register {
+        /// As the program has registered it.
+        register: Arc<Register>,
+        /// When the call stops waiting.
+        until: Instant,
+        /// When the request ends.
+        deadline: Instant,
+    },
+}
+
+impl Wait {
+    /// Of a call that begins now. `limit`: its time limit, if the client knows it.
+    pub fn new(limit: Option<Duration>, now: Instant) -> Self {
+        Self {
+            began: now,
+            since: now,
+            limit,
+            inside: Inside::Nothing,
+            may_register: true,
+            waits_for_probe: false,
+        }
+    }
+
+    /// Returns this wait for a call that has begun inside another one.
+    #[must_use]
+    pub fn inside(self, inside: Inside) -> Self {
+        Self { inside, ..self }
+    }
+
+    /// When the call has waited for this part of its limit, or `latest` if that is earlier.
+    fn end(&self, divisor: u32, latest: Instant) -> Instant {
+        let end = self
+            .limit
+            .and_then(|limit| self.began.checked_add(limit / divisor));
+        end.map_or(latest, |end| end.min(latest))
+    }
+
+    /// `None`: the whole time of the call has passed.
+    fn overdue_until(&self, now: Instant) -> Option<Instant> {
+        let end = self.began.checked_add(self.limit.unwrap_or(MAX_OVERDUE_WAIT));
+        Some(end.unwrap_or(now + MAX_OVERDUE_WAIT)).filter(|end| now < *end)
+    }
+
+    /// `None`: the call is overdue.
+    fn until_probe_ends(&mut self, now: Instant) -> Option<Instant> {
+        self.waits_for_probe = true;
+        Some(self.end(4, self.began + MAX_SIBLING_WAIT)).filter(|end| now < *end)
+    }
+}
+
+impl CircuitLogic {
+    /// Decides about a call without waiting. `None`: the call needs [`CircuitLogic::poll`].
+    pub fn decide(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
+        let verdict = self.by_state(inside, now, now).ok()?;
+        Some(verdict.map(|call| self.give_place(call, inside, now)))
+    }
+
+    /// Decides about a call that can wait. `is_down`: the latest attempt on every node has failed.
+    pub fn poll(&mut self, wait: &mut Wait, is_down: bool, now: Instant) -> Next {
+        wait.limit = wait.limit.filter(|_| !self.settings.is_patient);
+        if std::mem::take(&mut wait.waits_for_probe) {
+            wait.since = now;
+        }
+        let (began, deadline) = (wait.began, wait.since + self.settings.acquire_timeout);
+        let mut decision = self.by_state(wait.inside, began, now);
+        loop {
+            decision = match decision {
+                Ok(verdict) => return Next::Decided(self.after_wait(verdict, wait, now)),
+                Err(Need::View) => {
+                    self.effects.needs_view = Some(wait.end(10, began + self.settings.view_timeout) - began);
+                    // All calls share this time: a timeout outside may drop each of them before its
+                    // own end.
+                    let give_up_at = *self.first_wait.get_or_insert(now) + self.settings.view_timeout;
+                    if is_down || now >= give_up_at {
+                        // Until the cluster sends the state, further calls do not wait for it.
+                        self.go_offline(now);
+                    } else if now < wait.end(10, give_up_at) {
+                        return Next::Wait(wait.end(10, give_up_at));
+                    }
+                    self.offline_decision(began, now)
+                }
+                Err(Need::Registration) => match self.registration.get().cloned() {
+                    Some(register)
+                        if std::mem::take(&mut wait.may_register) && !self.registration.was_refused(now) =>
+                    {
+                        return Next::Register {
+                            register,
+                            until: wait.end(10, wait.since + self.settings.view_timeout),
+                            deadline,
+                        };
+                    }
+                    None if !self.registration.has_invalid_policy => return Next::NotRegistered,
+                    // A call must not fail because of an election, a policy or a full cluster.
+                    _ => self.offline_decision(began, now),
+                },
+                Err(Need::Answer(_)) if is_down => self.offline_decision(began, now),
+                Err(Need::Answer(overdue_at)) if now < wait.end(10, deadline) => {
+                    return Next::Wait(wait.end(10, deadline).min(overdue_at));
+                }
+                Err(Need::Answer(_)) => Ok(Err(self.reject_by_hold(now))),
+                Err(Need::Permit) if is_down => Ok(Err(self.reject(StateName::HalfOpen, now))),
+                Err(Need::Permit) if self.probes.begin_request(self.view.max_probes(), now) => {
+                    return Next::Acquire {
+                        permit: PermitId(self.random.random()),
+                        until: Some(wait.end(4, deadline)).filter(|until| *until < deadline),
+                        deadline,
+                    };
+                }
+                Err(Need::Permit) => self.refuse(self.view.rejection(StateName::HalfOpen, now), began, now),
+                Err(Need::Probe) => match wait.until_probe_ends(now) {
+                    Some(until) => return Next::Wait(until),
+                    None if self.probes.passes_overdue() => Ok(Ok(Call::overdue_sibling(now))),
+                    None => match wait.overdue_until(now).filter(|_| self.probes.is_running()) {
+                        Some(until) => return Next::Wait(until),
+                        None => Ok(Err(self.reject(StateName::HalfOpen, now))),
+                    },
+                },
+            };
+        }
+    }
+
+    /// Decides about a call that cannot wait. `None`: the circuit is not registered.
+    #[cfg(feature = "macros")]
+    pub(crate) fn decide_at_once(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
+        let is_declared = self.registration.get().is_some() || self.registration.has_invalid_policy;
+        Some(match self.by_state(inside, now, now) {
+            Ok(verdict) => verdict.map(|call| self.give_place(call, inside, now)),
+            Err(Need::Registration) if !is_declared => return None,
+            // The report of the outcome registers the circuit.
+            Err(Need::View | Need::Registration) => {
+                self.effects.needs_view = self.awaits_view().then_some(self.settings.view_timeout);
+                self.decide_offline(&Wait::new(None, now).inside(inside), now)
+            }
+            Err(Need::Answer(_)) => Err(self.reject_by_hold(now)),
+            Err(Need::Probe) if self.probes.passes_overdue() => Ok(Call::overdue_sibling(now)),
+            Err(Need::Permit | Need::Probe) => Err(self.give_up(now)),
+        })
+    }
+
+    /// The fallback of a rejected call that began at this time begins, or has failed.
+    #[cfg(feature = "macros")]
+    pub(crate) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
+        self.probes.on_fallback(began, has_failed);
+    }
+
+    /// The cluster has answered the request of a waiting call. `pause`: the shortest time until the
+    /// next request after a refusal.
+    pub fn on_permit(
+        &mut self,
+        admission: Admission,
+        pause: Duration,
+        wait: &mut Wait,
+        now: Instant,
+    ) -> Next {
+        self.end_request(&admission, pause, now);
+        if admission.admitted {
+            let call = self.admit(admission.generation, HeldPermit::of(&admission), now);
+            return Next::Decided(self.after_wait(Ok(call), wait, now));
+        }
+        match self.refuse(admission.into(), wait.began, now) {
+            Ok(verdict) => Next::Decided(verdict),
+            Err(_) => self.poll(wait, false, now),
+        }
+    }
+
+    /// As [`CircuitLogic::on_permit`], after the call has given up. The next call gets the permit,
+    /// because a program whose calls cannot wait for a round trip would otherwise never probe.
+    pub fn on_late_permit(&mut self, admission: &Admission, pause: Duration, now: Instant) {
+        self.end_request(admission, pause, now);
+        if let Some((permit, _)) = admission.permit.filter(|_| admission.admitted) {
+            self.return_spare_permit(now);
+            let until = now + self.settings.acquire_timeout;
+            self.probes.keep_spare(permit, admission.generation, until);
+        }
+    }
+
+    /// A request for a permit has ended without an answer. If the cluster may have granted the
+    /// permit, it is returned, so that another caller can get it.
+    pub fn on_no_answer(&mut self, permit: PermitId, why: NoAnswer, now: Instant) {
+        self.probes.end_request(why == NoAnswer::Cancelled, now);
+        self.probes
+            .on_no_answer(why, self.settings.unreachable_after, now);
+        self.effects.wakes = true;
+        if why != NoAnswer::NotApplied {
+            // The generation is not known. Without one, the permit is returned in any case.
+            self.return_permit(permit, 0, now);
+        }
+    }
+
+    /// Begins the request for a permit for which no call waits, if one is wanted. Returns its id
+    /// and its deadline. It ends with [`CircuitLogic::on_late_permit`] or
+    /// [`CircuitLogic::on_no_answer`].
+    pub fn request_in_background(&mut self, now: Instant) -> Option<(PermitId, Instant)> {
+        (std::mem::take(&mut self.probes.is_wanted) && self.probes.begin_request(1, now)).then(|| {
+            (
+                PermitId(self.random.random()),
+                now + self.settings.acquire_timeout,
+            )
+        })
+    }
+
+    /// Rejects a call that has got no permit in time.
+    pub fn give_up(&mut self, now: Instant) -> Rejection {
+        self.reject(StateName::HalfOpen, now)
+    }
+
+    /// Decides about a waiting call as [`OnUnreachable`] says.
+    pub(crate) fn decide_offline(&mut self, wait: &Wait, now: Instant) -> Verdict {
+        let verdict = self.offline_decision(wait.began, now);
+        let verdict = verdict.unwrap_or_else(|_| Err(self.give_up(now)));
+        self.after_wait(verdict, wait, now)
+    }
+
+    /// Gives a permit back that no call has taken.
+    pub(crate) fn return_spare_permit(&mut self, now: Instant) {
+        if let Some((permit, generation)) = self.probes.take_spare(None) {
+            self.return_permit(permit, generation, now);
+        }
+    }
+
+    fn end_request(&mut self, admission: &Admission, pause: Duration, now: Instant) {
+        self.probes.end_request(false, now);
+        self.probes.end_unanswered();
+        if self.phase == Phase::HalfOpen {
+            self.offline.drop_breaker();
+            self.obeyed_state = self.view.state;
+            self.end_offline_calls();
+        }
+        self.effects.wakes = true;
+        if !admission.admitted {
+            let free_in = admission.retry_after_ms.map(Duration::from_millis);
+            self.probes.pause(free_in, pause, &mut self.random, now);
+        }
+    }
+
+    /// `began`: when the call began to wait.
+    fn by_state(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
+        self.view.end_ramp(now);
+        if !self.allows_all() && (inside == Inside::Probe || self.probes.lends_permit()) {
+            return Ok(Ok(Call::nested(now)));
+        }
+        match self.phase {
+            Phase::Closed => match self.holds.current() {
+                Some(hold) if now < hold.until => Err(Need::Answer(hold.until)),
+                Some(_) => self.offline_decision(began, now),
+                None if self.offline.is_suspended => self.by_local_breaker(began, now),
+                None => match self.reject_by_load(inside, now) {
+                    Some(rejection) => self.refuse(rejection, began, now),
+                    None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
+                },
+            },
+            Phase::Open => Ok(Err(self.reject(StateName::Open, now))),
+            Phase::HalfOpen if self.probes.is_offline(now) => {
+                if self.probes.may_request(1, now) {
+                    self.effects.wants_permit |= !std::mem::replace(&mut self.probes.is_wanted, true);
+                }
+                self.offline_decision(began, now)
+            }
+            Phase::HalfOpen => match self.probes.take_spare(Some(self.generation)) {
+                Some((permit, generation)) => {
+                    Ok(Ok(self.admit(generation, HeldPermit::Cluster(permit), now)))
+                }
+                None if self.probes.awaits_report(began) => Err(Need::Probe),
+                None => Err(Need::Permit),
+            },
+            Phase::Unknown => Err(Need::View),
+            Phase::NotRegistered => Err(Need::Registration),
+            Phase::Offline => self.offline_decision(began, now),
+        }
+    }
+
+    /// Obeys a ramp, the share of a shedding, or its limit.
+    fn reject_by_load(&mut self, inside: Inside, now: Instant) -> Option<Rejection> {
+        if inside != Inside::Nothing && self.view.shedding.is_some() {
+            return None;
+        }
+        let draw = match &self.view.limit {
+            Some(limit) if self.load.admits(limit, &mut self.random, now) => return None,
+            // Above any share of a shedding.
+            Some(_) => 1.0,
+            None => self.random.random(),
+        };
+        let mut rejection = self.view.reject_by_ramp(draw, now)?;
+        if let Some(advice) = &self.view.shedding_rejection {
+            rejection.retry_after = Some(self.backlog.push(advice, &mut self.random, now));
+        }
+        Some(rejection)
+    }
+
+    /// Whether a call of this generation still lends its place, after `failures` calls inside it
+    /// have failed. A long call would otherwise turn the guard off.
+    pub fn lends_place(&self, generation: u64, failures: u8) -> bool {
+        let is_down = self
+            .view
+            .shedding_rejection
+            .as_ref()
+            .is_some_and(|advice| advice.is_down);
+        generation == self.generation && failures < if is_down { 1 } else { MAX_INNER_FAILURES }
+    }
+
+    fn offline_decision(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+        self.effects.decided_alone = true;
+        match self.settings.on_unreachable {
+            OnUnreachable::Allow => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
+            OnUnreachable::Reject => Ok(Err(Rejection {
+                reason: Some(Arc::from("the cluster is unreachable")),
+                retry_after: Some(Duration::from_secs(1)),
+                cause: RejectionCause::Offline,
+                ..self.reject(self.view.state.unwrap_or(StateName::Open), now)
+            })),
+            OnUnreachable::LocalBreaker => self.by_local_breaker(began, now),
+        }
+    }
+
+    /// The first call creates the breaker.
+    fn by_local_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+        let overdue_at = self.holds.current().map(|hold| hold.until.min(now));
+        let hold = self.holds.current().map(|hold| (None, hold.reason.clone()));
+        // If the circuit is closed without a hold, the cluster decides again since a moment ago.
+        if self.offline.breaker(now).is_none() && (hold.is_some() || self.phase != Phase::Closed) {
+            self.start_local_breaker(hold, now);
+            if let Some(at) = overdue_at {
+                self.follow_own_breaker(at, now);
+            }
+        }
+        let Some(admission) = self.offline.breaker(now).and_then(|breaker| breaker.acquire()) else {
+            return Ok(Ok(self.admit(self.generation, HeldPermit::None, now)));
+        };
+        self.obeyed_state = Some(admission.state);
+        let has_mode = self.offline.breaker(now).is_some_and(|breaker| breaker.has_mode);
+        if !admission.admitted {
+            let mut rejection = Rejection::from(admission);
+            // The machine's time means nothing to others.
+            rejection.opened_at = None;
+            if has_mode {
+                rejection.cause = RejectionCause::Forced;
+            } else if self.offline.is_suspended {
+                rejection.cause = RejectionCause::Suspended;
+            } else if !self.settings.is_standalone && rejection.cause != RejectionCause::Ramp {
+                rejection.cause = RejectionCause::Offline;
+            }
+            return self.refuse(rejection, began, now);
+        }
+        if admission.state == StateName::Closed
+            && self.phase == Phase::Offline
+            && !has_mode
+            // Without the cluster, nobody would raise the share of its shedding.
+            && self.view.shedding.is_none()
+            && let Some(rejection) = self.view.reject_by_ramp(self.random.random(), now)
+        {
+            return self.refuse(rejection, began, now);
+        }
+        let permit = HeldPermit::LocalBreaker {
+            number: self.offline.number,
+            generation: admission.generation,
+            permit: admission.permit.map(|(permit, _)| permit),
+        };
+        Ok(Ok(self.admit(self.generation, permit, now)))
+    }
+
+    /// Rejects a call, unless it may wait for the probe of a sibling.
+    fn refuse(&mut self, mut rejection: Rejection, began: Instant, now: Instant) -> Result<Verdict, Need> {
+        if rejection.state == StateName::HalfOpen {
+            if self.probes.on_refused_call(began, now) {
+                return Err(Need::Probe);
+            }
+            self.advise(&mut rejection, now);
+        }
+        self.count_rejection(&rejection, began);
+        Ok(Err(rejection))
+    }
+
+    /// Rejects a call with the reason of the view.
+    fn reject(&mut self, state: StateName, now: Instant) -> Rejection {
+        let mut rejection = self.view.rejection(state, now);
+        let has_expired = self.phase == Phase::Open && self.view.retry_at.is_some_and(|at| at <= now);
+        if state == StateName::HalfOpen || has_expired {
+            self.advise(&mut rejection, now);
+        }
+        self.count_rejection(&rejection, now);
+        rejection
+    }
+
+    /// Sets the time to retry of a call that is rejected after the open period.
+    fn advise(&mut self, rejection: &mut Rejection, now: Instant) {
+        rejection.retry_after = Some(self.advice.next(now).max(self.probes.rest_of_pause(now)));
+    }
+
+    fn count_rejection(&mut self, rejection: &Rejection, now: Instant) {
+        self.counted.rejected += 1;
+        // A ramp and shedding reject the calls of a closed circuit.
+        if rejection.state != StateName::Closed && rejection.cause != RejectionCause::Forced {
+            self.own.on_rejection(self.view.rules.offline, now);
+        }
+    }
+
+    fn reject_by_hold(&mut self, now: Instant) -> Rejection {
+        Rejection {
+            cause: RejectionCause::Hold,
+            ..self.reject(StateName::Open, now)
+        }
+    }
+
+    fn after_wait(&mut self, verdict: Verdict, wait: &Wait, now: Instant) -> Verdict {
+        let verdict = verdict.map(|call| self.give_place(call, wait.inside, now));
+        match self.settings.is_patient {
+            true => verdict,
+            false => verdict.map(|call| call.after(now.saturating_duration_since(wait.began))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,322 @@
+//! The state of one circuit in one client, and what its owner reads of it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use brama_core::CircuitName;
+use brama_core::circuit::StateName;
+use brama_core::policy::EffectivePolicy;
+use brama_proto::v1;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::advice::Advice;
+use super::backlog::Backlog;
+use super::heard_mode::NewestMode;
+use super::hold::Holds;
+use super::load::LoadMeter;
+use super::offline_breaker::Offline;
+use super::offline_calls::LastOfflineCalls;
+use super::outcomes::PendingOutcomes;
+use super::own_breaker::OwnBreaker;
+use super::probes::Probes;
+use super::recorder::Counted;
+use super::recorder::own_rate::OwnRate;
+use super::recorder::sampler::Picker;
+use super::registration::Registration;
+use super::schedule::Urgency;
+use super::ticket::WatchedCalls;
+use super::view::CachedView;
+
+/// How a client decides while the cluster is unreachable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnUnreachable {
+    /// The client uses a circuit breaker of its own, which starts with the last known state and has
+    /// the same policy. It uses this process's monotonic clock and shares nothing with other
+    /// replicas, so each replica has `half_open_max_probes` permits.
+    #[default]
+    LocalBreaker,
+    /// Allow every call.
+    Allow,
+    /// Reject every call.
+    Reject,
+}
+
+/// What the program has chosen for a circuit.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// How to decide without the cluster.
+    pub on_unreachable: OnUnreachable,
+    /// The longest wait for a permit, or for the end of a hold.
+    pub acquire_timeout: Duration,
+    /// The longest wait for the first view.
+    pub view_timeout: Duration,
+    /// The time without answers to requests for permits after which the circuit is offline.
+    pub unreachable_after: Duration,
+    /// A call that is dropped after this time counts as a failure.
+    pub drop_limit: Option<Duration>,
+    /// Whether the client neither shortens waits nor ignores timeouts. So the tests of programs
+    /// count the same on a busy machine.
+    pub is_patient: bool,
+    /// Whether the client has no cluster, so that its local breaker is the circuit.
+    pub is_standalone: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            on_unreachable: OnUnreachable::default(),
+            acquire_timeout: Duration::from_secs(1),
+            view_timeout: Duration::from_secs(1),
+            unreachable_after: Duration::from_secs(3),
+            drop_limit: None,
+            is_patient: false,
+            is_standalone: false,
+        }
+    }
+}
+
+/// What the owner of a circuit must do or count.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Effects {
+    /// Outcomes wait that need an early report.
+    pub report: Option<Urgency>,
+    /// Waiting calls must be [polled](CircuitLogic::poll) again.
+    pub wakes: bool,
+    /// A registration waits to be sent.
+    pub registers: bool,
+    /// A request for a permit waits to be [sent](CircuitLogic::request_in_background).
+    pub wants_permit: bool,
+    /// A call needs a view, and can wait for this long.
+    pub needs_view: Option<Duration>,
+    /// A view has arrived, so the cluster decides.
+    pub has_view: bool,
+    /// A call was decided without the cluster.
+    pub decided_alone: bool,
+    /// The number of new outcomes, including the dropped ones.
+    pub outcomes: u64,
+    /// The number of outcomes that were dropped because too many waited.
+    pub dropped: u64,
+}
+
+/// What decides about the next call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The cluster has not sent the state yet.
+    Unknown,
+    NotRegistered,
+    Closed,
+    Open,
+    HalfOpen,
+    /// The cluster is unreachable: this client decides alone.
+    Offline,
+}
+
+/// One circuit in one client: see [the module](super).
+#[derive(Debug)]
+pub struct CircuitLogic {
+    pub(super) name: CircuitName,
+    pub(crate) settings: Settings,
+    /// The default policy of the cluster. `None`: it is not known yet.
+    pub(crate) defaults: Option<Arc<EffectivePolicy>>,
+    pub(super) random: SmallRng,
+    pub(super) effects: Effects,
+
+    pub(super) phase: Phase,
+    /// The generation of new calls. 0: the cluster has not sent one yet.
+    pub(super) generation: u64,
+    pub(super) view: CachedView,
+    /// Whether a stream of `brama.v1.Fleet` has sent a view of the circuit.
+    pub(super) is_watched: bool,
+    /// When the first call began to wait for a view.
+    pub(super) first_wait: Option<Instant>,
+    /// The state that calls obey: that of the view, or that of the local breaker.
+    pub(super) obeyed_state: Option<StateName>,
+    pub(super) holds: Holds,
+    pub(super) probes: Probes,
+    pub(super) offline: Offline,
+    pub(super) newest_mode: NewestMode,
+    pub(super) offline_calls: LastOfflineCalls,
+    pub(super) own: OwnBreaker,
+    pub(crate) registration: Registration,
+
+    /// How the view wants outcomes reported. Its `next_success` is cleared by that success.
+    pub(super) reporting: v1::Reporting,
+    /// Whether a call has failed since the last success, in the current generation.
+    pub(super) has_failed: bool,
+    /// Whether the next success can change a decision.
+    pub(super) success_matters: bool,
+    pub(super) counted: Counted,
+    pub(super) pending: PendingOutcomes,
+    pub(super) picker: Picker,
+    /// The limit of the node for the share of picked calls.
+    pub(super) max_share: f64,
+    pub(super) own_rate: OwnRate,
+    pub(super) load: LoadMeter,
+    pub(super) backlog: Backlog,
+    pub(super) advice: Advice,
+    pub(super) watched_calls: WatchedCalls,
+}
+
+impl CircuitLogic {
+    /// A circuit without a view. Equal seeds and inputs give equal results.
+    pub fn new(name: CircuitName, settings: Settings, seed: u64) -> Self {
+        let mut random = SmallRng::seed_from_u64(seed);
+        Self {
+            name,
+            settings,
+            defaults: None,
+            picker: Picker::new(random.random()),
+            random,
+            max_share: 1.0,
+            effects: Effects::default(),
+            phase: Phase::Unknown,
+            generation: 0,
+            view: CachedView::default(),
+            is_watched: false,
+            first_wait: None,
+            obeyed_state: None,
+            holds: Holds::default(),
+            probes: Probes::default(),
+            offline: Offline::default(),
+            newest_mode: NewestMode::default(),
+            offline_calls: LastOfflineCalls::default(),
+            own: OwnBreaker::default(),
+            registration: Registration::default(),
+            // Without a view, failures are reported at once.
+            reporting: v1::Reporting {
+                failures: true,
+                ..Default::default()
+            },
+            has_failed: false,
+            success_matters: false,
+            counted: Counted::default(),
+            pending: PendingOutcomes::default(),
+            load: LoadMeter::default(),
+            backlog: Backlog::default(),
+            advice: Advice::new(seed),
+            own_rate: OwnRate::default(),
+            watched_calls: WatchedCalls::default(),
+        }
+    }
+
+    /// The effects of all calls since the last one of this method.
+    pub fn take_effects(&mut self) -> Effects {
+        std::mem::take(&mut self.effects)
+    }
+
+    /// When to call [`CircuitLogic::on_deadline`]. `None`: there is no need.
+    pub fn deadline(&self) -> Option<Instant> {
+        let deadlines = [self.watched_calls.check_at, self.probes.spare_until()];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// The longest interval of regular reports. `None`: any interval is good enough.
+    pub fn report_interval(&self) -> Option<Duration> {
+        let ms = self.reporting.every_ms;
+        (ms > 0).then(|| Duration::from_millis(ms.into()))
+    }
+
+    /// Names the circuit in a request for its view, with the tag of the cached one.
+    pub fn wanted(&self) -> v1::WantedCircuit {
+        v1::WantedCircuit {
+            name: Some((&self.name).into()),
+            tag: self.view.tag.clone(),
+            seen: self.view.state.map_or(0, |_| self.view.revision),
+            register: None,
+        }
+    }
+
+    /// While all calls pass and nothing measures them: their generation, and whether a success can
+    /// change a decision. The owner may then admit calls [by itself](super::Call::untimed), and
+    /// [only count](CircuitLogic::add_successes) the successes that cannot.
+    pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
+        let measures_calls = self.settings.drop_limit.is_some()
+            || self.watched_calls.limit.is_some()
+            || self.reporting.every_calls > 0
+            || (self.reporting.load && self.load.needs_calls());
+        (self.allows_all() && !measures_calls).then_some((self.generation, self.success_matters))
+    }
+
+    /// Whether the cluster can limit the running calls.
+    pub(crate) fn has_places(&self) -> bool {
+        self.reporting.load
+    }
+
+    pub(crate) fn picker(&self) -> Picker {
+        self.picker
+    }
+
+    /// The state in the last view. `None`: the circuit is not registered, or not known yet.
+    pub(crate) fn known_state(&self) -> Option<StateName> {
+        self.view.state
+    }
+
+    pub(crate) fn obeyed_state(&self) -> Option<StateName> {
+        self.obeyed_state
+    }
+
+    /// Whether neither the cluster nor the local breaker has the circuit.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.phase == Phase::NotRegistered && !self.offline.has_breaker()
+    }
+
+    /// Whether no call would be rejected now, also if this client decides alone.
+    pub(crate) fn admits_all(&mut self, now: Instant) -> bool {
+        let has_ramp = self.view.running_ramp(now).is_some();
+        match (self.phase, self.settings.on_unreachable) {
+            (Phase::Closed, _) => !self.stops_own_calls() && !has_ramp,
+            (Phase::Open | Phase::HalfOpen, _) | (_, OnUnreachable::Reject) => false,
+            (_, OnUnreachable::Allow) => true,
+            // A client that decides alone obeys a ramp, but no shedding.
+            _ if has_ramp && self.view.shedding.is_none() => false,
+            _ => self
+                .offline
+                .breaker(now)
+                .is_some_and(|breaker| breaker.admits_all()),
+        }
+    }
+
+    /// Whether calls wait for a view.
+    pub(crate) fn awaits_view(&self) -> bool {
+        self.phase == Phase::Unknown
+    }
+
+    /// Whether a stream has sent a view.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched
+    }
+
+    /// Whether the cluster decides, and with `needs_stream` also keeps the view up to date.
+    #[cfg(feature = "testing")]
+    pub(crate) fn is_known(&self, needs_stream: bool) -> bool {
+        !matches!(self.phase, Phase::Unknown | Phase::Offline) && (!needs_stream || self.is_watched)
+    }
+
+    /// Whether a snapshot at `revision` without the circuit means that it was removed, perhaps by
+    /// somebody who does not want this program to register it again.
+    pub(crate) fn is_missing_at(&self, revision: u64) -> bool {
+        self.view.state.is_some() && revision >= self.view.revision && self.registration.get().is_some()
+    }
+
+    /// Whether the circuit is closed, and no hold, suspension, ramp or shedding limits its calls.
+    pub(crate) fn allows_all(&self) -> bool {
+        self.phase == Phase::Closed && !self.stops_own_calls() && self.view.ramp.is_none()
+    }
+
+    /// Whether a hold or a suspension stops the calls of this client.
+    pub(super) fn stops_own_calls(&self) -> bool {
+        self.holds.current().is_some() || self.offline.is_suspended
+    }
+
+    /// The generation for a report of new calls.
+    pub(super) fn reported_generation(&self) -> Option<u64> {
+        reported(self.generation)
+    }
+}
+
+/// The generation for a report. Without one, the cluster counts outcomes at its current generation.
+pub(super) fn reported(generation: u64) -> Option<u64> {
+    (generation > 0).then_some(generation)
+}

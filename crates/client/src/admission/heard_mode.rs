@@ -1,0 +1,157 @@
+//! The mode that a client obeys when it finds no node with a quorum.
+//!
+//! Such a node can be far behind, so its judgements are of no use. But a mode is an order, and
+//! holds until the next one. So the local breaker gets the mode, or its absence, from the view with
+//! the highest revision that the client has seen.
+
+use std::time::Instant;
+
+use super::gate::{CircuitLogic, Phase};
+use super::view::{CachedView, KnownStatus, View};
+
+/// From a view that can be newer than the cached one.
+#[derive(Debug, Default)]
+pub(super) struct NewestMode {
+    revision: u64,
+    /// `None`: the circuit has no mode.
+    status: Option<KnownStatus>,
+}
+
+impl CircuitLogic {
+    /// Takes only the mode of a view, from a node that need not have a quorum.
+    pub(crate) fn on_mode(&mut self, view: &View, now: Instant) {
+        let CachedView { revision, status, .. } = CachedView::of(view, now);
+        if revision <= self.newest_mode.revision.max(self.view.revision) {
+            return;
+        }
+        let status = status.filter(|status| status.mode_id().is_some()).map(|status| {
+            // The same mode keeps its end, because the clock of such a node can be behind.
+            let known = self
+                .newest_status()
+                .filter(|known| known.mode_id() == status.mode_id());
+            known.cloned().unwrap_or(status)
+        });
+        self.newest_mode = NewestMode { revision, status };
+        self.follow_mode(now);
+    }
+
+    /// Each node has failed or has answered without a quorum. If the circuit has a mode, its calls
+    /// stop waiting. Other calls can still get a view, as after an election.
+    pub(crate) fn on_no_quorum(&mut self, now: Instant) {
+        if self.phase == Phase::Unknown && self.newest_status().and_then(KnownStatus::mode_id).is_some() {
+            self.go_offline(now);
+        }
+    }
+
+    /// Gives the local breaker the mode that holds now.
+    pub(super) fn follow_mode(&mut self, now: Instant) {
+        let status = match self.phase {
+            Phase::Unknown | Phase::Offline => self.newest_status().cloned(),
+            _ => self.view.status.clone(),
+        };
+        if let Some(breaker) = self.offline.breaker(now) {
+            self.effects.wakes |= breaker.follow_mode(status.as_ref());
+        }
+    }
+
+    fn newest_status(&self) -> Option<&KnownStatus> {
+        match self.newest_mode.revision > self.view.revision {
+            true => self.newest_mode.status.as_ref(),
+            false => self.view.status.as_ref(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use brama_core::circuit::StateName;
+    use brama_core::command::query::CircuitStatus;
+    use brama_core::report::Outcome;
+    use brama_core::status::mode::{Mode, ModeStatus, UnderlyingState};
+
+    use crate::admission::tests::{TIME, Test, closed, status, view};
+    use crate::admission::{Next, OnUnreachable};
+    use crate::types::call_error::RejectionCause;
+
+    /// For a minute.
+    fn forced_open(revision: u64) -> CircuitStatus {
+        let mode = ModeStatus {
+            mode: Mode::ForcedOpen,
+            set_at: TIME,
+            ends_at: Some(TIME.plus_ms(60_000)),
+            reason: None,
+            caller: Default::default(),
+            underlying: UnderlyingState {
+                state: StateName::Closed,
+                opened_at: None,
+                expires_at: None,
+                changed_at: TIME,
+            },
+            replaced: Vec::new(),
+        };
+        CircuitStatus {
+            mode: Some(Box::new(mode)),
+            ..status(StateName::Open, 1, revision)
+        }
+    }
+
+    fn hear(circuit: &mut Test, status: &CircuitStatus) {
+        circuit.logic.on_mode(&view(status), circuit.now);
+    }
+
+    #[test]
+    fn a_waiting_call_gets_the_mode_only_when_no_quorum_is_found() {
+        let ends: [fn(&mut Test); 2] = [|it| it.pass(1000), |it| it.logic.on_no_quorum(it.now)];
+        for end in ends {
+            let mut circuit = Test::new(OnUnreachable::default());
+            let mut wait = circuit.wait();
+            circuit.logic.on_no_quorum(circuit.now);
+            hear(&mut circuit, &forced_open(5));
+            assert!(matches!(circuit.poll(&mut wait), Next::Wait(_)));
+            end(&mut circuit);
+            let next = circuit.poll(&mut wait);
+            assert!(matches!(next, Next::Decided(Err(it)) if it.cause == RejectionCause::Forced));
+        }
+    }
+
+    #[test]
+    fn the_highest_revision_sets_and_lifts_the_mode_and_nothing_else() {
+        let mut circuit = closed(1, 5);
+        circuit.logic.go_offline(circuit.now);
+        hear(&mut circuit, &forced_open(4));
+        circuit.call(Outcome::Success);
+        hear(&mut circuit, &forced_open(7));
+        hear(&mut circuit, &status(StateName::Closed, 1, 6));
+        assert_eq!(circuit.reject().cause, RejectionCause::Forced);
+        hear(&mut circuit, &status(StateName::Open, 2, 8));
+        assert!(!circuit.admit().is_probe());
+    }
+
+    #[test]
+    fn a_mode_keeps_its_end_when_it_is_heard_again() {
+        let mut circuit = closed(1, 1);
+        circuit.on_status(&forced_open(2));
+        circuit.logic.go_offline(circuit.now);
+        circuit.pass(59_000);
+        hear(&mut circuit, &forced_open(3));
+        circuit.reject();
+        circuit.pass(1001);
+        hear(&mut circuit, &forced_open(4));
+        circuit.admit();
+    }
+
+    #[test]
+    fn a_newer_view_and_another_cluster_replace_the_mode() {
+        for (revision, is_replaced, passes) in [(4, false, false), (6, false, true), (4, true, true)] {
+            let mut circuit = closed(1, 1);
+            hear(&mut circuit, &forced_open(5));
+            if is_replaced {
+                circuit.logic.accept_any_revision();
+            }
+            circuit.on_status(&status(StateName::Closed, 1, revision));
+            circuit.call(Outcome::Success);
+            circuit.logic.go_offline(circuit.now);
+            assert_eq!(circuit.decide().unwrap().is_ok(), passes);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Stops the calls of this client as soon as its own failures would open the circuit.
+//!
+//! The report of these failures takes a round trip. If calls fail at once, thousands of them could
+//! reach the dependency in that time. So new calls wait for the cluster's answer, which is called a
+//! hold. If the answer takes longer than the acquire timeout, the client decides as it does
+//! offline.
+//!
+//! The view says after how many failures a hold begins. Older clusters and the fake one ask for no
+//! holds, because tests that were written for them count calls.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use brama_core::Name;
+
+#[derive(Debug, Default)]
+pub(super) struct Holds {
+    /// The failures of this client since its last success that have begun no hold, by rule.
+    runs: Vec<OwnRun>,
+    current: Option<Hold>,
+}
+
+/// The consecutive failures of this client that one rule counts.
+#[derive(Debug)]
+pub(super) struct OwnRun {
+    class: Option<Name>,
+    failures: u32,
+    /// See [`super::recorder::sampler`].
+    pub(super) unpicked: u64,
+    pub(super) began: Instant,
+}
+
+#[derive(Debug)]
+pub(super) struct Hold {
+    pub(super) until: Instant,
+    pub(super) reason: Arc<str>,
+    /// Whether the failures are in the batch in flight.
+    is_sent: bool,
+}
+
+impl Holds {
+    /// Counts a failure. Removes and returns its run when that has `limit` failures, unless the
+    /// limit is 0. `class`: the name of its rule, unless that is the general one.
+    pub(super) fn count_failure(
+        &mut self,
+        class: Option<Name>,
+        is_unpicked: bool,
+        limit: u32,
+        now: Instant,
+    ) -> Option<OwnRun> {
+        if limit == 0 {
+            return None;
+        }
+        let runs = &mut self.runs;
+        let index = runs.iter().position(|run| run.class == class).unwrap_or_else(|| {
+            runs.push(OwnRun {
+                class,
+                failures: 0,
+                unpicked: 0,
+                began: now,
+            });
+            runs.len() - 1
+        });
+        runs[index].failures += 1;
+        runs[index].unpicked += u64::from(is_unpicked);
+        (runs[index].failures >= limit).then(|| runs.swap_remove(index))
+    }
+
+    pub(super) fn end_runs(&mut self) {
+        self.runs.clear();
+    }
+
+    pub(super) fn current(&self) -> Option<&Hold> {
+        self.current.as_ref()
+    }
+
+    /// Begins a hold, unless there is one.
+    pub(super) fn begin(&mut self, until: Instant, reason: Arc<str>) {
+        self.current.get_or_insert(Hold {
+            until,
+            reason,
+            is_sent: false,
+        });
+    }
+
+    /// All outcomes so far are in the batch in flight.
+    pub(super) fn on_sent(&mut self) {
+        if let Some(hold) = &mut self.current {
+            hold.is_sent = true;
+        }
+    }
+
+    /// The batch in flight is done. Returns whether that ends a hold.
+    pub(super) fn on_answered(&mut self) -> bool {
+        self.current.take_if(|hold| hold.is_sent).is_some()
+    }
+
+    pub(super) fn end(&mut self) {
+        self.current = None;
+    }
+}

@@ -1,0 +1,66 @@
+//! What a client decides, as docs/internals/protocol.md describes it. This module has no I/O, task,
+//! lock, clock or source of randomness: each method gets the time, and each constructor a seed.
+//!
+//! It is public only for the simulator in `bench/outages`, and can change in any release.
+//!
+//! ```text
+//!  views ────────────►┌──────────────┐──► verdicts, waits, requests for permits
+//!  calls, their ends ►│ CircuitLogic │──► items of reports
+//!  answers, the time ►└──────────────┘──► effects, the next deadline
+//! ```
+//!
+//! The owner of a [`CircuitLogic`] does these things:
+//!
+//! | when | it calls |
+//! | --- | --- |
+//! | a view arrives | [`CircuitLogic::on_view`] |
+//! | a call begins | [`CircuitLogic::decide`]. If that is not enough, [`CircuitLogic::poll`] |
+//! | a call ends | [`CircuitLogic::end`] |
+//! | the [`ReportSchedule`] says so | [`CircuitLogic::take_items`] |
+//! | that batch is answered | [`CircuitLogic::on_batch_done`] |
+//! | [`CircuitLogic::deadline`] has come | [`CircuitLogic::on_deadline`] |
+//! | [`Effects::wants_permit`] is set | [`CircuitLogic::request_in_background`] |
+//! | after each of these | [`CircuitLogic::take_effects`] |
+//!
+//! While the client is connected, views decide. The status in a view is for the local breaker, and
+//! for what programs are shown.
+
+mod advice;
+mod backlog;
+mod decide;
+mod failure_rule;
+mod gate;
+mod heard_mode;
+mod hold;
+mod load;
+mod offline_breaker;
+mod offline_calls;
+pub(crate) mod outcomes;
+mod own_breaker;
+mod probes;
+mod recorder;
+mod registration;
+mod schedule;
+mod siblings;
+pub(crate) mod status_views;
+#[cfg(test)]
+pub(crate) mod tests;
+mod ticket;
+mod update;
+mod view;
+
+pub use self::decide::{Inside, Next, Verdict, Wait};
+pub use self::gate::{CircuitLogic, Effects, OnUnreachable, Settings};
+pub use self::outcomes::recorded::Outcomes;
+pub use self::probes::NoAnswer;
+pub use self::recorder::rate_sample::ReportKind;
+pub(crate) use self::recorder::sampler::Picker;
+pub(crate) use self::registration::Registration;
+pub use self::schedule::{Due, ReportSchedule, Urgency, needs_views};
+pub use self::ticket::Call;
+pub use self::update::Source;
+#[cfg(feature = "testing")]
+pub(crate) use self::view::Ramp;
+pub use self::view::View;
+pub use crate::base::lost_time::Stalled;
+pub use crate::outcome::ending::Ending;

@@ -1,0 +1,538 @@
+//! This client's own circuit breaker. It decides while the client is offline or
+//! [suspended](super::update).
+//!
+//! The breaker is the cluster's state machine, [`Machine`], with a single circuit. So it has the
+//! same policy, the same rules and the same permits for probes. It begins in the last known state,
+//! and its time runs with that of the client.
+//!
+//! A mode that the client has seen lasts until its end. Underneath the mode, the breaker still
+//! counts outcomes and changes its state.
+//!
+//! If the cluster has not sent the circuit yet, the breaker uses the policy of the program. Options
+//! that the program does not set have the cluster's defaults.
+
+pub(super) mod policy;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::{Admission, Reply};
+use brama_core::command::{
+    Batch, Bootstrap, Caller, Command, Due, IfExists, PermitId, Register, ReportBatch, SetMode,
+};
+use brama_core::limits::{Limits, MAX_INACTIVE_THRESHOLD_MS, MAX_MODE_MS};
+use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, GlobalOptions, Policy, Window, relevance};
+use brama_core::report::Summary;
+use brama_core::status::mode::Mode;
+use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Metadata, Refusal};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::offline_breaker::policy::{as_defaults, for_one_reporter, without_inheritance};
+use super::outcomes::pending_item::PendingItem;
+use super::outcomes::recorded::Outcomes;
+use super::view::{CachedView, FORCED_OPEN, KnownStatus, ModeId, Ramp, underlying_reason};
+
+/// Programs filter their logs by this released name.
+const LOG_TARGET: &str = "brama_client::logic::local_breaker";
+
+/// The only term: there are no other leaders.
+const TERM: u64 = 1;
+/// How many openings in a row are repeated at the start. With more, the next opening is hardly
+/// longer.
+const MAX_OPENINGS: u32 = 16;
+/// The limits for events are low, because the breaker does not use them.
+const LIMITS: Limits = Limits {
+    max_circuits: 1,
+    max_sessions: 0,
+    max_events: 8,
+    max_event_bytes: 64 * 1024,
+};
+
+/// The local breaker, and why it decides.
+#[derive(Debug, Default)]
+pub(super) struct Offline {
+    /// Exists offline from the first call on, during an overdue hold, during a suspension, and
+    /// while requests for permits get no answer.
+    breaker: Option<Box<LocalBreaker>>,
+    /// Incremented for each breaker, so that an outcome is reported only to the one that admitted
+    /// its call.
+    pub(super) number: u64,
+    /// Whether the breaker decides although the cluster is reachable.
+    pub(super) is_suspended: bool,
+    /// The revision of the last suspension of this client.
+    pub(super) suspended_at: u64,
+}
+
+/// A breaker of one circuit.
+#[derive(Debug)]
+pub(super) struct LocalBreaker {
+    machine: Machine,
+    name: CircuitName,
+    random: SmallRng,
+    /// See [`Offline::breaker`].
+    now: Instant,
+    started_at: Instant,
+    /// The machine's time at `started_at`.
+    start_time: ClusterTime,
+    /// The state by the policy. With a mode, calls do not obey it.
+    underlying: StateName,
+    /// Whether an operator decides about the calls.
+    pub(super) has_mode: bool,
+    /// The mode that it was given last, which may have ended.
+    mode_id: Option<ModeId>,
+    /// Whether a view, a hold or a suspension has opened it, and it has not closed since.
+    is_inherited: bool,
+    /// What the next calls need, while the circuit is closed and has no mode. So they need not ask
+    /// the machine.
+    closed: Option<Closed>,
+}
+
+#[derive(Debug)]
+struct Closed {
+    generation: u64,
+    /// A success cannot change a decision: the machine need not count it.
+    skips_successes: bool,
+    ramp: Option<Ramp>,
+    /// The next timer of the machine. It can open the circuit.
+    due_at: Option<ClusterTime>,
+}
+
+/// How an outcome changed the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Transition {
+    None,
+    Opened,
+    /// Probes succeeded: the dependency works again.
+    Closed,
+}
+
+impl Offline {
+    /// The breaker, whose methods then act at this time.
+    pub(super) fn breaker(&mut self, now: Instant) -> Option<&mut LocalBreaker> {
+        let breaker = self.breaker.as_deref_mut()?;
+        breaker.now = now;
+        Some(breaker)
+    }
+
+    pub(super) fn has_breaker(&self) -> bool {
+        self.breaker.is_some()
+    }
+
+    pub(super) fn set_breaker(&mut self, breaker: LocalBreaker) {
+        self.number += 1;
+        self.breaker = Some(Box::new(breaker));
+    }
+
+    pub(super) fn drop_breaker(&mut self) {
+        self.breaker = None;
+    }
+}
+
+impl LocalBreaker {
+    /// A breaker that starts with the given state. Its policy is `own` with `defaults`, or that in
+    /// `view` if the program has none.
+    pub(super) fn new(
+        name: &CircuitName,
+        view: &CachedView,
+        own: Option<&Policy>,
+        defaults: Option<&EffectivePolicy>,
+        seed: u64,
+        now: Instant,
+    ) -> Self {
+        let (own, inherited) = match (own, view.policy()) {
+            (Some(own), _) => (own.clone(), defaults),
+            (None, Some(known)) => (without_inheritance(known), None),
+            (None, None) => (Policy::default(), defaults),
+        };
+        let mut breaker = Self {
+            machine: Machine::new(),
+            name: name.clone(),
+            random: SmallRng::seed_from_u64(seed),
+            now,
+            started_at: now,
+            start_time: ClusterTime::from_micros(1),
+            underlying: StateName::Closed,
+            has_mode: false,
+            mode_id: None,
+            is_inherited: false,
+            closed: None,
+        };
+        breaker.apply(Command::Bootstrap(Box::new(Bootstrap {
+            defaults: inherited.map(as_defaults).unwrap_or_default(),
+            limits: LIMITS,
+            // A cleanup that stays due would hide the time of the next timer.
+            global_defaults: GlobalOptions {
+                inactive_threshold_ms: Some(MAX_INACTIVE_THRESHOLD_MS),
+                ..GlobalOptions::default()
+            },
+            feature_level: FeatureLevel::NEWEST,
+            ..Bootstrap::default()
+        })));
+        // What is repeated now happened at other times, so it must not count in a window.
+        breaker.set_policy(&Policy {
+            failure_rate_threshold: Some(0.0),
+            failure_count_threshold: Some(0),
+            slow_call_duration_ms: Some(0),
+            ..own.clone()
+        });
+        if let Some(status) = &view.status {
+            breaker.restore(status, view);
+        }
+        breaker.set_policy(&own);
+        breaker.follow_mode(view.status.as_ref());
+        breaker.is_inherited = !breaker.is_closed();
+        breaker
+    }
+
+    /// Replaces the options that the program sets. The state stays.
+    pub(super) fn set_policy(&mut self, policy: &Policy) {
+        let (register, without_options) = (
+            self.register(for_one_reporter(policy)),
+            self.register(for_one_reporter(&Policy::default())),
+        );
+        // Options that do not fit the defaults are refused, also by the cluster.
+        if self.apply(register).is_none() && self.machine.status(&self.name).is_none() {
+            self.apply(without_options);
+        }
+        self.update_closed();
+    }
+
+    /// Fails if the machine refuses this policy.
+    pub(super) fn check(&mut self, policy: &Policy) -> Result<(), Refusal> {
+        self.try_apply(self.time(), self.register(policy.clone()))
+            .transpose()
+            .map(drop)
+    }
+
+    pub(super) fn status(&mut self) -> Option<CircuitStatus> {
+        if self.fire_timers() {
+            self.update_closed();
+        }
+        let (mut status, health) = self
+            .machine
+            .status(&self.name)
+            .zip(self.machine.health(&self.name))?;
+        status.condition = Some(health.condition(self.time(), health.failure_count() > 0));
+        Some(status)
+    }
+
+    fn register(&self, policy: Policy) -> Command {
+        Command::Register(Box::new(Register {
+            registrant: Default::default(),
+            name: self.name.clone(),
+            policy,
+            metadata: Metadata::new(),
+            if_exists: IfExists::Update,
+            knows_added_options: true,
+            is_restricted: false,
+            caller: Caller::default(),
+        }))
+    }
+
+    /// Replaces its mode by that in `status`, and by those that return after it. Returns whether
+    /// that is another one.
+    pub(super) fn follow_mode(&mut self, status: Option<&KnownStatus>) -> bool {
+        let id = status.and_then(KnownStatus::mode_id);
+        if std::mem::replace(&mut self.mode_id, id) == id {
+            return false;
+        }
+        if self.has_mode {
+            self.set_mode(Mode::Normal, None, None);
+        }
+        if let Some(status) = status
+            && let Some(mode) = &status.circuit.mode
+        {
+            let instant = |at: Option<ClusterTime>| at.map(|at| status.instant(at));
+            for replaced in mode.replaced.iter().rev() {
+                self.set_mode(replaced.mode, instant(replaced.ends_at), replaced.reason.clone());
+            }
+            self.set_mode(mode.mode, instant(mode.ends_at), mode.reason.clone());
+        }
+        true
+    }
+
+    /// Sets a mode of the cluster, unless it has ended.
+    fn set_mode(&mut self, mode: Mode, ends_at: Option<Instant>, reason: Option<Arc<str>>) {
+        let left = ends_at.map(|at| at.saturating_duration_since(self.now));
+        if left.is_some_and(|left| left.is_zero()) {
+            return;
+        }
+        let duration_ms = left.map(|left| {
+            let ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+            ms.clamp(1, MAX_MODE_MS)
+        });
+        self.apply(Command::SetMode(Box::new(SetMode {
+            name: self.name.clone(),
+            mode,
+            duration_ms,
+            reason: reason.or_else(|| (mode == Mode::ForcedOpen).then(|| FORCED_OPEN.into())),
+            caller: Caller::default(),
+        })));
+        self.update_closed();
+    }
+
+    /// Repeats the failures and openings that led to the state that the circuit has by its policy.
+    fn restore(&mut self, status: &KnownStatus, view: &CachedView) {
+        let circuit = &status.circuit;
+        let state = circuit.underlying_state();
+        let (reason, half_opens_at) = match &circuit.mode {
+            Some(mode) => (
+                underlying_reason(circuit),
+                mode.underlying.expires_at.map(|at| status.instant(at)),
+            ),
+            None => (view.reason.clone(), view.retry_at),
+        };
+        let policy = self.machine.status(&self.name).map(|circuit| circuit.policy);
+        if state == StateName::Closed
+            && let Some(policy) = policy
+            // The failures can be those of a class.
+            && !policy.classes.values().any(|rule| *rule != ClassRule::Ignored)
+            && !view.rules.classes.values().any(|rule| rule.implied)
+        {
+            let failures = circuit.failure_count.min(policy.max_attempts.saturating_sub(1));
+            let run = Summary::of_failures(failures.into());
+            self.apply_report(run.into(), None, None);
+        }
+        let openings = match state {
+            StateName::Open => circuit.openings_in_a_row.saturating_sub(1),
+            StateName::HalfOpen => circuit.openings_in_a_row.max(1),
+            StateName::Closed => 0,
+        };
+        for _ in 0..openings.min(MAX_OPENINGS) {
+            self.open(Some(Expiry::Ms(1)), reason.clone());
+            self.start_time = self.start_time.plus_ms(1);
+            self.fire_timers();
+        }
+        if state == StateName::Open {
+            match half_opens_at {
+                Some(at) => self.open_for(at.saturating_duration_since(self.now), reason),
+                None => self.open(Some(Expiry::Never), reason),
+            }
+        }
+    }
+
+    /// Opens the circuit until `ends_at`, or for the expiry of the policy.
+    pub(super) fn suspend(&mut self, ends_at: Option<Instant>, reason: Arc<str>) {
+        match ends_at {
+            Some(at) => self.open_for(at.saturating_duration_since(self.now), Some(reason)),
+            None => self.open(None, Some(reason)),
+        }
+        self.is_inherited = true;
+        self.update_closed();
+    }
+
+    /// Gives the open period that has just begun the length `pause(length)`, if the opening is
+    /// inherited.
+    pub(super) fn shorten(&mut self, pause: impl FnOnce(Duration) -> Duration) {
+        if self.is_inherited
+            && !self.has_mode
+            && let Some(circuit) = self.machine.status(&self.name)
+            && let Some(ends_at) = circuit.expires_at
+        {
+            let period = ends_at.since(self.time());
+            let pause = pause(period);
+            if pause < period {
+                self.open_for(pause, circuit.last_reason);
+            }
+        }
+    }
+
+    /// Asks whether a call is allowed. In half-open, an admitted call gets a permit.
+    pub(super) fn acquire(&mut self) -> Option<Admission> {
+        let now = self.time();
+        let may_be_due = |closed: &Closed| closed.due_at.is_some_and(|at| at <= now);
+        if self.closed.as_ref().is_none_or(may_be_due) && self.fire_timers() {
+            self.update_closed();
+        }
+        if let Some(closed) = &self.closed {
+            return Some(closed.admit(self.random.random(), now));
+        }
+        let permit = PermitId(self.random.random());
+        let name = self.name.clone();
+        match self.apply(Command::Acquire {
+            name,
+            permit,
+            session: None,
+        }) {
+            Some(Reply::Admission(admission)) => Some(admission),
+            _ => None,
+        }
+    }
+
+    /// Counts the outcome of a call that [`LocalBreaker::acquire`] admitted.
+    pub(super) fn report(
+        &mut self,
+        outcomes: Outcomes,
+        generation: u64,
+        permit: Option<PermitId>,
+    ) -> Transition {
+        let is_bad = outcomes.summary.failures > 0 || outcomes.summary.slow > 0;
+        let skips_successes = self.closed.as_ref().is_some_and(|closed| closed.skips_successes);
+        if skips_successes && !is_bad && permit.is_none() {
+            return Transition::None;
+        }
+        let was_closed = self.is_closed();
+        if self.fire_timers() {
+            self.update_closed();
+        }
+        if was_closed && !self.is_closed() {
+            return Transition::Opened;
+        }
+        let before = self.underlying;
+        self.apply_report(outcomes, Some(generation), permit);
+        self.update_closed();
+        match (before, self.underlying) {
+            (StateName::Closed | StateName::HalfOpen, StateName::Open) => Transition::Opened,
+            (StateName::HalfOpen, StateName::Closed) => Transition::Closed,
+            _ => Transition::None,
+        }
+    }
+
+    /// The state that calls obey.
+    pub(super) fn state(&self) -> StateName {
+        self.machine
+            .available(&self.name, self.time())
+            .map_or(StateName::Closed, |circuit| circuit.state)
+    }
+
+    /// Whether no call would be rejected now.
+    pub(super) fn admits_all(&self) -> bool {
+        match &self.closed {
+            Some(closed) => closed.admit(1.0 - f64::EPSILON, self.time()).admitted,
+            None => self.has_mode && self.state() == StateName::Closed,
+        }
+    }
+
+    /// Whether the circuit counts the failures of calls.
+    pub(super) fn is_closed(&self) -> bool {
+        self.underlying == StateName::Closed
+    }
+
+    /// The `slow_call_duration` in effect.
+    pub(super) fn slow_call_duration(&self) -> Option<Duration> {
+        let policy = self.machine.status(&self.name)?.policy;
+        let ms = policy.slow_call_duration_ms;
+        (ms > 0).then(|| Duration::from_millis(ms))
+    }
+
+    fn update_closed(&mut self) {
+        let status = self.machine.status(&self.name);
+        self.underlying = status
+            .as_ref()
+            .map_or(StateName::Closed, CircuitStatus::underlying_state);
+        self.is_inherited &= self.underlying != StateName::Closed;
+        self.has_mode = status.as_ref().is_some_and(|circuit| circuit.mode.is_some());
+        let closed = status.filter(|circuit| circuit.state == StateName::Closed && circuit.mode.is_none());
+        self.closed = closed.map(|circuit| Closed {
+            generation: circuit.generation,
+            due_at: self.machine.next_due(),
+            skips_successes: !relevance::success_matters(circuit.failure_count)
+                && !counts_successes(&circuit.policy),
+            ramp: Ramp::of(&circuit),
+        });
+    }
+
+    fn time(&self) -> ClusterTime {
+        let passed = u64::try_from(self.now.saturating_duration_since(self.started_at).as_micros())
+            .unwrap_or(u64::MAX);
+        ClusterTime::from_micros(self.start_time.as_micros().saturating_add(passed))
+    }
+
+    fn open(&mut self, expiry: Option<Expiry>, reason: Option<Arc<str>>) {
+        let name = self.name.clone();
+        self.apply(Command::Open {
+            name,
+            expiry,
+            reason,
+            caller: Caller::default(),
+        });
+    }
+
+    fn open_for(&mut self, period: Duration, reason: Option<Arc<str>>) {
+        let ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+        self.open(Some(Expiry::Ms(ms.max(1))), reason);
+        if ms == 0 {
+            // The machine has no shorter period, and the next call must not be rejected.
+            self.start_time = self.start_time.plus_ms(1);
+        }
+    }
+
+    fn apply_report(&mut self, outcomes: Outcomes, generation: Option<u64>, permit: Option<PermitId>) {
+        let items = vec![PendingItem::new(generation, permit, outcomes).into_item(&self.name)];
+        self.apply(Command::Report(ReportBatch {
+            session: None,
+            items,
+            is_deciding: false,
+            client: None,
+        }));
+    }
+
+    /// Applies the timers that are due. Returns whether there were any.
+    fn fire_timers(&mut self) -> bool {
+        // Applying a timer may set another one. Three rounds are enough.
+        for round in 0..3 {
+            // A burst opens the circuit at its deadline, also if the next call is much later.
+            let now = self.time();
+            let deadline = self.machine.next_due().filter(|_| round == 0 && self.is_closed());
+            let time = deadline
+                .filter(|at| (self.machine.time()..now).contains(at))
+                .unwrap_or(now);
+            let mut due = self.machine.due(time, 16);
+            // Only the cluster removes idle circuits. Here, the circuit would be gone for good.
+            due.retain(|due| *due != Due::Cleanup);
+            if due.is_empty() {
+                return round > 0;
+            }
+            self.apply_at(time, Command::Fire { term: TERM, due });
+        }
+        true
+    }
+
+    fn apply(&mut self, command: Command) -> Option<Reply> {
+        self.apply_at(self.time(), command)
+    }
+
+    fn try_apply(&mut self, time: ClusterTime, command: Command) -> Option<Result<Reply, Refusal>> {
+        let batch = Batch {
+            time,
+            commands: vec![command],
+            random: self.random.random(),
+        };
+        self.machine.apply(TERM, &batch).pop()
+    }
+
+    fn apply_at(&mut self, time: ClusterTime, command: Command) -> Option<Reply> {
+        self.try_apply(time, command)?
+            .inspect_err(
+                |refusal| tracing::error!(target: LOG_TARGET, %refusal, name = %self.name, "the local breaker refused a command"),
+            )
+            .ok()
+    }
+}
+
+impl Closed {
+    fn admit(&self, draw: f64, now: ClusterTime) -> Admission {
+        let rejection = self.ramp.and_then(|ramp| ramp.reject(draw, now, self.generation));
+        rejection.unwrap_or(Admission {
+            admitted: true,
+            state: StateName::Closed,
+            generation: self.generation,
+            permit: None,
+            retry_after_ms: None,
+            reason: None,
+            opened_at: None,
+        })
+    }
+}
+
+/// Whether a rule of the policy counts the successful calls of a closed circuit.
+fn counts_successes(policy: &EffectivePolicy) -> bool {
+    let counts_failures = policy.failure_count_threshold > 0;
+    relevance::has_rate_rules(policy) || (counts_failures && matches!(policy.window, Window::Calls(_)))
+}
+
+#[cfg(test)]
+mod tests;

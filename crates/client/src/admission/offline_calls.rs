@@ -1,0 +1,161 @@
+//! Tells the cluster what the calls have shown while the circuit was offline.
+//!
+//! Their outcomes have no permit, so they cannot close the circuit. If no further call came, it
+//! would stay down although this client has seen the recovery. The cluster judges the times.
+
+use std::time::Instant;
+
+use brama_core::command::ReportItem;
+use brama_core::report::OfflineCalls;
+
+use super::failure_rule::Kind;
+use super::gate::{CircuitLogic, Phase};
+use super::outcomes::pending_item::PendingItem;
+use super::outcomes::recorded::Outcomes;
+use super::schedule::Urgency;
+use super::ticket::{Call, HeldPermit};
+
+#[derive(Debug, Default)]
+pub(super) struct LastOfflineCalls {
+    /// When the last successful probe of the local breaker began.
+    probe_began: Option<Instant>,
+    failure_ended: Option<Instant>,
+    /// The successes from the first such probe on, or since a later failure.
+    successes: u32,
+    /// Set while their item waits for a report: its generation.
+    due: Option<u64>,
+}
+
+impl CircuitLogic {
+    /// Remembers a call that ends now.
+    pub(super) fn follow_offline_call(&mut self, call: Call, kind: Kind, now: Instant) {
+        let is_offline = matches!(self.phase, Phase::Unknown | Phase::Offline) || self.probes.is_offline(now);
+        let has_mode = self
+            .offline
+            .breaker(now)
+            .map_or(self.view.has_mode, |breaker| breaker.has_mode);
+        let counts = is_offline && !self.offline.is_suspended && !has_mode;
+        let last = &mut self.offline_calls;
+        if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
+            // No probe is reported without the failures after it.
+            if counts || last.probe_began.is_some() {
+                (last.failure_ended, last.successes) = (Some(now), 0);
+            }
+        } else if counts && kind == Kind::Success {
+            if matches!(call.permit, HeldPermit::LocalBreaker { permit: Some(_), .. }) {
+                last.probe_began = last.probe_began.max(call.admitted_at);
+            }
+            last.successes = last.successes.saturating_add(last.probe_began.is_some().into());
+        }
+    }
+
+    /// The cluster decides again. It needs the calls only if it still rejects by its policy.
+    pub(super) fn end_offline_calls(&mut self) {
+        let last = &mut self.offline_calls;
+        if !matches!(self.phase, Phase::Open | Phase::HalfOpen) || self.view.has_mode {
+            *last = LastOfflineCalls::default();
+        } else if last.due.is_none() && last.probe_began.or(last.failure_ended).is_some() {
+            last.due = Some(self.generation);
+            self.announce(Urgency::AtOnce);
+        }
+    }
+
+    pub(super) fn has_offline_item(&self) -> bool {
+        self.offline_calls.due.is_some()
+    }
+
+    pub(super) fn take_offline_item(&mut self, now: Instant) -> Option<ReportItem> {
+        let generation = self.offline_calls.due?;
+        let last = std::mem::take(&mut self.offline_calls);
+        let age_ms = |at| u64::try_from(now.saturating_duration_since(at).as_millis()).unwrap_or(u64::MAX);
+        let mut item = PendingItem::new(Some(generation), None, Outcomes::default()).into_item(&self.name);
+        item.details.get_or_insert_default().offline = Some(Box::new(OfflineCalls {
+            probe_age_ms: last.probe_began.map(age_ms),
+            failure_age_ms: last.failure_ended.map(age_ms),
+            successes: last.successes,
+        }));
+        Some(item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use brama_core::circuit::StateName;
+    use brama_core::report::Outcome;
+
+    use crate::admission::tests::{Test, closed, status};
+
+    /// An offline circuit whose probe began 300 ms ago, and has succeeded.
+    fn probed() -> Test {
+        let mut circuit = closed(1, 1);
+        circuit.on_status(&status(StateName::Open, 2, 2));
+        circuit.logic.go_offline(circuit.now);
+        circuit.pass(6000);
+        let probe = circuit.admit();
+        circuit.pass(300);
+        circuit.end(probe, Outcome::Success);
+        circuit.call(Outcome::Success);
+        circuit
+    }
+
+    /// The generation and the ages of each such item.
+    fn reported(circuit: &mut Test) -> Vec<[Option<u64>; 3]> {
+        let items = circuit.take_items().into_iter().filter_map(|item| {
+            let calls = item.details?.offline?;
+            Some([item.generation, calls.probe_age_ms, calls.failure_age_ms])
+        });
+        items.collect()
+    }
+
+    #[test]
+    fn the_probe_is_reported_once_when_the_cluster_is_back() {
+        let mut circuit = probed();
+        assert!(reported(&mut circuit).is_empty() && !circuit.take_urgent());
+        circuit.on_status(&status(StateName::HalfOpen, 3, 3));
+        assert!(circuit.take_urgent());
+        circuit.pass(20);
+        assert_eq!(reported(&mut circuit), [[Some(3), Some(320), None]]);
+        circuit.on_status(&status(StateName::HalfOpen, 3, 4));
+        assert!(reported(&mut circuit).is_empty());
+    }
+
+    #[test]
+    fn a_later_failure_is_reported_with_it() {
+        let mut circuit = probed();
+        circuit.call(Outcome::Failure);
+        circuit.pass(50);
+        circuit.on_status(&status(StateName::Open, 2, 2));
+        assert_eq!(reported(&mut circuit), [[Some(2), Some(350), Some(50)]]);
+    }
+
+    #[test]
+    fn the_successes_since_the_last_failure_are_counted() {
+        for (outcomes, successes) in [
+            (&[][..], 2),
+            (&[Outcome::Failure], 0),
+            (&[Outcome::Failure, Outcome::Success], 1),
+        ] {
+            let mut circuit = probed();
+            for outcome in outcomes {
+                circuit.call(*outcome);
+            }
+            circuit.on_status(&status(StateName::HalfOpen, 3, 3));
+            let offline = circuit
+                .take_items()
+                .into_iter()
+                .find_map(|item| item.details?.offline);
+            assert_eq!(offline.unwrap().successes, successes);
+        }
+    }
+
+    #[test]
+    fn a_closed_circuit_and_another_cluster_get_nothing() {
+        let (mut closed, mut replaced) = (probed(), probed());
+        closed.on_status(&status(StateName::Closed, 4, 4));
+        replaced.logic.accept_any_revision();
+        for mut circuit in [closed, replaced] {
+            circuit.on_status(&status(StateName::HalfOpen, 6, 6));
+            assert!(reported(&mut circuit).is_empty());
+        }
+    }
+}

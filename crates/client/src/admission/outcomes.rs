@@ -1,0 +1,335 @@
+//! Outcomes of one circuit that wait to be reported, in their order.
+
+pub(crate) mod item_details;
+pub(super) mod pending_item;
+pub(super) mod recorded;
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use brama_core::command::PermitId;
+use brama_core::policy::{EffectivePolicy, Window, relevance};
+use brama_core::report::Summary;
+
+use super::failure_rule::FailureRule;
+use super::gate::Effects;
+use super::outcomes::pending_item::PendingItem;
+use super::outcomes::recorded::Outcomes;
+use super::recorder::rate_sample::UnreportedCalls;
+
+/// Items that one circuit may have waiting. All outcomes of a generation are one item, and each
+/// probe is an item of its own. So this covers a hundred state changes without contact to the
+/// cluster.
+const MAX_ITEMS: usize = 128;
+/// With more items, failures with different rules share an item. The general rules judge them, but
+/// none is dropped.
+const MAX_SEPARATE: usize = 64;
+/// No circuit has this generation: the cluster adds its outcomes to the totals only.
+pub(super) const STALE_GENERATION: u64 = 0;
+
+/// The items that wait.
+#[derive(Debug, Default)]
+pub(super) struct PendingOutcomes {
+    pub(super) items: VecDeque<PendingItem>,
+    /// The rule for the last failure in the last item.
+    last_rule: Option<FailureRule>,
+    pub(super) unreported_calls: UnreportedCalls,
+    pub(super) unreported_results: UnreportedCalls,
+    /// Whether the view asks for the order of the calls.
+    pub(super) keeps_order: bool,
+    /// While offline: when the window of the outcomes that still count began.
+    window_began: Option<Instant>,
+}
+
+impl PendingOutcomes {
+    /// Makes calls count for consecutive failures that were appended as not picked.
+    pub(super) fn pick(&mut self, generation: Option<u64>, calls: &Summary) {
+        // The item with the calls may be on its way already.
+        let none = Outcomes {
+            is_unpicked: true,
+            ..Outcomes::default()
+        };
+        self.append(generation, none, None, &mut Effects::default());
+        let last = self.items.back_mut().filter(|item| item.generation == generation);
+        if let Some(picked) = last.and_then(|item| item.picked.as_mut()) {
+            *picked = picked.then(calls);
+        }
+    }
+
+    /// Appends outcomes of calls without a permit of the cluster. `rule`: for the failures.
+    pub(super) fn append(
+        &mut self,
+        generation: Option<u64>,
+        outcomes: Outcomes,
+        rule: Option<FailureRule>,
+        effects: &mut Effects,
+    ) {
+        // A range has more statuses than an item can name, and its rule needs their names.
+        let loses_rule = matches!(rule, Some(FailureRule::Class(_) | FailureRule::Ignored))
+            && (self.items.back()).is_some_and(|last| !last.can_name(outcomes.class.as_ref()));
+        let loses_facts = self
+            .items
+            .back()
+            .is_some_and(|last| last.would_lose_facts(&outcomes));
+        let is_separate = match (&self.last_rule, &rule) {
+            (Some(last), Some(next)) => {
+                (!last.allows(next) || loses_rule || loses_facts) && self.items.len() < MAX_SEPARATE
+            }
+            _ => false,
+        };
+        if !is_separate
+            && let Some(last) = self.items.back_mut()
+            && last.permit.is_none()
+            && last.generation == generation
+            && !last.has_sample()
+            && last.has_room(&outcomes.summary)
+        {
+            if !outcomes.ends_slow_call {
+                effects.outcomes += outcomes.summary.calls();
+            }
+            last.add(outcomes, self.keeps_order);
+            self.last_rule = rule.or(self.last_rule.take());
+            return;
+        }
+        self.last_rule = rule;
+        self.push(PendingItem::new(generation, None, outcomes), effects);
+    }
+
+    /// Appends the outcome of a call with a permit of the cluster.
+    pub(super) fn append_probe(
+        &mut self,
+        generation: Option<u64>,
+        permit: PermitId,
+        outcomes: Outcomes,
+        effects: &mut Effects,
+    ) {
+        self.push(PendingItem::new(generation, Some(permit), outcomes), effects);
+    }
+
+    fn push(&mut self, item: PendingItem, effects: &mut Effects) {
+        let calls = item.calls.summary.calls();
+        effects.outcomes += calls;
+        if self.items.len() >= MAX_ITEMS || !item.has_room(&Summary::default()) {
+            effects.dropped += calls;
+        } else {
+            self.items.push_back(item);
+        }
+    }
+
+    /// Marks the outcomes as stale: the dependency has recovered since, so the cluster adds them to
+    /// the totals, and they do not open the circuit. Probes keep their generation, so that their
+    /// permits are returned.
+    pub(super) fn mark_stale(&mut self) {
+        for item in self.items.iter_mut().filter(|item| item.permit.is_none()) {
+            item.generation = Some(STALE_GENERATION);
+        }
+    }
+
+    /// While offline: if a window is over, its outcomes become stale. The cluster would count
+    /// them at the time of the report, so the failures of a long outage would open the circuit
+    /// together.
+    pub(super) fn end_window(&mut self, policy: &EffectivePolicy, now: Instant) {
+        if policy.failure_count_threshold == 0 && !relevance::has_rate_rules(policy) {
+            return;
+        }
+        let began = *self.window_began.get_or_insert(now);
+        let is_over = match policy.window {
+            Window::Ms(ms) => now.saturating_duration_since(began) >= Duration::from_millis(ms),
+            Window::Calls(calls) => {
+                let last = self.items.back();
+                last.is_some_and(|item| item.calls.summary.calls() >= u64::from(calls))
+            }
+        };
+        if is_over {
+            self.window_began = Some(now);
+            self.mark_stale();
+            self.join_stale();
+        }
+    }
+
+    /// The cluster is reachable again.
+    pub(super) fn end_offline(&mut self) {
+        self.window_began = None;
+    }
+
+    /// Joins consecutive stale items, so that a long outage does not fill the queue.
+    fn join_stale(&mut self) {
+        let is_stale =
+            |item: &PendingItem| item.permit.is_none() && item.generation == Some(STALE_GENERATION);
+        let mut joined: VecDeque<PendingItem> = VecDeque::new();
+        for item in self.items.drain(..) {
+            if let Some(last) = joined.back_mut()
+                && is_stale(last)
+                && is_stale(&item)
+                && last.has_room(&item.calls.summary)
+                && last.has_room(&item.results.summary)
+            {
+                last.add_stale(item);
+            } else {
+                joined.push_back(item);
+            }
+        }
+        self.items = joined;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use brama_core::Name;
+    use brama_core::circuit::StateName;
+    use brama_core::limits::MAX_CLASSES;
+    use brama_core::policy::ClassRule;
+    use brama_core::report::Outcome;
+
+    use super::*;
+    use crate::admission::tests::{start, status, view};
+    use crate::admission::view::CachedView;
+
+    struct Test {
+        pending: PendingOutcomes,
+        policy: EffectivePolicy,
+    }
+
+    impl Test {
+        fn new() -> Self {
+            let rules = [
+                ("timeout", ClassRule::MaxAttempts(3)),
+                ("reset", ClassRule::MaxAttempts(3)),
+                ("404", ClassRule::Ignored),
+                ("409", ClassRule::Ignored),
+            ];
+            let policy = EffectivePolicy {
+                classes: rules.map(|(class, rule)| (Name::new(class), rule)).into(),
+                ..EffectivePolicy::default()
+            };
+            let pending = PendingOutcomes::default();
+            Self { pending, policy }
+        }
+
+        fn add(&mut self, outcomes: Outcomes) {
+            let mut status = status(StateName::Closed, 1, 1);
+            status.policy = self.policy.clone();
+            let view = view(&status);
+            let rules = CachedView::of(&view, start()).rules;
+            let rule = FailureRule::of(&outcomes, &rules, &view.message.report.unwrap());
+            let mut effects = Effects::default();
+            self.pending.append(Some(1), outcomes, rule, &mut effects);
+            assert_eq!(effects.dropped, 0);
+        }
+
+        fn fail(&mut self, class: &str) {
+            let class = (!class.is_empty()).then(|| Name::new(class));
+            self.add(Outcomes::failure("boom", class, None));
+        }
+
+        /// The classes of each item, and its failures.
+        fn items(&mut self) -> Vec<(Vec<String>, u64)> {
+            let items = std::mem::take(&mut self.pending.items).into_iter();
+            items
+                .map(|item| {
+                    let classes = item.calls.classes;
+                    let names = classes.iter().map(|(class, _)| class.to_string()).collect();
+                    (names, item.calls.summary.failures)
+                })
+                .collect()
+        }
+    }
+
+    fn named<const N: usize>(classes: [&str; N], failures: u64) -> (Vec<String>, u64) {
+        (classes.map(str::to_owned).into(), failures)
+    }
+
+    #[test]
+    fn an_item_ends_when_the_next_failure_has_another_rule() {
+        let mut test = Test::new();
+        for class in [
+            "timeout", "timeout", "reset", "", "503", "", "404", "409", "timeout",
+        ] {
+            test.fail(class);
+            test.add(Outcome::Success.into());
+        }
+        let expected = [
+            named(["timeout"], 2),
+            named(["reset"], 1),
+            named(["503"], 3),
+            named(["404", "409"], 2),
+            named(["timeout"], 1),
+        ];
+        assert_eq!(test.items(), expected);
+    }
+
+    #[test]
+    fn the_statuses_of_a_range_share_items_and_keep_their_names() {
+        let mut test = Test::new();
+        test.policy
+            .classes
+            .insert("5xx".into(), ClassRule::MaxAttempts(3));
+        ["502", "503", "400"]
+            .into_iter()
+            .for_each(|class| test.fail(class));
+        assert_eq!(test.items(), [named(["502", "503"], 2), named(["400"], 1)]);
+        (500..550).for_each(|status| test.fail(&status.to_string()));
+        assert_eq!(
+            test.items().iter().map(|(names, _)| names.len()).sum::<usize>(),
+            50
+        );
+    }
+
+    #[test]
+    fn a_failure_that_asks_to_wait_ends_its_item_if_the_policy_honors_that() {
+        for (honors, items) in [(false, 1), (true, 3)] {
+            let mut test = Test::new();
+            test.policy.honor_retry_after = honors;
+            test.fail("");
+            for _ in 0..2 {
+                let after = Some(Duration::from_secs(5));
+                test.add(Outcomes::failure("busy", None, after));
+                test.add(Outcome::Success.into());
+            }
+            assert_eq!(test.items().len(), items);
+        }
+    }
+
+    #[test]
+    fn no_failure_is_dropped_because_rules_alternate() {
+        let mut test = Test::new();
+        for _ in 0..500 {
+            test.fail("timeout");
+            test.fail("reset");
+        }
+        let items = test.items();
+        assert_eq!(items.len(), MAX_SEPARATE);
+        assert_eq!(items.iter().map(|(_, failures)| failures).sum::<u64>(), 1000);
+    }
+
+    #[test]
+    fn an_item_has_a_limited_number_of_classes() {
+        let mut test = Test::new();
+        for n in 0..20 {
+            test.fail(&format!("c{n}"));
+        }
+        let items = test.items();
+        assert_eq!((items.len(), items[0].0.len(), items[0].1), (1, MAX_CLASSES, 20));
+    }
+
+    #[test]
+    fn failures_of_a_long_outage_do_not_count_together() {
+        let mut test = Test::new();
+        test.policy.failure_count_threshold = 50;
+        let began = start();
+        for second in 0..600 {
+            let now = began + Duration::from_secs(second);
+            test.pending.end_window(&test.policy, now);
+            test.fail("");
+        }
+        let counts: Vec<_> = test
+            .pending
+            .items
+            .iter()
+            .map(|item| item.calls.summary.failures)
+            .collect();
+        assert_eq!(counts, [590, 10]);
+        assert_eq!(test.pending.items[0].generation, Some(STALE_GENERATION));
+        assert_eq!(test.pending.items[1].generation, Some(1));
+    }
+}

@@ -1,0 +1,156 @@
+//! Joins what two report items say beyond their outcomes.
+
+use brama_core::Name;
+use brama_core::command::ReportItem;
+use brama_core::limits::MAX_LISTED_OUTCOMES;
+use brama_core::report::{Order, ReportDetails, Sample, Summary};
+
+/// The class of the failures of an item.
+#[derive(PartialEq)]
+enum Failures<'a> {
+    /// There are none.
+    None,
+    /// All have this class, or none has one.
+    Same(Option<&'a Name>),
+    Different,
+}
+
+/// The details of both items, for one item with the outcomes of both. `None`: the cluster would
+/// decide in another way, because the failures can have different rules, or the order of the calls
+/// would be lost.
+pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<Box<ReportDetails>>> {
+    let stays_apart = |item: &ReportItem| {
+        let details = item.details.as_ref();
+        details.is_some_and(|details| {
+            details.retry_after_ms.is_some()
+                || !details.facts.is_empty()
+                || details.offline.is_some()
+                || details.results.is_some()
+                || details.sample.is_some()
+                || details.consecutive.is_some()
+        })
+    };
+    if stays_apart(earlier) || stays_apart(later) {
+        return None;
+    }
+    let orders = [earlier, later].map(|item| {
+        item.details
+            .as_ref()
+            .map(|details| details.order.clone())
+            .unwrap_or_default()
+    });
+    let had_order = orders.iter().any(|order| !order.is_empty());
+    let [first, second] = orders;
+    let order = joined_order((first, &earlier.summary), (second, &later.summary));
+    if had_order && order.is_empty() {
+        return None;
+    }
+    let class = match (failures(earlier), failures(later)) {
+        (Failures::Different, _) | (_, Failures::Different) => return None,
+        (Failures::None, Failures::None) => None,
+        (Failures::None, Failures::Same(class)) | (Failures::Same(class), Failures::None) => class,
+        (Failures::Same(class), Failures::Same(next)) if class == next => class,
+        _ => return None,
+    };
+    let failures = earlier.summary.failures.saturating_add(later.summary.failures);
+    let details = ReportDetails {
+        order,
+        classes: class.map(|class| (class.clone(), failures)).into_iter().collect(),
+        ..ReportDetails::default()
+    };
+    Some(details.boxed())
+}
+
+fn failures(item: &ReportItem) -> Failures<'_> {
+    let classes = item.details.as_ref().map_or(&[][..], |details| &details.classes);
+    match classes {
+        _ if item.summary.failures == 0 => Failures::None,
+        [] => Failures::Same(None),
+        [(class, count)] if *count == item.summary.failures => Failures::Same(Some(class)),
+        _ => Failures::Different,
+    }
+}
+
+/// The order of two consecutive summaries, each with its own. Empty: the joined summary determines
+/// it, it is not known, or it has too many runs.
+pub(crate) fn joined_order(earlier: (Order, &Summary), later: (Order, &Summary)) -> Order {
+    if earlier.1.then(later.1).sample().is_run() {
+        return Order::default();
+    }
+    let (Some(mut order), Some(next)) = (known_order(earlier.0, earlier.1), known_order(later.0, later.1))
+    else {
+        return Order::default();
+    };
+    next.runs().for_each(|run| order.push(&run));
+    if order.follows_from_summary() || order.encoded().len() > MAX_LISTED_OUTCOMES {
+        return Order::default();
+    }
+    order
+}
+
+/// The order of the calls of a summary: the stated one, or the one that the summary determines.
+pub(crate) fn known_order(stated: Order, summary: &Summary) -> Option<Order> {
+    if !stated.is_empty() {
+        return Some(stated);
+    }
+    summary
+        .parts()
+        .map(|part| Some(part).filter(Sample::is_run))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use brama_core::CircuitName;
+    use brama_core::report::Outcome;
+
+    use super::*;
+    use crate::session::item::Item;
+
+    fn item(outcome: Outcome) -> Item {
+        Item::of(CircuitName::new(None, "a").unwrap(), outcome)
+    }
+
+    fn classes(earlier: &Item, later: &Item) -> Option<Vec<(Name, u64)>> {
+        let details = joined(&earlier.0, &later.0)?;
+        Some(details.map(|details| details.classes).unwrap_or_default())
+    }
+
+    #[test]
+    fn only_failures_of_the_same_class_are_joined() {
+        let success = item(Outcome::Success);
+        let failure = item(Outcome::Failure);
+        let timeout = item(Outcome::Failure).class("timeout");
+        let other = item(Outcome::Failure).class("503");
+        assert_eq!(classes(&failure, &failure), Some(vec![]));
+        assert_eq!(classes(&timeout, &success), Some(vec![("timeout".into(), 1)]));
+        assert_eq!(classes(&success, &timeout), Some(vec![("timeout".into(), 1)]));
+        assert_eq!(classes(&timeout, &timeout), Some(vec![("timeout".into(), 2)]));
+        assert_eq!(classes(&timeout, &other), None);
+        assert_eq!(classes(&timeout, &failure), None);
+        let asks_to_wait = item(Outcome::Failure).retry_after(Duration::from_secs(1));
+        assert_eq!(classes(&failure, &asks_to_wait), None);
+    }
+
+    #[test]
+    fn merged_items_keep_the_order_of_their_calls() {
+        use Outcome::{Failure, Success};
+        let outcomes = [Failure, Success, Success, Failure, Success, Failure, Failure];
+        let (merged, _) = crate::session::item::merge(outcomes.map(item).into());
+        assert_eq!(merged.len(), 1);
+        assert_eq!(
+            merged[0].details.as_ref().unwrap().order.encoded(),
+            [5, 8, 5, 4, 9]
+        );
+
+        let mut early = item(Failure);
+        early.0.details.get_or_insert_default().sample = Some(Sample::default());
+        assert_eq!(
+            joined(&early.0, &item(Success).0),
+            None,
+            "a sample has an order of its own"
+        );
+    }
+}

@@ -1,0 +1,174 @@
+//! A report item to which further outcomes can be added.
+
+use brama_core::command::{PermitId, ReportItem};
+use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
+use brama_core::report::meaning::{Facts, Group, MAX_FACTS};
+use brama_core::report::{CallResults, Order, ReportDetails, Summary};
+use brama_core::{CircuitName, Metadata, Name};
+
+use super::recorded::Outcomes;
+use crate::admission::outcomes::item_details::joined_order;
+use crate::outcome::secrets::Reason;
+
+/// Outcomes of calls that were admitted in the same generation.
+#[derive(Debug, Default)]
+pub(in crate::admission) struct PendingItem {
+    pub(in crate::admission) generation: Option<u64>,
+    pub(in crate::admission) permit: Option<PermitId>,
+    /// Each call once: a slow call when it exceeds the limit.
+    pub(in crate::admission) calls: CallResults,
+    /// Each call when it ends. Without slow calls, this equals `calls` and is not sent.
+    pub(in crate::admission) results: CallResults,
+    /// The picked calls. `None`: all results count for consecutive failures.
+    pub(in crate::admission) picked: Option<Summary>,
+    reason: Option<Reason>,
+    retry_after_ms: Option<u64>,
+    facts: Vec<Group<Facts>>,
+}
+
+impl PendingItem {
+    pub(in crate::admission) fn new(
+        generation: Option<u64>,
+        permit: Option<PermitId>,
+        outcomes: Outcomes,
+    ) -> Self {
+        let mut item = Self {
+            generation,
+            permit,
+            ..Self::default()
+        };
+        item.add(outcomes, false);
+        item
+    }
+
+    /// Appends outcomes. `keeps_order`: whether the policy has a window of calls.
+    pub(in crate::admission) fn add(&mut self, outcomes: Outcomes, keeps_order: bool) {
+        let has_failures = self.results.summary.failures > 0;
+        if outcomes.is_unpicked {
+            self.picked.get_or_insert(self.results.summary);
+        } else if let Some(picked) = &mut self.picked {
+            *picked = picked.then(&outcomes.summary);
+        }
+        if !outcomes.ends_slow_call {
+            add(&mut self.calls, &outcomes, keeps_order);
+        }
+        // A slow probe has failed, and its result is not reported.
+        if outcomes.summary.slow == 0 || self.permit.is_some() {
+            add(&mut self.results, &outcomes, keeps_order);
+        }
+        if let Some(facts) = outcomes.facts {
+            let earlier = self
+                .group_of(outcomes.class.as_ref(), &facts)
+                .map_or(0, |at| self.facts.remove(at).failures);
+            if self.facts.len() < MAX_FACTS {
+                self.facts.push(Group {
+                    class: outcomes.class,
+                    failures: earlier + outcomes.summary.failures,
+                    shared: *facts,
+                });
+            }
+        }
+        // The reason of a slow call does not replace that of a failure.
+        if outcomes.reason.is_some() && (outcomes.summary.failures > 0 || !has_failures) {
+            self.reason = outcomes.reason;
+        }
+        self.retry_after_ms = self.retry_after_ms.max(outcomes.retry_after_ms);
+    }
+
+    /// Appends an item. Both count in the totals only.
+    pub(in crate::admission) fn add_stale(&mut self, later: Self) {
+        for (own, later) in [(&mut self.calls, later.calls), (&mut self.results, later.results)] {
+            *own = CallResults {
+                summary: own.summary.then(&later.summary),
+                ..CallResults::default()
+            };
+        }
+        self.reason = later.reason.or(self.reason.take());
+        (self.retry_after_ms, self.facts) = (None, Vec::new());
+    }
+
+    /// Whether the cluster accepts the item with these outcomes added.
+    pub(in crate::admission) fn has_room(&self, added: &Summary) -> bool {
+        [&self.calls, &self.results].into_iter().all(|own| {
+            let sum = own.summary.then(added);
+            let counts = [sum.failures, sum.successes, sum.ignored, sum.rejected, sum.slow];
+            counts.into_iter().all(|count| count <= MAX_OUTCOMES)
+        })
+    }
+
+    /// Whether the item can name the class of another failure.
+    pub(in crate::admission) fn can_name(&self, class: Option<&Name>) -> bool {
+        let classes = &self.results.classes;
+        classes.len() < MAX_CLASSES || classes.iter().any(|(known, _)| Some(known) == class)
+    }
+
+    /// Whether the item has no entry left for the facts of these outcomes.
+    pub(in crate::admission) fn would_lose_facts(&self, outcomes: &Outcomes) -> bool {
+        let is_new = |facts| self.group_of(outcomes.class.as_ref(), facts).is_none();
+        self.facts.len() >= MAX_FACTS && outcomes.facts.as_deref().is_some_and(is_new)
+    }
+
+    /// The place of the failures whose facts differ at most in the lengths of their times.
+    fn group_of(&self, class: Option<&Name>, facts: &Facts) -> Option<usize> {
+        let flags = |facts: &Facts| {
+            (
+                facts.status,
+                facts.number,
+                facts.timeout,
+                facts.network,
+                facts.retry_after_ms.is_some(),
+            )
+        };
+        self.facts.iter().position(|group| {
+            group.class.as_ref() == class
+                && flags(&group.shared) == flags(facts)
+                && group.shared.codes == facts.codes
+                && group.shared.sqlstate == facts.sqlstate
+                && group.shared.types == facts.types
+                && group.shared.members == facts.members
+        })
+    }
+
+    pub(in crate::admission) fn has_sample(&self) -> bool {
+        self.calls.sample.is_some() || self.results.sample.is_some()
+    }
+
+    pub(in crate::admission) fn into_item(self, name: &CircuitName) -> ReportItem {
+        let details = ReportDetails {
+            results: (self.results != self.calls).then(|| Box::new(self.results)),
+            sample: self.calls.sample,
+            classes: self.calls.classes,
+            order: self.calls.order,
+            retry_after_ms: self.retry_after_ms,
+            consecutive: self.picked,
+            facts: self.facts,
+            ..ReportDetails::default()
+        };
+        ReportItem {
+            name: name.clone(),
+            generation: self.generation,
+            permit: self.permit,
+            summary: self.calls.summary,
+            reason: self.reason.and_then(Reason::into_public),
+            metadata: Metadata::new(),
+            details: details.boxed(),
+        }
+    }
+}
+
+fn add(calls: &mut CallResults, outcomes: &Outcomes, keeps_order: bool) {
+    let order = std::mem::take(&mut calls.order);
+    if keeps_order {
+        calls.order = joined_order((order, &calls.summary), (Order::default(), &outcomes.summary));
+    }
+    calls.summary = calls.summary.then(&outcomes.summary);
+    if let Some(class) = &outcomes.class {
+        let failures = outcomes.summary.failures;
+        if let Some((_, sum)) = calls.classes.iter_mut().find(|(known, _)| known == class) {
+            *sum += failures;
+        } else if calls.classes.len() < MAX_CLASSES {
+            calls.classes.push((class.clone(), failures));
+        }
+        // The failure counts in any case, also without a class.
+    }
+}

@@ -1,0 +1,279 @@
+//! The probes of this client, and its requests for their permits.
+//!
+//! Without a limit, each call of a busy process would send a request. So the client pauses after a
+//! refusal, and doubles the pause after each further one.
+//!
+//! A cluster can send views and still be too slow for permits. If the requests get no answer for
+//! `unreachable_after`, the circuit is offline. Its calls then cause requests for which none waits,
+//! because the circuit would otherwise stay half-open in the cluster.
+//!
+//! Two kinds of programs could never close a circuit, because a rejection ends their probe. The
+//! client notices that once, and then treats the calls beside its probes differently until the
+//! circuit changes its state:
+//!
+//! - `try_join!` cancels the probe when its [sibling](super::siblings) is rejected. So these wait.
+//!   When they are overdue, [`MAX_OVERDUE`] of them pass, and the others wait for their whole time.
+//! - A probe fails when a call that it has moved to another task is rejected. The client cannot
+//!   recognize that call, so it admits all calls while its probe runs.
+
+use std::time::{Duration, Instant};
+
+use brama_core::command::PermitId;
+use rand::Rng;
+
+use super::siblings::{ProbeEnd, SIBLING_AGE, Siblings};
+
+/// The first pause after the cluster refused a permit. It doubles up to [`MAX_PAUSE`], so that a
+/// thousand processes that wait for one probe do not keep the cluster busy.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// The siblings of one probe that pass without a permit.
+const MAX_OVERDUE: u8 = 8;
+
+/// Why a request for a permit has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoAnswer {
+    /// It has failed before the cluster could grant the permit.
+    NotApplied,
+    /// It has failed, and the cluster may have granted the permit.
+    MayBeApplied,
+    /// Its call was dropped.
+    Cancelled,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Probes {
+    /// Requests for a permit in progress.
+    requests: u32,
+    /// When the first request since the last answer began.
+    asked_at: Option<Instant>,
+    /// When the circuit goes offline, if a request has ended without an answer.
+    offline_at: Option<Instant>,
+    /// Whether a call has wanted a request in the background.
+    pub(super) is_wanted: bool,
+    refusals: u32,
+    paused_until: Option<Instant>,
+    /// A permit whose call has left, with its generation and the time at which it is returned.
+    spare: Option<(PermitId, u64, Instant)>,
+    running: u32,
+    /// When the newest probe was admitted.
+    admitted_at: Option<Instant>,
+    /// Set while the report of a probe has no answer: whether it is in the batch in flight.
+    report: Option<bool>,
+    /// Whether the client has rejected a call beside its current probes.
+    has_rejected: bool,
+    siblings: Siblings,
+    /// The overdue siblings that have passed beside the newest probe.
+    passed: u8,
+    lends: bool,
+}
+
+impl Probes {
+    /// Counts a request for a permit. Returns false if none may be sent now: `max` are in progress,
+    /// or the cluster has just refused one.
+    pub(super) fn begin_request(&mut self, max: u32, now: Instant) -> bool {
+        let may_begin = self.may_request(max, now);
+        if may_begin {
+            self.asked_at.get_or_insert(now);
+        }
+        if may_begin && self.requests + self.running == 0 {
+            self.has_rejected = false;
+            self.siblings.forget_rejections();
+        }
+        self.requests += u32::from(may_begin);
+        may_begin
+    }
+
+    pub(super) fn may_request(&self, max: u32, now: Instant) -> bool {
+        self.requests < max && self.paused_until.is_none_or(|until| until <= now)
+    }
+
+    /// A request has ended without an answer. `patience`: the client's `unreachable_after`.
+    pub(super) fn on_no_answer(&mut self, why: NoAnswer, patience: Duration, now: Instant) {
+        let offline_at = self.asked_at.and_then(|at| at.checked_add(patience));
+        // One dropped call says nothing about the cluster, but a timeout outside can drop them all.
+        self.offline_at = self
+            .offline_at
+            .or(offline_at.filter(|at| why != NoAnswer::Cancelled || *at <= now));
+        if self.is_offline(now) {
+            self.pause_until(now + MAX_PAUSE);
+        }
+    }
+
+    /// Whether the requests have had no answer for too long.
+    pub(super) fn is_offline(&self, now: Instant) -> bool {
+        self.offline_at.is_some_and(|at| at <= now)
+    }
+
+    /// The cluster has answered a request, or the circuit has left this half-open state.
+    pub(super) fn end_unanswered(&mut self) {
+        (self.asked_at, self.offline_at, self.is_wanted) = (None, None, false);
+    }
+
+    pub(super) fn end_request(&mut self, is_cancelled: bool, now: Instant) {
+        self.requests = self.requests.saturating_sub(1);
+        if is_cancelled && self.requests + self.running == 0 {
+            self.siblings.on_probe_end(ProbeEnd::Cancelled, now, now);
+        }
+    }
+
+    /// The cluster has refused a permit. `free_in`: when it expects to have one again.
+    pub(super) fn pause(
+        &mut self,
+        free_in: Option<Duration>,
+        min: Duration,
+        random: &mut impl Rng,
+        now: Instant,
+    ) {
+        let doubled = MIN_PAUSE.saturating_mul(1 << self.refusals.min(16));
+        let pause = doubled
+            .min(MAX_PAUSE)
+            .max(min)
+            .min(free_in.unwrap_or(Duration::MAX));
+        self.refusals += 1;
+        // Jitter: clients that were refused together do not ask again together.
+        self.pause_until(now + pause.mul_f64(random.random_range(0.75..1.25)));
+    }
+
+    pub(super) fn pause_until(&mut self, until: Instant) {
+        self.paused_until = Some(until);
+    }
+
+    pub(super) fn rest_of_pause(&self, now: Instant) -> Duration {
+        self.paused_until
+            .map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
+    }
+
+    /// A permit may be free again.
+    pub(super) fn end_pause(&mut self) {
+        (self.refusals, self.paused_until) = (0, None);
+    }
+
+    pub(super) fn keep_spare(&mut self, permit: PermitId, generation: u64, until: Instant) {
+        self.spare = Some((permit, generation, until));
+    }
+
+    pub(super) fn spare_until(&self) -> Option<Instant> {
+        self.spare.map(|(_, _, until)| until)
+    }
+
+    /// Removes the spare permit if it has this generation. `None`: any generation.
+    pub(super) fn take_spare(&mut self, generation: Option<u64>) -> Option<(PermitId, u64)> {
+        let spare = self
+            .spare
+            .take_if(|(_, own, _)| generation.is_none_or(|wanted| wanted == *own));
+        spare.map(|(permit, generation, _)| (permit, generation))
+    }
+
+    pub(super) fn begin(&mut self, now: Instant) {
+        self.running += 1;
+        (self.admitted_at, self.passed) = (Some(now), 0);
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running > 0
+    }
+
+    /// Whether an overdue sibling passes. If so, it is counted.
+    pub(super) fn passes_overdue(&mut self) -> bool {
+        let passes = self.is_running() && self.passed < MAX_OVERDUE;
+        self.passed += u8::from(passes);
+        passes
+    }
+
+    pub(super) fn end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
+        self.siblings.on_probe_end(end, admitted_at, now);
+        self.lends |= end == ProbeEnd::Rejected && self.has_rejected;
+        self.running = self.running.saturating_sub(1);
+        if self.running == 0 {
+            self.has_rejected = false;
+            self.siblings.forget_rejections();
+        }
+    }
+
+    /// The outcome of a probe of the cluster waits for its report.
+    pub(super) fn on_outcome(&mut self) {
+        self.report = Some(false);
+    }
+
+    /// All outcomes so far are in the batch in flight.
+    pub(super) fn on_sent(&mut self) {
+        self.report = self.report.map(|_| true);
+    }
+
+    /// The batch in flight is done. Returns whether it had the outcome of a probe.
+    pub(super) fn on_answered(&mut self) -> bool {
+        self.report.take_if(|is_sent| *is_sent).is_some()
+    }
+
+    /// The circuit has another state.
+    pub(super) fn on_transition(&mut self, is_closed: bool) {
+        self.siblings.on_transition(is_closed);
+        self.lends = false;
+    }
+
+    /// Whether all calls count as inside a probe.
+    pub(super) fn lends_permit(&self) -> bool {
+        self.lends && self.running > 0
+    }
+
+    /// Whether a call that began at this time waits for the answer to the report of a probe.
+    pub(super) fn awaits_report(&self, began: Instant) -> bool {
+        self.siblings.wait() && self.report.is_some() && self.was_young_at(began)
+    }
+
+    /// A call that began at this time gets no permit. Returns whether it waits for a probe.
+    pub(super) fn on_refused_call(&mut self, began: Instant, now: Instant) -> bool {
+        self.has_rejected |= self.running > 0;
+        if self.siblings.wait() {
+            return self.requests > 0 || self.is_sibling(began) || self.awaits_report(began);
+        }
+        if self.is_sibling(began) {
+            self.siblings.on_rejection(began, now);
+        }
+        false
+    }
+
+    /// The fallback of a rejected call that began at this time begins, or has failed.
+    #[cfg(feature = "macros")]
+    pub(super) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
+        if self.is_sibling(began) {
+            self.siblings.on_fallback(has_failed);
+        }
+    }
+
+    fn is_sibling(&self, began: Instant) -> bool {
+        if self.is_running() {
+            self.was_young_at(began)
+        } else {
+            self.requests > 0
+        }
+    }
+
+    fn was_young_at(&self, time: Instant) -> bool {
+        self.admitted_at.is_some_and(|at| time < at + SIBLING_AGE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::SmallRng;
+
+    use super::*;
+    use crate::admission::tests::start;
+
+    #[test]
+    fn the_pause_doubles_up_to_a_second() {
+        let (mut probes, mut random, now) = (Probes::default(), SmallRng::seed_from_u64(1), start());
+        let mut pause = |free_in| {
+            probes.pause(Some(free_in), Duration::ZERO, &mut random, now);
+            assert!(!probes.begin_request(1, now));
+            probes.paused_until.unwrap() - now
+        };
+        let pauses: Vec<_> = (0..20).map(|_| pause(Duration::from_secs(30))).collect();
+        assert!(pauses[0] <= MIN_PAUSE.mul_f64(1.25));
+        assert!(pauses[19] > MAX_PAUSE / 2 && pauses[19] < MAX_PAUSE * 2);
+        assert!(pause(Duration::from_millis(10)) <= Duration::from_millis(13));
+    }
+}

@@ -1,0 +1,401 @@
+//! Records the outcomes of calls until they are reported, and says when that is urgent.
+//!
+//! The cluster gets the outcomes of a circuit as one sequence. An outcome that cannot change a
+//! decision may stand anywhere between two others, so it is only [counted](Counted). An outcome
+//! belongs to the generation at which its call was admitted.
+
+pub(super) mod own_rate;
+pub(super) mod rate_sample;
+pub(super) mod sampler;
+
+use std::time::Instant;
+
+use brama_core::command::{PermitId, ReportItem};
+use brama_core::report::{Outcome, Summary};
+use brama_proto::view::calls_per_pick;
+
+use super::failure_rule::{FailureRule, Kind};
+use super::gate::{CircuitLogic, OnUnreachable, Phase, reported};
+use super::offline_breaker::Transition;
+use super::outcomes::STALE_GENERATION;
+use super::outcomes::recorded::Outcomes;
+use super::own_breaker::OwnBreaker;
+use super::recorder::rate_sample::ReportKind;
+use super::schedule::Urgency;
+use super::ticket::{Call, HeldPermit};
+use crate::outcome::secrets::Reason;
+
+/// Outcomes of the current generation that are in no item yet.
+#[derive(Debug, Default)]
+pub(super) struct Counted {
+    successes: u64,
+    ignored: u64,
+    pub(super) rejected: u64,
+    /// The number of the next success, for the picker.
+    number: u64,
+    /// The calls since the last regular report, while the view has `every_calls`.
+    calls: u32,
+}
+
+impl CircuitLogic {
+    /// Passes the waiting items to `take`, in order, as long as it says that it has room for
+    /// another one. Returns false if some are left: the caller must come back for them.
+    pub fn take_items(
+        &mut self,
+        kind: ReportKind,
+        mut take: impl FnMut(ReportItem) -> bool,
+        now: Instant,
+    ) -> bool {
+        self.collect(now);
+        if self.reporting.rates {
+            let is_full = (1..=self.counted.calls).contains(&self.reporting.every_calls);
+            let is_due = std::mem::take(&mut self.own_rate.is_due) || is_full;
+            let kind = if is_due { ReportKind::Regular } else { kind };
+            if kind == ReportKind::Regular {
+                self.counted.calls = 0;
+            }
+            self.pending
+                .add_samples(kind, self.reported_generation(), &self.view);
+        }
+        let load = self.reporting.load.then(|| self.load.report(now));
+        let share = self.reporting.share.unwrap_or(1.0).min(self.max_share);
+        while let Some(item) = self.pending.items.pop_front() {
+            let mut item = item.into_item(&self.name);
+            if load.is_some() {
+                let details = item.details.get_or_insert_default();
+                (details.load, details.calls_per_pick) = (load, calls_per_pick(share));
+            }
+            if !take(item) && (!self.pending.items.is_empty() || self.has_offline_item()) {
+                return false;
+            }
+        }
+        if let Some(item) = self.take_offline_item(now) {
+            take(item);
+        }
+        self.holds.on_sent();
+        self.probes.on_sent();
+        true
+    }
+
+    /// The batch in flight is done, and the circuit has the views in its response.
+    pub fn on_batch_done(&mut self) {
+        self.effects.wakes |= self.probes.on_answered();
+        if self.holds.on_answered() {
+            self.effects.wakes = true;
+            if !self.offline.is_suspended && self.phase == Phase::Closed {
+                self.offline.drop_breaker();
+                self.obeyed_state = self.view.state;
+            }
+        }
+    }
+
+    /// Adds successes that the owner has counted on the [fast path](CircuitLogic::fast_path) of
+    /// this generation.
+    pub(crate) fn add_successes(&mut self, successes: u64, generation: u64, now: Instant) {
+        if successes > 0 {
+            self.own = OwnBreaker::default();
+        }
+        if generation == self.generation {
+            self.counted.successes += successes;
+        } else if successes > 0 {
+            self.append_unordered(reported(generation), of_successes(successes), now);
+        }
+    }
+
+    /// Reports a success early that is counted already, because the picker has chosen it.
+    pub(crate) fn pick_success(&mut self, generation: u64, now: Instant) {
+        self.collect(now);
+        self.pending
+            .pick(reported(generation), &Summary::of(Outcome::Success));
+        self.announce(Urgency::Early);
+    }
+
+    /// Moves the counted outcomes into an item. Returns whether any item waits.
+    pub(crate) fn collect(&mut self, now: Instant) -> bool {
+        let counted = &mut self.counted;
+        let summary = Summary {
+            ignored: std::mem::take(&mut counted.ignored),
+            rejected: std::mem::take(&mut counted.rejected),
+            ..of_successes(std::mem::take(&mut counted.successes))
+        };
+        if summary != Summary::default() {
+            self.append_unordered(self.reported_generation(), summary, now);
+        }
+        !self.pending.items.is_empty()
+    }
+
+    /// Gives up the items that wait.
+    pub(crate) fn drop_items(&mut self) {
+        let items = self.pending.items.drain(..);
+        self.effects.dropped += items.map(|item| item.calls.summary.calls()).sum::<u64>();
+    }
+
+    /// Tells the cluster that a permit is not in use.
+    pub(super) fn return_permit(&mut self, permit: PermitId, generation: u64, now: Instant) {
+        let call = Call::new(generation, HeldPermit::Cluster(permit), None);
+        self.record(call, Outcome::Ignored.into(), now);
+    }
+
+    /// Records the outcome of a call behind all that ended before it.
+    pub(super) fn record(&mut self, call: Call, outcomes: Outcomes, now: Instant) {
+        if outcomes.summary.successes > 0 {
+            self.own = OwnBreaker::default();
+        }
+        if self.count(call, &outcomes, now) {
+            return;
+        }
+        self.collect(now);
+        let rule = FailureRule::of(&outcomes, &self.view.rules, &self.reporting);
+        let kind = Kind::of(&outcomes.summary, rule.as_ref());
+        if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
+            self.own.on_failure(self.view.rules.offline, now);
+        }
+        self.follow_offline_call(call, kind, now);
+        match call.permit {
+            HeldPermit::Cluster(permit) => {
+                let generation = reported(call.generation);
+                self.pending
+                    .append_probe(generation, permit, outcomes, &mut self.effects);
+                self.probes.on_outcome();
+                self.announce(Urgency::AtOnce);
+            }
+            HeldPermit::TotalsOnly | HeldPermit::OverdueSibling => {
+                let outcomes = Outcomes {
+                    retry_after_ms: None,
+                    ..outcomes
+                };
+                self.append(Some(STALE_GENERATION), outcomes, rule, now);
+            }
+            HeldPermit::None => self.record_plain(call, outcomes, rule, now),
+            HeldPermit::LocalBreaker { .. } => self.record_local(call, outcomes, rule, now),
+        }
+    }
+
+    /// Only counts an outcome if its place in the order does not matter. Returns whether it did.
+    fn count(&mut self, call: Call, outcomes: &Outcomes, now: Instant) -> bool {
+        let is_plain = call.permit == HeldPermit::None;
+        if outcomes.summary.ignored > 0 && (is_plain || call.permit.counts_only_in_totals()) {
+            self.counted.ignored += 1;
+            return true;
+        }
+        let is_irrelevant =
+            self.phase == Phase::Closed && self.generation == call.generation && !self.success_matters;
+        if !(is_plain && is_irrelevant && outcomes.summary.successes > 0 && !outcomes.ends_slow_call) {
+            return false;
+        }
+        self.counted.successes += 1;
+        self.counted.number += 1;
+        if self.picker.picks_nth(self.counted.number) {
+            self.pick_success(call.generation, now);
+        }
+        self.count_in_window();
+        true
+    }
+
+    /// The cluster can only decide about calls that it has. So the client sends a regular report at
+    /// the latest after the view's `every_calls` calls. This also keeps one report of one client
+    /// from filling a whole window of calls.
+    fn count_in_window(&mut self) {
+        if self.reporting.every_calls > 0 {
+            self.counted.calls = self.counted.calls.saturating_add(1);
+            if self.counted.calls == self.reporting.every_calls {
+                self.announce(Urgency::Early);
+            }
+        }
+    }
+
+    /// Records the outcome of a call without a permit.
+    fn record_plain(&mut self, call: Call, outcomes: Outcomes, rule: Option<FailureRule>, now: Instant) {
+        let (kind, generation) = (
+            Kind::of(&outcomes.summary, rule.as_ref()),
+            reported(call.generation),
+        );
+        let is_closed = self.phase == Phase::Closed;
+        let is_sampled = is_closed && self.reporting.share.is_some();
+        let is_picked = is_sampled
+            && match kind {
+                Kind::Success => self.picker.picks(1.0, &mut self.random),
+                Kind::Failure => self.picker.picks(self.reporting.failure_factor, &mut self.random),
+                Kind::Slow | Kind::Ignored => false,
+            };
+        let is_current = is_closed && self.generation == call.generation && self.view.counts_outcomes();
+        // A `retry_after` can extend an opening, also if the call was admitted before it.
+        if rule == Some(FailureRule::RetryAfter) {
+            self.announce(Urgency::AtOnce);
+        }
+        let outcomes = Outcomes {
+            is_unpicked: is_sampled,
+            ..outcomes
+        };
+        self.append(generation, outcomes.clone(), rule, now);
+        if is_picked {
+            self.pending.pick(generation, &outcomes.summary);
+            self.announce(Urgency::Early);
+        }
+        self.count_in_window();
+        if is_current && self.reporting.rates && self.own_rate.check(now) {
+            self.announce(Urgency::AtOnce);
+        }
+        self.follow_run(call, kind);
+        if is_current && kind == Kind::Failure {
+            self.count_own_failure(outcomes, is_sampled && !is_picked, now);
+        }
+    }
+
+    /// Records the outcome of a call that the local breaker has admitted.
+    fn record_local(&mut self, call: Call, outcomes: Outcomes, rule: Option<FailureRule>, now: Instant) {
+        let HeldPermit::LocalBreaker {
+            number,
+            generation,
+            permit,
+        } = call.permit
+        else {
+            return;
+        };
+        let kind = Kind::of(&outcomes.summary, rule.as_ref());
+        let has_retry_after = rule == Some(FailureRule::RetryAfter);
+        // If the circuit is closed in the cluster, the client is suspended.
+        let decides_alone = self.phase != Phase::Closed;
+        let is_closed = self
+            .offline
+            .breaker(now)
+            .is_some_and(|breaker| breaker.is_closed());
+        if let Some(policy) = self.view.policy().filter(|_| decides_alone && is_closed) {
+            self.pending.end_window(policy, now);
+        }
+        let for_cluster = if kind == Kind::Slow && self.view.rules.slow_limit.is_none() {
+            // Only the program has this option yet, and perhaps the cluster does not know it.
+            Outcome::Ignored.into()
+        } else {
+            outcomes.clone()
+        };
+        self.append(reported(call.generation), for_cluster, rule, now);
+        if !decides_alone && permit.is_some() {
+            // The cluster answers a failed probe with the next suspension.
+            self.announce(Urgency::AtOnce);
+        }
+        let is_same_breaker = self.offline.number == number;
+        let Some(breaker) = self.offline.breaker(now).filter(|_| is_same_breaker) else {
+            return self.follow_run(call, kind);
+        };
+        let is_spared =
+            permit.is_none() && !has_retry_after && self.view.rules.spares(outcomes.class.as_ref());
+        let outcomes = if is_spared {
+            Outcome::Ignored.into()
+        } else {
+            outcomes
+        };
+        let transition = breaker.report(outcomes, generation, permit);
+        if transition != Transition::None {
+            self.obeyed_state = Some(breaker.state());
+            self.probes.on_transition(transition == Transition::Closed);
+            self.advice.reset();
+        }
+        if transition == Transition::Opened && !has_retry_after {
+            self.follow_own_breaker(now, now);
+        }
+        if transition == Transition::Closed {
+            if decides_alone {
+                self.pending.mark_stale();
+            }
+            if std::mem::take(&mut self.offline.is_suspended) && !decides_alone {
+                self.offline.drop_breaker();
+            }
+        }
+        if !decides_alone {
+            self.follow_run(call, kind);
+        }
+    }
+
+    /// Updates whether the next success matters, and reports at once what can change a decision.
+    fn follow_run(&mut self, call: Call, kind: Kind) {
+        // Calls from before a mode count for the circuit underneath.
+        let is_closed = self.phase == Phase::Closed || (self.phase == Phase::Open && self.view.has_mode);
+        let is_counted = is_closed && self.view.counts_outcomes() && self.generation == call.generation;
+        let reporting = self.reporting;
+        let is_urgent = match kind {
+            Kind::Failure if is_counted => {
+                (self.has_failed, self.success_matters) = (true, true);
+                reporting.failures
+            }
+            Kind::Success if is_counted && self.success_matters => {
+                (self.reporting.next_success, self.success_matters) = (false, false);
+                self.end_own_runs();
+                reporting.next_success || (reporting.failures && reporting.share.is_none())
+            }
+            Kind::Slow => is_counted && reporting.slow_calls,
+            // The state of the circuit was not known: the cluster counts the failure.
+            Kind::Failure => call.generation == 0,
+            Kind::Success | Kind::Ignored => false,
+        };
+        if is_urgent {
+            self.announce(Urgency::AtOnce);
+        }
+    }
+
+    /// Counts a failure of the current generation that is in an item, and may begin a
+    /// [hold](super::hold).
+    fn count_own_failure(&mut self, failure: Outcomes, is_unpicked: bool, now: Instant) {
+        let (rules, class) = (&self.view.rules, failure.class.as_ref());
+        let limit = rules
+            .class(class)
+            .map_or(rules.hold_after, |rule| rule.hold_after);
+        let Some(run) = self
+            .holds
+            .count_failure(rules.rule_name(class), is_unpicked, limit, now)
+        else {
+            return;
+        };
+        let burst_ms = u128::from(self.reporting.burst_ms) * u128::from(limit);
+        if run.unpicked > 0 && now.saturating_duration_since(run.began).as_millis() <= burst_ms {
+            self.pending
+                .pick(Some(self.view.generation), &Summary::of_failures(run.unpicked));
+        }
+        self.announce(Urgency::AtOnce);
+        if self.settings.on_unreachable != OnUnreachable::Allow {
+            let reason = failure.reason.and_then(Reason::into_public);
+            let reason = reason.unwrap_or_else(|| "the last calls of this client have failed".into());
+            self.holds.begin(now + self.settings.acquire_timeout, reason);
+            self.own.open(self.view.rules.offline, now);
+        }
+    }
+
+    /// A success or another generation ends the consecutive failures of this client.
+    pub(super) fn end_own_runs(&mut self) {
+        self.holds.end_runs();
+        self.has_failed = false;
+    }
+
+    pub(super) fn announce(&mut self, urgency: Urgency) {
+        self.effects.report = self.effects.report.max(Some(urgency));
+    }
+
+    fn append_unordered(&mut self, generation: Option<u64>, summary: Summary, now: Instant) {
+        let outcomes = Outcomes {
+            is_unpicked: self.reporting.share.is_some(),
+            ..summary.into()
+        };
+        self.append(generation, outcomes, None, now);
+    }
+
+    fn append(
+        &mut self,
+        generation: Option<u64>,
+        outcomes: Outcomes,
+        rule: Option<FailureRule>,
+        now: Instant,
+    ) {
+        if rule != Some(FailureRule::Ignored) {
+            self.own_rate.add(generation, &outcomes.summary, now);
+        }
+        self.pending.append(generation, outcomes, rule, &mut self.effects);
+    }
+}
+
+fn of_successes(successes: u64) -> Summary {
+    Summary {
+        successes,
+        leading_successes: successes,
+        ..Summary::default()
+    }
+}

@@ -1,0 +1,61 @@
+//! Picks the calls that count for consecutive failures in a large fleet.
+//!
+//! A large fleet cannot report every call at once. If it reported only its failures at once, stray
+//! ones would look consecutive. So the client picks a random share of its calls, and reports picked
+//! successes as fast as picked failures.
+
+use rand::Rng;
+
+/// 2^32 divided by the golden ratio. Its multiples are spread evenly.
+const STEP: u32 = 0x9e37_79b9;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Picker {
+    /// The share of picked calls, times 2^32.
+    pub(crate) threshold: u32,
+    /// Replicas that make the same calls pick different ones.
+    pub(crate) phase: u32,
+}
+
+impl Picker {
+    /// Picks no call.
+    pub(in crate::admission) fn new(phase: u32) -> Self {
+        Self { threshold: 0, phase }
+    }
+
+    pub(in crate::admission) fn set_share(&mut self, share: f64) {
+        self.threshold = (share * f64::from(u32::MAX)) as u32;
+    }
+
+    /// Whether the success with this number is picked. Much faster than a random number.
+    #[inline]
+    pub(crate) fn picks_nth(self, number: u64) -> bool {
+        (number as u32).wrapping_mul(STEP).wrapping_add(self.phase) < self.threshold
+    }
+
+    /// Picks a call with `factor` times the share.
+    pub(in crate::admission) fn picks(self, factor: f64, random: &mut impl Rng) -> bool {
+        f64::from(random.random::<u32>()) < f64::from(self.threshold) * factor
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::SmallRng;
+
+    use super::*;
+
+    #[test]
+    fn numbered_and_random_calls_have_the_same_share() {
+        let (mut picker, mut random) = (Picker::new(7), SmallRng::seed_from_u64(1));
+        assert!(!(0..1000).any(|number| picker.picks_nth(number)));
+        picker.set_share(0.05);
+        let numbered = (0..100_000).filter(|number| picker.picks_nth(*number)).count();
+        let random = (0..100_000).filter(|_| picker.picks(1.0, &mut random)).count();
+        assert!(
+            numbered.abs_diff(5000) < 50 && random.abs_diff(5000) < 500,
+            "{numbered}, {random}"
+        );
+    }
+}

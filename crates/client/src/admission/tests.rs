@@ -1,0 +1,406 @@
+//! A circuit with a clock that the test moves, and tests of what it reports.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use brama_core::circuit::StateName;
+use brama_core::command::query::{CircuitStatus, Totals};
+use brama_core::command::reply::{Admission, ItemReply};
+use brama_core::command::{PermitId, ReportItem};
+use brama_core::event::{Event, EventKind};
+use brama_core::policy::EffectivePolicy;
+use brama_core::report::Outcome;
+use brama_core::{CircuitName, ClusterTime, SharedMetadata};
+
+use super::gate::Phase;
+use super::*;
+use crate::outcome::ending::CallOutcome;
+use crate::types::call_error::Rejection;
+
+pub(crate) const TIME: ClusterTime = ClusterTime::from_micros(1_000_000);
+pub(super) const SESSION: u128 = 7;
+
+/// Any time will do.
+pub(super) fn start() -> Instant {
+    Instant::now()
+}
+
+pub(super) struct Test {
+    pub(super) logic: CircuitLogic,
+    pub(super) now: Instant,
+    /// What the next calls learn when they end.
+    pub(super) stalled: Stalled,
+}
+
+impl Test {
+    pub(super) fn new(on_unreachable: OnUnreachable) -> Self {
+        let settings = Settings {
+            on_unreachable,
+            ..Settings::default()
+        };
+        let logic = CircuitLogic::new(CircuitName::new(None, "payment_api").unwrap(), settings, 1);
+        Self {
+            logic,
+            now: start(),
+            stalled: Stalled::default(),
+        }
+    }
+
+    /// Lets time pass, with the deadlines in it.
+    pub(super) fn pass(&mut self, ms: u64) {
+        let end = self.now + Duration::from_millis(ms);
+        while let Some(at) = self.logic.deadline().filter(|at| *at <= end) {
+            self.logic.on_deadline(|_| self.stalled.total, at);
+        }
+        self.now = end;
+    }
+
+    pub(super) fn update(&mut self, view: View, source: Source) {
+        self.logic.on_view(view, source, [SESSION, 0], self.now);
+    }
+
+    /// As from a node without holds.
+    fn adapt(&mut self, view: Option<View>) {
+        if let Some(mut view) = view {
+            status_views::remove_holds(&mut view.message);
+            self.update(view, Source::Adapter);
+        }
+    }
+
+    pub(super) fn on_status(&mut self, status: &CircuitStatus) {
+        self.adapt(Some(view(status)));
+    }
+
+    pub(super) fn on_event(&mut self, event: &Event) {
+        self.adapt(self.logic.view_after_event(event, TIME));
+    }
+
+    pub(super) fn on_reply(&mut self, reply: &ItemReply, reason: Option<&Arc<str>>) {
+        self.adapt(self.logic.view_after_reply(reply, reason, TIME));
+    }
+
+    pub(super) fn on_missing(&mut self, revision: u64) {
+        self.adapt(Some(status_views::missing(revision, false)));
+    }
+
+    pub(super) fn decide(&mut self) -> Option<Verdict> {
+        self.logic.decide(Inside::Nothing, self.now)
+    }
+
+    #[track_caller]
+    pub(super) fn admit(&mut self) -> Call {
+        self.decide().unwrap().unwrap()
+    }
+
+    #[track_caller]
+    pub(super) fn reject(&mut self) -> Rejection {
+        self.decide().unwrap().unwrap_err()
+    }
+
+    pub(super) fn wait(&self) -> Wait {
+        Wait::new(None, self.now)
+    }
+
+    pub(super) fn poll(&mut self, wait: &mut Wait) -> Next {
+        self.logic.poll(wait, false, self.now)
+    }
+
+    /// The cluster grants or refuses a permit.
+    pub(super) fn answer(&mut self, wait: &mut Wait, permit: Option<PermitId>) -> Next {
+        self.logic
+            .on_permit(self.admission(permit), Duration::ZERO, wait, self.now)
+    }
+
+    pub(super) fn admission(&self, permit: Option<PermitId>) -> Admission {
+        Admission {
+            admitted: permit.is_some(),
+            state: StateName::HalfOpen,
+            generation: self.logic.generation,
+            permit: permit.map(|permit| (permit, TIME)),
+            retry_after_ms: Some(30_000),
+            reason: None,
+            opened_at: None,
+        }
+    }
+
+    pub(super) fn finish(&mut self, call: Call, ending: Ending<Outcomes>) -> CallOutcome {
+        self.logic.end(call, ending, || self.stalled, self.now)
+    }
+
+    pub(super) fn fail(&mut self, call: Call, failure: Outcomes) -> CallOutcome {
+        self.finish(call, Ending::Failure(failure))
+    }
+
+    pub(super) fn end(&mut self, call: Call, outcome: Outcome) {
+        self.finish(
+            call,
+            match outcome {
+                Outcome::Success => Ending::Success,
+                Outcome::Failure => Ending::Failure(outcome.into()),
+                Outcome::Ignored => Ending::Ignored,
+            },
+        );
+    }
+
+    #[track_caller]
+    pub(super) fn call(&mut self, outcome: Outcome) {
+        let call = self.admit();
+        self.end(call, outcome);
+    }
+
+    /// Whether an early report has become due since the last question.
+    pub(super) fn take_urgent(&mut self) -> bool {
+        self.logic.take_effects().report.is_some()
+    }
+
+    pub(super) fn report(&mut self, kind: ReportKind) -> Vec<ReportItem> {
+        let mut items = Vec::new();
+        let take = |item| {
+            items.push(item);
+            true
+        };
+        assert!(self.logic.take_items(kind, take, self.now));
+        items
+    }
+
+    pub(super) fn take_items(&mut self) -> Vec<ReportItem> {
+        self.report(ReportKind::Regular)
+    }
+
+    pub(super) fn state(&self) -> (Phase, u64) {
+        (self.logic.phase, self.logic.generation)
+    }
+
+    pub(super) fn is_fast(&self) -> bool {
+        self.logic.fast_path().is_some()
+    }
+}
+
+pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> CircuitStatus {
+    let now = TIME;
+    CircuitStatus {
+        condition: None,
+        name: CircuitName::new(None, "payment_api").unwrap(),
+        state,
+        generation,
+        failure_count: 0,
+        policy: EffectivePolicy::default(),
+        opened_at: (state != StateName::Closed).then_some(now),
+        expires_at: (state == StateName::Open).then(|| now.plus_ms(5000)),
+        openings_in_a_row: 0,
+        last_success_at: None,
+        last_failure_at: None,
+        last_reason: Some("boom".into()),
+        totals: Totals::default(),
+        registered_at: now,
+        changed_at: now,
+        metadata: SharedMetadata::default(),
+        revision,
+        probes_in_flight: 0,
+        probe_successes: 0,
+        probe_failures: 0,
+        half_open_until: None,
+        ramp_ends_at: None,
+        window: None,
+        reporters: 0,
+        last_classes: Vec::new(),
+        last_finding: None,
+        slow_calls: 0,
+        mode: None,
+        slow_failures: 0,
+        wrong_requests: 0,
+        incident: None,
+        shedding: None,
+        limit: None,
+    }
+}
+
+/// The view of a node with a small fleet.
+pub(crate) fn view(status: &CircuitStatus) -> View {
+    status_views::view_of(status.clone(), TIME)
+}
+
+pub(super) fn closed(generation: u64, revision: u64) -> Test {
+    let mut circuit = Test::new(OnUnreachable::default());
+    circuit.on_status(&status(StateName::Closed, generation, revision));
+    circuit
+}
+
+pub(crate) fn event(
+    kind: EventKind,
+    state: StateName,
+    generation: u64,
+    revision: u64,
+    failures: u32,
+) -> Event {
+    Event {
+        revision,
+        time: ClusterTime::from_micros(2_000_000),
+        kind,
+        previous_state: Some(state),
+        new_state: Some(state),
+        failure_count: failures,
+        reason: Some("why".into()),
+        generation,
+        count: 1,
+        openings_in_a_row: 1,
+        ..Event::default()
+    }
+}
+
+#[test]
+fn only_failures_and_the_success_after_one_are_reported_at_once() {
+    let mut circuit = closed(1, 1);
+    for _ in 0..100 {
+        circuit.call(Outcome::Success);
+    }
+    assert!(!circuit.take_urgent());
+    circuit.call(Outcome::Failure);
+    assert!(circuit.take_urgent());
+    let items = circuit.take_items();
+    assert_eq!(
+        (items[0].summary.successes, items[0].summary.trailing_failures),
+        (100, 1)
+    );
+    circuit.call(Outcome::Success);
+    assert!(circuit.take_urgent(), "it resets the cluster's failure count");
+    circuit.call(Outcome::Success);
+    assert!(!circuit.take_urgent());
+    assert_eq!(circuit.take_items()[0].summary.successes, 2);
+    // A success is also urgent after a failure of another client.
+    circuit.on_event(&event(EventKind::Failure, StateName::Closed, 1, 2, 1));
+    circuit.call(Outcome::Success);
+    assert!(circuit.take_urgent());
+}
+
+#[test]
+fn outcomes_belong_to_the_generation_of_their_admission() {
+    let mut circuit = closed(1, 1);
+    let late = [circuit.admit(), circuit.admit()];
+    circuit.call(Outcome::Success);
+    circuit.on_event(&event(EventKind::CircuitOpened, StateName::Open, 2, 2, 5));
+    circuit.reject();
+    circuit.on_event(&event(EventKind::CircuitReset, StateName::Closed, 3, 3, 0));
+    circuit.call(Outcome::Success);
+    circuit.end(late[0], Outcome::Success);
+    circuit.end(late[1], Outcome::Failure);
+    assert!(!circuit.logic.success_matters, "a late failure does not count");
+    let reported: Vec<_> = circuit
+        .take_items()
+        .iter()
+        .map(|item| (item.generation, item.summary.successes, item.summary.failures))
+        .collect();
+    // The second item has the rejection.
+    assert_eq!(
+        reported,
+        [(Some(1), 1, 0), (Some(2), 0, 0), (Some(3), 1, 0), (Some(1), 1, 1)]
+    );
+}
+
+#[test]
+fn older_messages_of_another_node_are_ignored() {
+    let mut circuit = closed(4, 10);
+    circuit.on_status(&status(StateName::Open, 3, 8));
+    circuit.on_event(&event(EventKind::CircuitOpened, StateName::Open, 3, 9, 5));
+    circuit.on_missing(9);
+    assert_eq!(circuit.state(), (Phase::Closed, 4));
+    circuit.on_missing(11);
+    assert_eq!(circuit.state().0, Phase::NotRegistered);
+    circuit.on_status(&status(StateName::Closed, 4, 10));
+    assert_eq!(circuit.state().0, Phase::NotRegistered);
+    // A circuit that is registered again has a higher generation than before.
+    circuit.on_event(&event(EventKind::Registration, StateName::Closed, 6, 12, 0));
+    assert_eq!(circuit.state(), (Phase::Closed, 6));
+    // The reply to a report arrives before the event, which has more details.
+    let reply = ItemReply::Counted {
+        late: false,
+        state: StateName::Open,
+        generation: 7,
+        failure_count: 5,
+    };
+    circuit.on_reply(&reply, Some(&"boom".into()));
+    assert_eq!(circuit.state(), (Phase::Open, 7));
+    circuit.on_event(&event(EventKind::Failure, StateName::Closed, 6, 13, 5));
+    assert_eq!(circuit.state().0, Phase::Open);
+    circuit.on_event(&event(EventKind::CircuitOpened, StateName::Open, 7, 14, 5));
+    let rejection = circuit.reject();
+    assert_eq!(
+        (rejection.reason.as_deref(), rejection.retry_after),
+        (Some("why"), None)
+    );
+}
+
+#[test]
+fn messages_of_another_cluster_replace_the_cached_state() {
+    let mut circuit = closed(9, 90);
+    circuit.logic.accept_any_revision();
+    assert!(circuit.is_fast(), "until the first message");
+    circuit.on_status(&status(StateName::Open, 2, 3));
+    assert_eq!(circuit.state(), (Phase::Open, 2));
+    circuit.on_event(&event(EventKind::CircuitReset, StateName::Closed, 3, 4, 0));
+    assert_eq!(circuit.state(), (Phase::Closed, 3));
+}
+
+#[test]
+fn an_event_ends_the_pause_after_a_refused_permit() {
+    let mut circuit = closed(1, 1);
+    circuit.on_event(&event(EventKind::CircuitHalfOpened, StateName::HalfOpen, 2, 2, 0));
+    let mut wait = circuit.wait();
+    let may_request = |circuit: &mut Test| matches!(circuit.poll(&mut circuit.wait()), Next::Acquire { .. });
+    assert!(may_request(&mut circuit));
+    assert!(!may_request(&mut circuit), "one permit, one request");
+    assert!(matches!(circuit.answer(&mut wait, None), Next::Decided(Err(_))));
+    assert!(!may_request(&mut circuit));
+    // Another client has the permit, and then returns it.
+    circuit.on_event(&event(EventKind::ProbeGranted, StateName::HalfOpen, 2, 3, 0));
+    assert!(!may_request(&mut circuit));
+    circuit.on_event(&event(EventKind::ProbeExpired, StateName::HalfOpen, 2, 4, 0));
+    assert!(may_request(&mut circuit));
+}
+
+#[test]
+fn waiting_outcomes_are_limited_and_dropped_ones_are_counted() {
+    let mut circuit = closed(1, 1);
+    let mut generation = 1;
+    for _ in 0..300 {
+        circuit.call(Outcome::Failure);
+        generation += 1;
+        circuit.on_status(&status(StateName::Closed, generation, generation));
+    }
+    let kept = circuit.take_items().len() as u64;
+    let dropped = circuit.logic.take_effects().dropped;
+    assert_eq!((kept, kept + dropped), (128, 300));
+}
+
+#[test]
+fn the_view_decides_and_not_the_policy_in_its_status() {
+    let mut circuit = Test::new(OnUnreachable::default());
+    let mut streamed = view(&status(StateName::Closed, 1, 1));
+    (streamed.message.hold_after, streamed.message.report) = (2, Some(Default::default()));
+    circuit.update(streamed, Source::Stream);
+    // The response to a request has the same policy, with 5 attempts.
+    circuit.on_status(&status(StateName::Closed, 1, 2));
+    circuit.call(Outcome::Failure);
+    assert!(!circuit.take_urgent() && circuit.logic.holds.current().is_none());
+    circuit.call(Outcome::Failure);
+    assert!(circuit.take_urgent() && circuit.logic.holds.current().is_some());
+}
+
+#[test]
+fn the_stream_says_how_to_report_while_it_watches() {
+    let mut circuit = Test::new(OnUnreachable::default());
+    let mut send = |revision, every_ms, source| {
+        let mut view = view(&status(StateName::Closed, 1, revision));
+        view.message.report.as_mut().unwrap().every_ms = every_ms;
+        circuit.update(view, source);
+        circuit
+            .logic
+            .report_interval()
+            .map(|interval| interval.as_millis())
+    };
+    assert_eq!(send(1, 300, Source::Sync), Some(300));
+    assert_eq!(send(2, 200, Source::Stream), Some(200));
+    assert_eq!(send(9, 300, Source::Sync), Some(200));
+    assert_eq!(send(3, 0, Source::Stream), None, "also with an older view");
+    assert_eq!(circuit.logic.view.revision, 9);
+}

@@ -1,0 +1,329 @@
+//! An admitted call, and how its time decides what it counts as.
+//!
+//! - A call that passes the policy's `slow_call_duration` is slow at that moment, even if it never
+//!   ends. When it ends, its result counts for the failure rules as it would without the limit.
+//! - A timeout is not the dependency's fault if the call has lost its time by a wait for this
+//!   client, or by stalls of the process. Stalls do not make a call slow either.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use brama_core::command::PermitId;
+use brama_core::command::reply::Admission;
+use brama_core::report::Outcome;
+
+use super::decide::Inside;
+use super::gate::CircuitLogic;
+use super::outcomes::recorded::Outcomes;
+use super::siblings::ProbeEnd;
+use crate::base::lost_time::{MIN_LOST, MIN_PAUSE, Stalled};
+use crate::outcome::class;
+use crate::outcome::ending::{CallOutcome, Ending};
+
+/// What is needed to count the outcome of an admitted call.
+#[derive(Clone, Copy, Debug)]
+pub struct Call {
+    pub(super) generation: u64,
+    pub(super) permit: HeldPermit,
+    /// `None`: nobody has read the clock.
+    pub(super) admitted_at: Option<Instant>,
+    /// For the client, before the admission.
+    waited: Duration,
+    /// The call's number among the [`WatchedCalls`].
+    number: Option<u64>,
+    /// Set if it is measured for the [load](super::load).
+    place: Option<Place>,
+}
+
+/// The place of a call among the running calls.
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    /// It counts as running, in this turn.
+    Own(u32),
+    /// It has that of the call inside which it has begun.
+    Shared,
+}
+
+/// Which permit an admitted call holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HeldPermit {
+    /// The circuit was closed, or [`OnUnreachable::Allow`](super::OnUnreachable::Allow) applied.
+    None,
+    /// The cluster granted it: the call is a probe.
+    Cluster(PermitId),
+    /// The outcome changes no state: the call is inside a probe, or has run through a pause of
+    /// the process.
+    TotalsOnly,
+    /// The call has passed beside a probe, and counts like a call inside it. The rejection of a
+    /// call inside this one would cancel the probe.
+    OverdueSibling,
+    /// The local breaker admitted the call.
+    LocalBreaker {
+        /// Which local breaker, see [`Offline::number`](super::offline_breaker::Offline::number).
+        number: u64,
+        /// The generation of that breaker.
+        generation: u64,
+        /// Set if the call is a probe.
+        permit: Option<PermitId>,
+    },
+}
+
+/// The running calls that can become slow. All have the same limit, so they pass it in the order of
+/// their numbers.
+#[derive(Debug, Default)]
+pub(super) struct WatchedCalls {
+    /// The `slow_call_duration` in effect.
+    pub(super) limit: Option<Duration>,
+    /// A call leaves when it ends or becomes slow.
+    calls: BTreeMap<u64, Call>,
+    next_number: u64,
+    /// When the first call may have passed the limit.
+    pub(super) check_at: Option<Instant>,
+}
+
+impl HeldPermit {
+    pub(super) fn counts_only_in_totals(self) -> bool {
+        matches!(self, Self::TotalsOnly | Self::OverdueSibling)
+    }
+
+    pub(super) fn of(admission: &Admission) -> Self {
+        admission
+            .permit
+            .map_or(Self::None, |(permit, _)| Self::Cluster(permit))
+    }
+}
+
+impl Call {
+    /// A call of a closed circuit that its owner has admitted without reading the clock.
+    pub(crate) fn untimed(generation: u64) -> Self {
+        Self::new(generation, HeldPermit::None, None)
+    }
+
+    /// A call inside a probe of its circuit.
+    pub(super) fn nested(now: Instant) -> Self {
+        Self::new(0, HeldPermit::TotalsOnly, Some(now))
+    }
+
+    pub(super) fn overdue_sibling(now: Instant) -> Self {
+        Self::new(0, HeldPermit::OverdueSibling, Some(now))
+    }
+
+    pub(super) fn new(generation: u64, permit: HeldPermit, admitted_at: Option<Instant>) -> Self {
+        Self {
+            generation,
+            permit,
+            admitted_at,
+            waited: Duration::ZERO,
+            number: None,
+            place: None,
+        }
+    }
+
+    pub(super) fn after(self, waited: Duration) -> Self {
+        Self { waited, ..self }
+    }
+
+    /// The generation of the circuit at the admission. 0: the cluster had not sent one.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Whether the call is a probe of the cluster or of the local breaker.
+    pub fn is_probe(&self) -> bool {
+        match self.permit {
+            HeldPermit::None | HeldPermit::TotalsOnly | HeldPermit::OverdueSibling => false,
+            HeldPermit::Cluster(_) => true,
+            HeldPermit::LocalBreaker { permit, .. } => permit.is_some(),
+        }
+    }
+
+    /// What the calls inside this one are inside of. A shared place is not passed on, so that it
+    /// ends with the call that owns it.
+    pub(crate) fn lends(&self) -> Inside {
+        match self.place {
+            _ if self.is_probe() || self.permit == HeldPermit::OverdueSibling => Inside::Probe,
+            Some(Place::Own(_)) => Inside::Call,
+            Some(Place::Shared) | None => Inside::Nothing,
+        }
+    }
+
+    /// The time since the admission, if it is measured.
+    pub(crate) fn age(&self, now: Instant) -> Option<Duration> {
+        self.admitted_at.map(|at| now.saturating_duration_since(at))
+    }
+
+    /// Whether the wait took over a tenth of the whole time, or wait and stalls over half of it.
+    /// The limit for the wait is lower, because the client itself causes it.
+    fn has_lost_its_time(&self, stalled: Stalled, now: Instant) -> bool {
+        let whole = self.waited + self.age(now).unwrap_or(stalled.span);
+        let exceeds = |lost: Duration, part| lost >= MIN_LOST && lost > whole / part;
+        exceeds(self.waited, 10) || exceeds(self.waited + stalled.total, 2)
+    }
+}
+
+impl WatchedCalls {
+    /// The new limit also applies to the running calls.
+    pub(super) fn set_limit(&mut self, limit: Option<Duration>, now: Instant) {
+        if std::mem::replace(&mut self.limit, limit) != limit {
+            self.check_at = limit.filter(|_| !self.calls.is_empty()).map(|_| now);
+        }
+    }
+}
+
+impl CircuitLogic {
+    /// Remembers the time limit of a call, for the load in reports.
+    pub fn on_time_limit(&mut self, limit: Option<Duration>) {
+        self.load.on_time_limit(limit);
+    }
+
+    pub(super) fn admit(&mut self, generation: u64, permit: HeldPermit, now: Instant) -> Call {
+        let mut call = Call::new(generation, permit, Some(now));
+        if call.is_probe() {
+            self.probes.begin(now);
+        }
+        let watched = &mut self.watched_calls;
+        if let Some(limit) = watched.limit {
+            call.number = Some(watched.next_number);
+            watched.calls.insert(watched.next_number, call);
+            watched.next_number += 1;
+            watched.check_at = watched.check_at.or(now.checked_add(limit));
+        }
+        call
+    }
+
+    /// The last step of each admission.
+    pub(super) fn give_place(&mut self, call: Call, inside: Inside, now: Instant) -> Call {
+        let is_measured = self.reporting.load && !call.permit.counts_only_in_totals();
+        let place = is_measured.then(|| match inside {
+            Inside::Nothing => Place::Own(self.load.begin(now)),
+            Inside::Call | Inside::Probe => Place::Shared,
+        });
+        Call { place, ..call }
+    }
+
+    /// Counts the calls that have become slow, and returns a spare permit whose time is over.
+    /// `stalled`: for how long the process has stalled in the given time before now.
+    pub fn on_deadline(&mut self, stalled: impl Fn(Duration) -> Duration, now: Instant) {
+        if self.probes.spare_until().is_some_and(|until| until <= now) {
+            self.return_spare_permit(now);
+        }
+        self.watched_calls.check_at = None;
+        while let Some(limit) = self.watched_calls.limit
+            && let Some(first) = self.watched_calls.calls.first_entry()
+        {
+            let age = first.get().age(now).unwrap_or_default();
+            let left = limit.saturating_sub(age.saturating_sub(stalled(age)));
+            if !left.is_zero() {
+                self.watched_calls.check_at = now.checked_add(left);
+                break;
+            }
+            let call = first.remove();
+            self.record(call, Outcomes::slow(limit), now);
+        }
+    }
+
+    /// Records the end of a call, and returns what it counts as. Each call ends once.
+    pub fn end(
+        &mut self,
+        mut call: Call,
+        mut ending: Ending<Outcomes>,
+        stalled: impl Fn() -> Stalled,
+        now: Instant,
+    ) -> CallOutcome {
+        let was_slow = self.end_watch(call, &stalled, now);
+        let is_dropped = matches!(ending, Ending::Dropped);
+        let drop_limit = self
+            .settings
+            .drop_limit
+            .filter(|_| is_dropped && !call.permit.counts_only_in_totals());
+        if let Some(limit) = drop_limit.filter(|limit| call.age(now) >= Some(*limit)) {
+            let reason = format!("dropped after more than {limit:?} without a result");
+            ending = Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None));
+        }
+        if let Some((place, took)) = call.place.and_then(|place| Some((place, call.age(now)?))) {
+            if let Place::Own(turn) = place {
+                self.load.end(turn, took, &mut self.random);
+            }
+            match &mut ending {
+                Ending::Success => self.load.on_success(took),
+                Ending::Failure(failure) => {
+                    if failure.class == Some(class::TIMEOUT) {
+                        if !is_dropped {
+                            self.load.on_timeout(took);
+                        }
+                        failure.facts.get_or_insert_default().timeout = true;
+                    }
+                    if let Some(facts) = &mut failure.facts {
+                        facts.duration_ms = took.as_millis().try_into().unwrap_or(u64::MAX);
+                    }
+                }
+                _ => {}
+            }
+        }
+        if call.is_probe() {
+            self.effects.wakes = true;
+            let end = match ending {
+                Ending::Success => ProbeEnd::Success,
+                Ending::Failure(_) if is_dropped => ProbeEnd::CancelledAsFailure,
+                Ending::Failure(_) => ProbeEnd::Failure,
+                Ending::Ignored => ProbeEnd::Ignored,
+                Ending::Rejected => ProbeEnd::Rejected,
+                Ending::Dropped => ProbeEnd::Cancelled,
+            };
+            self.probes.end(end, call.admitted_at.unwrap_or(now), now);
+        }
+        let (outcome, mut result) = match ending {
+            Ending::Success => (CallOutcome::Success, Outcomes::from(Outcome::Success)),
+            // A slow probe has failed already.
+            Ending::Failure(_) | Ending::Dropped if was_slow && call.is_probe() => {
+                return CallOutcome::Failure;
+            }
+            Ending::Failure(failure) => {
+                let stalled = stalled();
+                let was_paused = stalled.longest >= MIN_PAUSE;
+                let is_timeout = failure.may_be_timeout || failure.class == Some(class::TIMEOUT);
+                if (is_timeout && call.has_lost_its_time(stalled, now)) || (was_paused && call.is_probe()) {
+                    return self.ignore(call, was_slow, now);
+                }
+                if was_paused {
+                    call.permit = HeldPermit::TotalsOnly;
+                }
+                match self.view.rules.class(failure.class.as_ref()) {
+                    Some(rule) if rule.ignored => (CallOutcome::Ignored, failure),
+                    _ => (CallOutcome::Failure, failure),
+                }
+            }
+            Ending::Ignored | Ending::Rejected | Ending::Dropped => return self.ignore(call, was_slow, now),
+        };
+        if !(was_slow && call.is_probe()) {
+            result.ends_slow_call = was_slow;
+            self.record(call, result, now);
+        }
+        outcome
+    }
+
+    fn ignore(&mut self, call: Call, was_slow: bool, now: Instant) -> CallOutcome {
+        // The totals have a slow call already.
+        if !was_slow {
+            self.record(call, Outcome::Ignored.into(), now);
+        }
+        CallOutcome::Ignored
+    }
+
+    /// Returns whether the call counts as slow.
+    fn end_watch(&mut self, call: Call, stalled: impl Fn() -> Stalled, now: Instant) -> bool {
+        let Some(number) = call.number else { return false };
+        if self.watched_calls.calls.remove(&number).is_none() {
+            return true;
+        }
+        let age = call.age(now).unwrap_or_default();
+        let is_passed = |limit: &Duration| age >= *limit && age - *limit >= stalled().total;
+        let passed = self.watched_calls.limit.filter(is_passed);
+        passed
+            .inspect(|limit| self.record(call, Outcomes::slow(*limit), now))
+            .is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,372 @@
+//! The view of a circuit: what the cluster tells a client to do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use brama_core::circuit::StateName;
+use brama_core::command::query::CircuitStatus;
+use brama_core::command::reply::Admission;
+use brama_core::policy::{EffectivePolicy, class_entry};
+use brama_core::status::mode::Mode;
+use brama_core::status::ramp;
+use brama_core::{ClusterTime, Name};
+use brama_proto::v1;
+
+use crate::base::wire::from_proto;
+use crate::types::call_error::{Rejection, RejectionCause};
+use crate::types::error::Error;
+
+/// The reason of a rejection if the operator gave none.
+pub(super) const FORCED_OPEN: &str = "the circuit is forced open";
+
+/// Tells the modes of a circuit apart: the mode, its beginning and its end.
+pub(super) type ModeId = (Mode, ClusterTime, Option<ClusterTime>);
+
+/// A view that has arrived now, or that the client has made for an older node.
+#[derive(Clone, Debug)]
+pub struct View {
+    /// Without its status.
+    pub(crate) message: v1::CircuitView,
+    /// `None`: the circuit is not registered.
+    pub(super) status: Option<Arc<CircuitStatus>>,
+    /// The cluster time at its arrival.
+    pub(super) time: ClusterTime,
+}
+
+/// The status that came with a view. It is for the local breaker, and for what programs are shown.
+#[derive(Clone, Debug)]
+pub(super) struct KnownStatus {
+    pub(super) circuit: Arc<CircuitStatus>,
+    /// The cluster time at `arrived_at`.
+    time: ClusterTime,
+    arrived_at: Instant,
+}
+
+/// The time after a circuit closed in which clients allow a rising share of the calls. So the fleet
+/// does not overload a dependency that has just recovered.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Ramp {
+    began_at: ClusterTime,
+    ends_at: ClusterTime,
+    /// The share at the beginning.
+    min: f64,
+}
+
+/// The last view of a circuit.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CachedView {
+    /// The state that calls obey. `None`: not registered, or not known yet.
+    pub(super) state: Option<StateName>,
+    pub(super) generation: u64,
+    /// The view includes all events up to this revision.
+    pub(super) revision: u64,
+    /// Empty if no node has made the view.
+    pub(super) tag: String,
+    /// Why the circuit is not closed.
+    pub(super) reason: Option<Arc<str>>,
+    /// When the circuit becomes half-open or the mode ends that keeps it open. `None` if it is not
+    /// open, or stays open until somebody closes it.
+    pub(super) retry_at: Option<Instant>,
+    /// With the time at which the view arrived.
+    pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
+    /// Why the cluster sheds calls. `ramp` then has the share.
+    pub(super) shedding: Option<Arc<str>>,
+    pub(super) shedding_rejection: Option<SheddingRejection>,
+    /// It takes the place of the share of the shedding.
+    pub(super) limit: Option<v1::RunningLimit>,
+    /// Whether an operator decides about the calls.
+    pub(super) has_mode: bool,
+    pub(super) rules: Rules,
+    pub(super) status: Option<KnownStatus>,
+}
+
+/// What the rejections of a shedding say. See [`v1::ViewRejection`].
+#[derive(Clone, Debug)]
+pub(super) struct SheddingRejection {
+    pub(super) is_down: bool,
+    pub(super) retry_after: Duration,
+    pub(super) spacing: Duration,
+    pub(super) max_backlog: Duration,
+    last_failure: Option<Arc<str>>,
+}
+
+/// The parts of a view that follow from the policy and the mode.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Rules {
+    /// See [`super::hold`]. 0: never.
+    pub(super) hold_after: u32,
+    /// A call that takes longer is slow.
+    pub(super) slow_limit: Option<Duration>,
+    pub(super) classes: BTreeMap<String, v1::ViewClass>,
+    /// See [`super::recorder::own_rate`].
+    pub(super) offline: Option<v1::OfflineRules>,
+}
+
+impl View {
+    /// Checks a view of a node. `time`: the cluster time now.
+    ///
+    /// # Errors
+    /// [`Error::Protocol`] if the view is invalid, or has no status.
+    pub fn received(mut message: v1::CircuitView, time: ClusterTime) -> Result<Self, Error> {
+        let status = match (message.admit(), message.status.take()) {
+            (v1::Admit::Missing, _) => None,
+            (v1::Admit::Unspecified, _) => return Err(Error::protocol("a view has an unknown `admit`")),
+            (_, None) => return Err(Error::protocol("a view has no status")),
+            (_, Some(status)) => Some(from_proto::circuit(status)?),
+        };
+        Ok(Self::new(message, status, time))
+    }
+
+    /// A view with its status in the form of the core.
+    pub fn new(message: v1::CircuitView, status: Option<CircuitStatus>, time: ClusterTime) -> Self {
+        let status = status.map(|mut status| {
+            // It can be large, and nothing here reads it.
+            status.metadata = Default::default();
+            Arc::new(status)
+        });
+        Self {
+            message,
+            status,
+            time,
+        }
+    }
+}
+
+impl KnownStatus {
+    /// `None`: the circuit has no mode.
+    pub(super) fn mode_id(&self) -> Option<ModeId> {
+        let mode = self.circuit.mode.as_ref()?;
+        Some((mode.mode, mode.set_at, mode.ends_at))
+    }
+
+    /// When it is `time`, by this process's clock.
+    pub(super) fn instant(&self, time: ClusterTime) -> Instant {
+        let at = self.arrived_at.checked_add(time.since(self.time));
+        at.and_then(|at| at.checked_sub(self.time.since(time)))
+            .unwrap_or(self.arrived_at)
+    }
+}
+
+impl Ramp {
+    /// The ramp of a circuit in a state machine.
+    pub(crate) fn of(status: &CircuitStatus) -> Option<Self> {
+        Some(Self {
+            began_at: status.changed_at,
+            ends_at: status.ramp_ends_at?,
+            min: status.policy.ramp_min,
+        })
+    }
+
+    /// Returns the rejection if a call at `now` is not in the share. `draw`: a random number from 0
+    /// to less than 1.
+    pub(crate) fn reject(self, draw: f64, now: ClusterTime, generation: u64) -> Option<Admission> {
+        (draw >= ramp::share(self.began_at, self.ends_at, self.min, now)).then(|| Admission {
+            admitted: false,
+            state: StateName::Closed,
+            generation,
+            permit: None,
+            retry_after_ms: Some(ramp::retry_after_ms(self.ends_at, now)),
+            reason: Some(ramp::REASON.into()),
+            opened_at: None,
+        })
+    }
+}
+
+impl Rules {
+    fn of(view: &v1::CircuitView) -> Self {
+        Self {
+            hold_after: view.hold_after,
+            slow_limit: (view.slow_ms > 0).then(|| Duration::from_millis(view.slow_ms)),
+            classes: view.classes.clone(),
+            offline: view.offline,
+        }
+    }
+
+    /// The rule of a class of failures, if it has one of its own.
+    pub(super) fn class(&self, class: Option<&Name>) -> Option<v1::ViewClass> {
+        class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
+    }
+
+    /// Whether failures of this class are wrong requests that no rule of the user counts.
+    pub(super) fn spares(&self, class: Option<&Name>) -> bool {
+        self.class(class).is_some_and(|rule| rule.implied)
+            && self.offline.is_none_or(|rules| rules.rate == 0.0)
+    }
+
+    /// The name of a class's rule. All statuses of a range share it, and so have one count.
+    pub(super) fn rule_name(&self, class: Option<&Name>) -> Option<Name> {
+        let class = class?;
+        let (name, _) = class_entry(&self.classes, class, true)?;
+        Some(if name == class.as_str() {
+            class.clone()
+        } else {
+            Name::new(name)
+        })
+    }
+}
+
+impl CachedView {
+    /// Of a view that arrives now.
+    pub(super) fn of(
+        View {
+            message: view,
+            status,
+            time,
+        }: &View,
+        now: Instant,
+    ) -> Self {
+        let state = match view.admit() {
+            v1::Admit::All => Some(StateName::Closed),
+            v1::Admit::None => Some(StateName::Open),
+            v1::Admit::Ask => Some(StateName::HalfOpen),
+            _ => None,
+        };
+        let is_forced_open = view.mode.is_some() && state == Some(StateName::Open);
+        let reason = view.reason.as_deref().or(is_forced_open.then_some(FORCED_OPEN));
+        Self {
+            state,
+            generation: view.generation,
+            revision: view.revision,
+            tag: view.tag.clone(),
+            reason: reason.map(Arc::from),
+            retry_at: after_ms(view.retry_after_ms, now),
+            ramp: view.ramp.map(|ramp| (ramp, now)),
+            limit: view.limit,
+            shedding: view
+                .shedding
+                .as_ref()
+                .map(|shedding| shedding.reason.as_str().into()),
+            shedding_rejection: view.rejection.as_ref().map(|rejection| SheddingRejection {
+                is_down: rejection.down,
+                retry_after: Duration::from_millis(rejection.retry_after_ms),
+                spacing: Duration::from_millis(rejection.spacing_ms),
+                max_backlog: Duration::from_millis(rejection.max_backlog_ms),
+                last_failure: rejection.reason.as_deref().map(Arc::from),
+            }),
+            has_mode: view.mode.is_some(),
+            rules: Rules::of(view),
+            status: status.clone().map(|circuit| KnownStatus {
+                circuit,
+                time: *time,
+                arrived_at: now,
+            }),
+        }
+    }
+
+    /// `None`: the circuit is not registered, or not known yet.
+    pub(super) fn policy(&self) -> Option<&EffectivePolicy> {
+        Some(&self.status.as_ref()?.circuit.policy)
+    }
+
+    /// How many requests for a permit may be in progress.
+    pub(super) fn max_probes(&self) -> u32 {
+        self.policy().map_or(1, |policy| policy.half_open_max_probes)
+    }
+
+    /// Whether a node would send the same [`Rules`] with both.
+    pub(super) fn has_rules_of(&self, other: &Self) -> bool {
+        self.has_mode == other.has_mode && self.policy() == other.policy()
+    }
+
+    /// Whether the outcomes of calls can change the circuit. With a mode, calls also pass while it
+    /// is open underneath. Only the status says that.
+    pub(super) fn counts_outcomes(&self) -> bool {
+        let status = self.status.as_ref().filter(|_| self.has_mode);
+        status.is_none_or(|status| status.circuit.underlying_state() != StateName::Open)
+    }
+
+    /// The rejection of a call by a circuit in this state.
+    pub(super) fn rejection(&self, state: StateName, now: Instant) -> Rejection {
+        const SOON: Duration = Duration::from_millis(1);
+        Rejection {
+            state,
+            reason: self.reason.clone(),
+            retry_after: match self.state {
+                // The opening may have ended by this clock: the cluster decides when it does.
+                Some(StateName::Open) => self
+                    .retry_at
+                    .map(|at| at.saturating_duration_since(now).max(SOON)),
+                _ => Some(SOON),
+            },
+            opened_at: self.status.as_ref().and_then(|status| status.circuit.opened_at),
+            generation: self.generation,
+            cause: match state {
+                StateName::HalfOpen => RejectionCause::HalfOpen,
+                _ if self.has_mode => RejectionCause::Forced,
+                _ => RejectionCause::Open,
+            },
+            shedding_reason: None,
+        }
+    }
+
+    /// The ramp unless it has ended, with the time since it began.
+    pub(super) fn running_ramp(&self, now: Instant) -> Option<(Ramp, ClusterTime)> {
+        let (ramp, arrived_at) = self.ramp?;
+        let age_ms = u64::try_from(now.saturating_duration_since(arrived_at).as_millis()).unwrap_or(u64::MAX);
+        let now = ClusterTime::ZERO.plus_ms(ramp.elapsed_ms.saturating_add(age_ms));
+        let ramp = Ramp {
+            began_at: ClusterTime::ZERO,
+            ends_at: ClusterTime::ZERO.plus_ms(ramp.total_ms),
+            min: ramp.min,
+        };
+        (now < ramp.ends_at).then_some((ramp, now))
+    }
+
+    /// Forgets the ramp if it has ended.
+    pub(super) fn end_ramp(&mut self, now: Instant) {
+        self.ramp = self.ramp.filter(|_| self.running_ramp(now).is_some());
+    }
+
+    /// See [`Ramp::reject`]. Without a ramp, nothing is rejected.
+    pub(super) fn reject_by_ramp(&self, draw: f64, now: Instant) -> Option<Rejection> {
+        let (ramp, now) = self.running_ramp(now)?;
+        let mut rejection = Rejection::from(ramp.reject(draw, now, self.generation)?);
+        if self.shedding.is_some() {
+            (rejection.cause, rejection.reason) = (RejectionCause::Shedding, self.shedding.clone());
+            rejection.shedding_reason.clone_from(&self.shedding);
+            if let Some(advice) = &self.shedding_rejection {
+                rejection.retry_after = Some(advice.retry_after);
+                rejection.reason = advice.last_failure.clone().or(rejection.reason);
+            }
+        }
+        Some(rejection)
+    }
+}
+
+/// The end of a duration in a view that arrives now. `None`: it has none.
+pub(super) fn after_ms(ms: Option<u64>, now: Instant) -> Option<Instant> {
+    now.checked_add(Duration::from_millis(ms?))
+}
+
+/// Why the circuit was last opened, whatever its mode is. With `forced_open`, a node sends the
+/// reason of the mode in its place.
+pub(super) fn underlying_reason(status: &CircuitStatus) -> Option<Arc<str>> {
+    let forced_open = status.mode.as_ref().filter(|mode| mode.mode == Mode::ForcedOpen);
+    let is_of_mode = forced_open.is_some_and(|mode| mode.reason == status.last_reason);
+    status.last_reason.clone().filter(|_| !is_of_mode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_allowed_share_rises_until_the_ramp_ends() {
+        let at = |ms| ClusterTime::from_micros(1_000_000).plus_ms(ms);
+        let ramp = Ramp {
+            began_at: at(0),
+            ends_at: at(1000),
+            min: 0.1,
+        };
+        for (ms, expected) in [(0, 100), (250, 250), (700, 700), (999, 999), (1000, 1000)] {
+            let draws = (0..1000).map(|n| (f64::from(n) + 0.5) / 1000.0);
+            assert_eq!(
+                draws
+                    .filter(|draw| ramp.reject(*draw, at(ms), 1).is_none())
+                    .count(),
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! What the circuits and the background tasks of one client share.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use brama_core::command::Caller;
+use brama_core::policy::EffectivePolicy;
+use brama_core::{CircuitName, ClusterTime};
+use brama_proto::v1;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::CachedCircuit;
+use super::cluster_clock::ClusterClock;
+use super::connectivity::Connectivity;
+use super::registry::MAX_CIRCUITS;
+use super::rejection_log::RejectionLog;
+use super::short_interval::ShortInterval;
+use super::timers::Timers;
+use super::view_needs::ViewNeeds;
+use crate::admission::{OnUnreachable, Outcomes, Settings};
+use crate::base::stalls::Stalls;
+use crate::outcome::failure::{Failure, Reasons};
+use crate::outcome::secrets::{Reason, fitting_reason};
+use crate::outcome::{class, facts};
+use crate::session::hooks::Hooks;
+
+/// Programs filter their logs by this released name.
+const LOG_TARGET: &str = "brama_client::cache::client_state";
+
+#[derive(Debug, Default)]
+pub(crate) struct ClientState {
+    /// For new circuits.
+    pub(crate) settings: Settings,
+    /// Who sends the requests, for events.
+    pub(crate) caller: Caller,
+    pub(crate) info: v1::ClientInfo,
+    pub(crate) stalls: Stalls,
+    pub(crate) hooks: Hooks,
+    pub(crate) reasons: Reasons,
+    /// The types of streams of which the client has warned. `None`: it does not warn.
+    pub(crate) unseen_types: Option<Mutex<BTreeSet<&'static str>>>,
+    /// Set if the client has no cluster: the options that it ignores, as far as the log names them.
+    pub(crate) standalone: Option<Mutex<Vec<&'static str>>>,
+    pub(crate) pace: Pace,
+    /// Whether the views of the cluster have holds. Set by the pool of connections.
+    pub(crate) has_holds: Arc<AtomicBool>,
+    /// Whether the node must not delay the next batch.
+    pub(crate) cannot_wait: AtomicBool,
+    pub(crate) connectivity: Connectivity,
+    /// Whether the log says that the client decides without the cluster.
+    pub(super) decides_alone: AtomicBool,
+    /// Circuits with outcomes that are reported at once.
+    urgent: Mutex<Vec<Arc<CachedCircuit>>>,
+    /// Notified when a circuit is added to `urgent`.
+    pub(crate) urgent_added: Notify,
+    /// Notified when a registration of the program got no answer.
+    pub(crate) registration_unanswered: Notify,
+    /// Notified when a circuit wants a request for a permit for which no call waits.
+    pub(crate) permit_wanted: Notify,
+    pub(crate) view_needs: ViewNeeds,
+    pub(crate) reports: ReportCounters,
+    /// For circuits that need regular reports more often than the others.
+    pub(crate) short_interval: ShortInterval,
+    /// Of the reports of all circuits.
+    pub(crate) sessions: Arc<SessionIds>,
+    pub(crate) timers: Timers,
+    pub(crate) rejection_log: RejectionLog,
+    /// The cluster whose circuits are cached, and its default policy.
+    cluster: Mutex<ClusterInfo>,
+    /// `None` until the first message with a time has arrived.
+    clock: Mutex<Option<ClusterClock>>,
+    known_revision: AtomicU64,
+}
+
+/// What the client knows of its cluster, beside the circuits.
+#[derive(Debug, Default)]
+struct ClusterInfo {
+    /// Empty before the first snapshot.
+    id: String,
+    defaults: Option<Arc<EffectivePolicy>>,
+}
+
+/// Counts outcomes by what happened to them.
+#[derive(Debug, Default)]
+pub(crate) struct ReportCounters {
+    /// All outcomes, including those below.
+    pub(crate) counted: AtomicU64,
+    pub(crate) acknowledged: AtomicU64,
+    pub(crate) dropped: AtomicU64,
+    pub(crate) unknown: AtomicU64,
+    pub(crate) refused: AtomicU64,
+    pub(crate) not_found: AtomicU64,
+    /// `counted` when the client last gave up. Those of them that still wait count as dropped.
+    pub(crate) given_up_at: AtomicU64,
+    /// Acknowledged batches.
+    pub(crate) batches: AtomicU64,
+}
+
+impl ClientState {
+    /// The client has no cluster: the local breakers decide from the start.
+    pub(crate) fn set_standalone(&mut self) {
+        self.settings.on_unreachable = OnUnreachable::LocalBreaker;
+        self.standalone = Some(Mutex::default());
+        *self.decides_alone.get_mut() = true;
+        self.connectivity.enter_standalone();
+    }
+
+    /// The client has every event of its circuits up to this revision.
+    pub(crate) fn advance_revision(&self, revision: u64) {
+        self.known_revision.fetch_max(revision, Ordering::Release);
+    }
+
+    pub(crate) fn known_revision(&self) -> u64 {
+        self.known_revision.load(Ordering::Acquire)
+    }
+
+    /// The id of the cluster whose circuits are cached. Empty before the first snapshot.
+    pub(crate) fn cluster_id(&self) -> String {
+        self.cluster.lock().id.clone()
+    }
+
+    /// From now on the circuits of this cluster are cached. Forgets the revision and the clock of
+    /// the one before.
+    pub(super) fn set_cluster(&self, id: String) {
+        self.known_revision.store(0, Ordering::Release);
+        *self.clock.lock() = None;
+        *self.cluster.lock() = ClusterInfo { id, defaults: None };
+    }
+
+    /// The default policy of the cluster. `None` if it is not known yet.
+    pub(super) fn defaults(&self) -> Option<Arc<EffectivePolicy>> {
+        self.cluster.lock().defaults.clone()
+    }
+
+    pub(super) fn set_defaults(&self, defaults: Arc<EffectivePolicy>) {
+        self.cluster.lock().defaults = Some(defaults);
+    }
+
+    /// Updates the clock with the time of a message that arrived now. Returns the cluster time, as
+    /// far as the client knows it.
+    pub(crate) fn observe_time(&self, time: ClusterTime) -> ClusterTime {
+        let now = Instant::now();
+        self.clock
+            .lock()
+            .get_or_insert(ClusterClock::new(time, now))
+            .observe(time, now)
+    }
+
+    /// The cluster time, as far as the client knows it.
+    pub(crate) fn cluster_time(&self) -> ClusterTime {
+        self.observe_time(ClusterTime::ZERO)
+    }
+
+    /// Logs the first decision without the cluster. Once the cluster has sent a state, the next one
+    /// is logged again.
+    pub(super) fn log_decision_alone(&self) {
+        self.connectivity.log_if_stopped();
+        if !self.decides_alone.load(Ordering::Relaxed) && !self.decides_alone.swap(true, Ordering::Relaxed) {
+            let on_unreachable = self.settings.on_unreachable;
+            tracing::warn!(
+                target: LOG_TARGET,
+                ?on_unreachable,
+                "this client decides about calls without the cluster"
+            );
+        }
+    }
+
+    /// What the cluster gets of a failure. The caller holds no lock.
+    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Outcomes {
+        let may_be_timeout = class::may_be_timeout(&failure.reason);
+        let error_type = failure.error_type;
+        let own_class = class::of_reason(&failure.reason);
+        let mut facts = facts::of_failure(&failure.reason, own_class.as_deref(), error_type);
+        let failure = self.hooks.describe(circuit, failure);
+        let advised = failure
+            .advised
+            .or(failure.retry_after.filter(|time| !time.is_zero()));
+        facts.retry_after_ms =
+            (advised.and_then(|time| time.as_millis().try_into().ok())).or(facts.retry_after_ms);
+        if self.reasons == Reasons::Type {
+            facts.codes.clear();
+            facts.members.iter_mut().for_each(|member| member.codes.clear());
+        }
+        let has_facts = facts::are_worth_sending(&facts)
+            && failure.class == own_class
+            && own_class != Some(class::TIMEOUT);
+        let reason = self.reason(
+            facts::databases::without_values(&failure.reason),
+            error_type.or(failure.class.as_deref()),
+        );
+        Outcomes {
+            reason,
+            facts: has_facts.then(|| Box::new(facts)),
+            may_be_timeout: may_be_timeout && failure.class.is_none(),
+            ..Outcomes::failure("", failure.class, failure.retry_after)
+        }
+    }
+
+    /// The reason for a text. `kind`: the type of the error, or the class of the failure.
+    pub(crate) fn reason(&self, text: &str, kind: Option<&str>) -> Option<Reason> {
+        match self.reasons {
+            Reasons::Text => Reason::of_text(text),
+            Reasons::Type => Some(Reason::Public(fitting_reason(kind.unwrap_or("failure")))),
+        }
+    }
+
+    /// Tells the report task to report the outcomes of this circuit at once.
+    pub(super) fn add_urgent(&self, circuit: Arc<CachedCircuit>) {
+        self.urgent.lock().push(circuit);
+        self.urgent_added.notify_one();
+    }
+
+    pub(crate) fn take_urgent(&self) -> Vec<Arc<CachedCircuit>> {
+        std::mem::take(&mut *self.urgent.lock())
+    }
+
+    pub(crate) fn has_urgent(&self) -> bool {
+        !self.urgent.lock().is_empty()
+    }
+
+    /// Whether another circuit that has left the registry may wait for its last report.
+    pub(super) fn has_room_for_evicted(&self) -> bool {
+        self.urgent.lock().len() < MAX_CIRCUITS
+    }
+}
+
+/// The parts of `brama.v1.Pace` that reports follow.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    report_ms: AtomicU32,
+    /// `None`: no node has sent one.
+    pub(super) max_share: Mutex<Option<f64>>,
+}
+
+impl Pace {
+    /// The shortest interval of regular reports.
+    pub(crate) fn report_interval(&self) -> Duration {
+        Duration::from_millis(self.report_ms.load(Ordering::Relaxed).into())
+    }
+
+    pub(crate) fn set_report_ms(&self, ms: u32) {
+        self.report_ms.store(ms, Ordering::Relaxed);
+    }
+}
+
+/// The ids of the newest session and of the one before it. The cluster names clients by them.
+#[derive(Debug, Default)]
+pub(crate) struct SessionIds(Mutex<[u128; 2]>);
+
+impl SessionIds {
+    pub(crate) fn begin(&self, id: u128) {
+        let mut ids = self.0.lock();
+        *ids = [id, ids[0]];
+    }
+
+    /// The current session, for a request without items. `None`: none has begun.
+    pub(crate) fn current(&self) -> Option<v1::Session> {
+        let id = self.0.lock()[0];
+        (id != 0).then(|| v1::Session {
+            id: id.to_be_bytes().to_vec(),
+            sequence: 0,
+        })
+    }
+
+    /// 0 stands for no session.
+    pub(crate) fn get(&self) -> [u128; 2] {
+        *self.0.lock()
+    }
+}

@@ -1,0 +1,4 @@
+//! Sends the requests for which calls wait.
+
+pub(crate) mod permits;
+pub(crate) mod registration;

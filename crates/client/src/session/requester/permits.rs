@@ -1,0 +1,94 @@
+//! Sends the requests for permits.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use brama_core::CircuitName;
+use brama_core::command::PermitId;
+use brama_core::command::reply::Admission;
+use brama_proto::rpc::Rpc as _;
+use brama_proto::v1;
+
+use crate::admission::{CircuitLogic, NoAnswer};
+use crate::base::wire::from_proto;
+use crate::base::wire::to_proto;
+use crate::session::cache::CachedCircuit;
+use crate::session::cache::client_state::ClientState;
+use crate::session::cache::registry::Registry;
+use crate::transport::fleet;
+use crate::transport::pool::Pool;
+use crate::transport::retry::{self, RequestError};
+
+/// The answer to a request, with the shortest pause after a refusal.
+pub(crate) type Answer = Result<(Admission, Duration), RequestError>;
+
+/// Asks for the circuits that are offline because their requests get no answer. It never ends.
+pub(in crate::session) async fn ask_in_background(
+    pool: Arc<Pool>,
+    registry: Arc<Registry>,
+    state: Arc<ClientState>,
+) {
+    let (pool, registry) = (&*pool, &*registry);
+    loop {
+        state.permit_wanted.notified().await;
+        let wanted = registry.all().into_iter().filter_map(|circuit| {
+            let (permit, deadline) = circuit.change(CircuitLogic::request_in_background)?;
+            Some(async move {
+                let answer =
+                    send_acquire(pool, registry, Some(&circuit), circuit.name(), permit, deadline).await;
+                circuit.change(|logic, now| match answer {
+                    Ok((admission, pause)) => logic.on_late_permit(&admission, pause, now),
+                    Err(failed) => logic.on_no_answer(permit, why_unanswered(&failed), now),
+                });
+            })
+        });
+        let requests: Vec<_> = wanted.collect();
+        futures::future::join_all(requests).await;
+    }
+}
+
+pub(crate) fn why_unanswered(failed: &RequestError) -> NoAnswer {
+    match failed.may_be_applied {
+        true => NoAnswer::MayBeApplied,
+        false => NoAnswer::NotApplied,
+    }
+}
+
+/// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
+/// `cached`: set if the client decides about the call.
+pub(crate) async fn send_acquire(
+    pool: &Pool,
+    registry: &Registry,
+    cached: Option<&CachedCircuit>,
+    name: &CircuitName,
+    permit: PermitId,
+    deadline: Instant,
+) -> Answer {
+    let acquire = v1::AcquireRequest {
+        name: Some(name.into()),
+        permit_id: to_proto::permit(permit),
+    };
+    let idempotency = acquire.idempotency();
+    let request = v1::SyncRequest {
+        client: cached.map(|cached| cached.client().info.clone()),
+        circuits: cached
+            .map(|cached| cached.read(CircuitLogic::wanted))
+            .into_iter()
+            .collect(),
+        session: cached.and_then(|cached| cached.client().sessions.current()),
+        acquire: vec![acquire],
+        with_status: true,
+        ..Default::default()
+    };
+    let send = |channel, request| fleet::acquire(pool, channel, request);
+    let (answer, response) = retry::call(pool, idempotency, deadline.into(), request, send).await?;
+    let pause_ms = response.permits.first().map_or(0, |permit| permit.pause_ms);
+    let pause = Duration::from_millis(pause_ms.into());
+    registry.on_response(response);
+    from_proto::admission(answer)
+        .map(|admission| (admission, pause))
+        .map_err(|error| RequestError {
+            error,
+            may_be_applied: true,
+        })
+}

@@ -1,0 +1,163 @@
+//! Makes a connection, and checks that it leads to a node.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use brama_core::policy::EffectivePolicy;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use http::Uri;
+use tonic::transport::Endpoint;
+
+use super::address;
+use super::identify::{ConnectError, identify, with_causes};
+use super::nodes::{Node, Nodes};
+use super::tls::{BoxError, Channel, Credentials};
+
+/// The longest time to connect. It normally takes one round trip.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest time until a new connection has shown that it leads to a node. A busy node may need
+/// it.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node that was too slow gets this much more time in the next attempt. So the client leaves a
+/// node that hangs soon, and still reaches one that is far away.
+const SECOND_CHANCE: Duration = Duration::from_millis(1200);
+/// The time between pings, also on an idle connection. By default tonic sends none, and waits for a
+/// dead node forever.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// An unanswered ping ends the connection after this time.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Proxies add headers of up to 64 KiB. HTTP/2 counts 32 more bytes for each.
+const MAX_HEADER_BYTES: u32 = 80 * 1024;
+
+/// A connection, or the attempt to make it. All requests that wait for it share it, so a dead node
+/// delays them by one connect timeout together, not by one after the other.
+pub(super) type Connection = Shared<BoxFuture<'static, Result<NodeChannel, ConnectError>>>;
+
+/// A connection that leads to a node.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeChannel {
+    pub(crate) channel: Channel,
+    /// The cluster's default policy. `None` if the node could not read it.
+    pub(crate) defaults: Option<Arc<EffectivePolicy>>,
+    /// Whether the node can begin to serve `brama.v1.Fleet` without a restart.
+    pub(crate) may_upgrade: bool,
+}
+
+/// One attempt to connect, before it begins.
+pub(super) struct Attempt {
+    /// Weak, because a node keeps its attempt.
+    pub(super) nodes: Weak<Nodes>,
+    pub(super) node: usize,
+    pub(super) credentials: Credentials,
+    /// Of the addresses of a name.
+    pub(super) rotation: usize,
+    /// What each timeout gets in addition.
+    pub(super) patience: Duration,
+    /// The time between pings and the time for their response, if they are not the usual ones.
+    pub(super) ping: Option<Duration>,
+    /// Whether the connection is for a subscription. A node that refuses it may still serve calls.
+    pub(super) is_extra: bool,
+    /// These two get what the node says.
+    pub(super) has_fleet_protocol: Arc<AtomicBool>,
+    pub(super) has_holds: Arc<AtomicBool>,
+}
+
+impl Attempt {
+    pub(super) fn begin(mut self, node: &Node) -> Connection {
+        if node.has_timed_out.load(Ordering::Relaxed) {
+            self.patience += SECOND_CHANCE;
+        }
+        let (uri, place) = (node.uri.clone(), node.place);
+        let attempt = async move {
+            let result = self.connect(&uri, place).await;
+            if let Some(nodes) = self.nodes.upgrade() {
+                nodes.on_attempt(&nodes.get(self.node), result.as_ref(), self.is_extra);
+            }
+            result
+        };
+        attempt.boxed().shared()
+    }
+
+    async fn connect(&self, uri: &Uri, place: usize) -> Result<NodeChannel, ConnectError> {
+        let [connect_timeout, identify_timeout] =
+            [CONNECT_TIMEOUT, IDENTIFY_TIMEOUT].map(|time| time + self.patience);
+        let (channel, address) = match tokio::time::timeout(connect_timeout, self.dial(uri, place)).await {
+            Ok(Ok(connected)) => connected,
+            Ok(Err(error)) => {
+                return Err(ConnectError::unreachable(format!(
+                    "{uri}: {}",
+                    with_causes(&*error)
+                )));
+            }
+            Err(_) => {
+                return Err(ConnectError::timeout(format!(
+                    "{uri}: connect timeout after {connect_timeout:?}"
+                )));
+            }
+        };
+        match tokio::time::timeout(identify_timeout, identify(channel.clone(), self.patience)).await {
+            Ok(Ok(cluster)) => {
+                if let Some(cluster) = &cluster {
+                    self.has_holds.store(cluster.has_holds, Ordering::Relaxed);
+                    self.has_fleet_protocol
+                        .store(cluster.has_fleet_protocol == Some(true), Ordering::Relaxed);
+                }
+                Ok(NodeChannel {
+                    channel,
+                    may_upgrade: cluster.as_ref().is_none_or(|it| it.has_fleet_protocol.is_some()),
+                    defaults: cluster.map(|cluster| cluster.defaults),
+                })
+            }
+            Ok(Err(error)) if error.is_other_server => Err(ConnectError {
+                message: Arc::from(format!(
+                    "{address} is not the client port of a Brama node, but perhaps its peer port or \
+                     another server ({})",
+                    error.message
+                )),
+                ..error
+            }),
+            Ok(Err(error)) => {
+                let refusal = tokio::time::timeout(CONNECT_TIMEOUT, self.credentials.refusal(uri)).await;
+                let reason = refusal.ok().flatten().map_or(error.message, Arc::from);
+                Err(ConnectError {
+                    message: format!("{address}: {reason}").into(),
+                    ..error
+                })
+            }
+            Err(_) => Err(ConnectError::timeout(format!(
+                "{address} accepts connections, but does not respond within {identify_timeout:?}"
+            ))),
+        }
+    }
+
+    /// Connects to the address that the name has at `place` now. Also describes that address.
+    async fn dial(&self, uri: &Uri, place: usize) -> Result<(Channel, String), BoxError> {
+        let addresses = address::resolve(uri, self.rotation).await?;
+        let address = addresses
+            .iter()
+            .cycle()
+            .nth(place)
+            .ok_or("the name has no address")?;
+        if let Some(nodes) = self.nodes.upgrade() {
+            nodes.add_places(uri, addresses.len());
+        }
+        let endpoint = |target: Uri| {
+            Endpoint::from(target)
+                .origin(uri.clone())
+                .tcp_nodelay(true)
+                .http2_max_header_list_size(MAX_HEADER_BYTES)
+                .http2_keep_alive_interval(self.ping.unwrap_or(KEEPALIVE_INTERVAL))
+                .keep_alive_timeout(self.ping.unwrap_or(KEEPALIVE_TIMEOUT))
+                .keep_alive_while_idle(true)
+        };
+        let target = format!("http://{address}").parse()?;
+        let channel = self.credentials.connect(uri, target, endpoint).await?;
+        let description = match addresses.len() {
+            1 => uri.to_string(),
+            _ => format!("{uri} ({})", address.ip()),
+        };
+        Ok((channel, description))
+    }
+}
