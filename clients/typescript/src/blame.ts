@@ -6,7 +6,7 @@
 import { runInThisContext } from "node:vm";
 
 import { messageOf, RejectedError } from "./errors.js";
-import { get } from "./fields.js";
+import { get, isText } from "./fields.js";
 
 /**
  * `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process.
@@ -188,10 +188,6 @@ export function chainOf(error: unknown): Thrown[] {
 
 export function inspect(error: unknown): Thrown {
   return Object(error) as Thrown;
-}
-
-export function isText(value: unknown): value is string {
-  return typeof value === "string" && value !== "";
 }
 
 export function isAbort(error: Thrown): boolean {

@@ -2,7 +2,7 @@
 
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
-import type { Judge } from "./judge.js";
+import type { Finisher } from "./finisher.js";
 
 export interface FailureDetails {
   /** Precedes the class that the client finds in the error. */
@@ -13,34 +13,34 @@ export interface FailureDetails {
 
 /** An admitted call; see `Circuit.acquire`. Only its first end counts. */
 export class Call {
-  readonly #judge: Judge;
+  readonly #finisher: Finisher;
   readonly #gate: Gate;
   readonly #ticket: Ticket;
 
   /** @internal */
-  constructor(judge: Judge, gate: Gate, ticket: Ticket) {
-    this.#judge = judge;
+  constructor(finisher: Finisher, gate: Gate, ticket: Ticket) {
+    this.#finisher = finisher;
     this.#gate = gate;
     this.#ticket = ticket;
   }
 
   succeed(): void {
-    if (this.#ticket.running) this.#judge.end(this.#gate, this.#ticket, "success");
+    if (this.#ticket.running) this.#finisher.end(this.#gate, this.#ticket, "success");
   }
 
   /** Counts a failure. `reason` is a text or an error. */
   fail(reason: unknown, { errorClass, retryAfter }: FailureDetails = {}): void {
     if (!this.#ticket.running) return;
-    this.#judge.fail(this.#gate, this.#ticket, reason, { errorClass: errorClass?.toString(), retryAfter });
+    this.#finisher.fail(this.#gate, this.#ticket, reason, { errorClass: errorClass?.toString(), retryAfter });
   }
 
   /** Counts the call as one that says nothing about the dependency. */
   ignore(): void {
-    if (this.#ticket.running) this.#judge.end(this.#gate, this.#ticket, "ignored");
+    if (this.#ticket.running) this.#finisher.end(this.#gate, this.#ticket, "ignored");
   }
 
   /** The caller has given up. The call is ignored, unless it has run for `dropLimit`. */
   cancel(): void {
-    if (this.#ticket.running) this.#judge.cancel(this.#gate, this.#ticket);
+    if (this.#ticket.running) this.#finisher.cancel(this.#gate, this.#ticket);
   }
 }

@@ -85,9 +85,9 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
       policy: policyOf({ ...options }),
       followDeployment: rest.followDeployment,
     } as CircuitOptions);
-    const { judge } = this.circuit;
+    const { finisher } = this.circuit;
     this.#plan = {
-      judge,
+      finisher,
       action: action as unknown as Plan<Result>["action"],
       timeouts,
       wantsSignal: false,

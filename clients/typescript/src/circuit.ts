@@ -1,6 +1,7 @@
 /** A circuit of the fleet: guards single calls, and makes requests about it. */
 
 import { Call } from "./call.js";
+import { Classifier } from "./classifier.js";
 import type { Client } from "./client.js";
 import {
   ClusterError,
@@ -14,7 +15,7 @@ import type { Gate } from "./gate/gate.js";
 import type { Declaration } from "./gate/registration.js";
 import { guard, type Plan } from "./guard.js";
 import type { FailureOptions } from "./hooks.js";
-import { Judge } from "./judge.js";
+import { Finisher } from "./finisher.js";
 import { encodePolicy, type Policy } from "./policy.js";
 import type { Runtime } from "./runtime.js";
 import { awaited, now, Signal } from "./time.js";
@@ -88,7 +89,7 @@ export class Circuit {
   /** @internal */
   readonly declaration: Declaration;
   /** @internal */
-  readonly judge: Judge;
+  readonly finisher: Finisher;
   readonly #timeouts: Timeouts | undefined;
   #gate: Gate | undefined;
   readonly client: Client;
@@ -99,7 +100,10 @@ export class Circuit {
     this.name = declaration.name.identifier;
     this.scope = declaration.name.scope;
     this.declaration = declaration;
-    this.judge = new Judge(Object.freeze({ name: this.name, scope: this.scope }), options);
+    this.finisher = new Finisher(
+      Object.freeze({ name: this.name, scope: this.scope }),
+      new Classifier(options),
+    );
     this.#timeouts = timeoutsOf(options.timeout ?? false);
   }
 
@@ -135,8 +139,8 @@ export class Circuit {
     options.signal?.throwIfAborted();
     const { gate } = this;
     const ticket = await gate.admission.admit(Infinity, options.signal ?? undefined, true);
-    if (!(ticket instanceof RejectedError)) return new Call(this.judge, gate, ticket);
-    this.judge.tell(gate, "rejected", 0);
+    if (!(ticket instanceof RejectedError)) return new Call(this.finisher, gate, ticket);
+    this.finisher.tell(gate, "rejected", 0);
     throw ticket;
   }
 
@@ -210,7 +214,7 @@ export class Circuit {
 
   /** @internal */
   run<Result>(
-    job: Omit<Plan<Result>, "judge" | "timeouts" | "obeysSignal">,
+    job: Omit<Plan<Result>, "finisher" | "timeouts" | "obeysSignal">,
     options?: CallOptions,
   ): Promise<Result> {
     try {
@@ -221,7 +225,7 @@ export class Circuit {
       const timeouts = timeout === undefined ? this.#timeouts : timeoutsOf(timeout, false);
       const { action, wantsSignal, failureIn, isMistake } = job;
       const plan = {
-        judge: this.judge,
+        finisher: this.finisher,
         action,
         timeouts,
         wantsSignal,

@@ -9,6 +9,7 @@ import { NO_TEXT } from "./reason.js";
 import { Runtime } from "./runtime.js";
 import { type ClientOptions, Settings } from "./settings.js";
 import { type CircuitEvent, Subscription } from "./subscription.js";
+import { checkCredentials } from "./tls.js";
 import * as wire from "./wire.js";
 
 export interface Health {
@@ -59,7 +60,9 @@ export class Client {
 
   /** Throws a `ConfigError` for an invalid setting, or if endpoints are needed and missing. */
   constructor(options: ClientOptions = {}) {
-    this.#runtime = new Runtime(new Settings(options, !isolated), false);
+    const settings = new Settings(options, !isolated);
+    checkCredentials(settings);
+    this.#runtime = new Runtime(settings, false);
   }
 
   /** The client of all breakers that name none. It has its settings from the environment. */

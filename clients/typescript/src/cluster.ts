@@ -2,10 +2,10 @@
 
 import { hostname } from "node:os";
 
-import { isText } from "./blame.js";
 import type { Connection } from "./connection.js";
 import { type Context, randomId } from "./context.js";
 import { asClusterError, ClusterError, messageOf } from "./errors.js";
+import { isText } from "./fields.js";
 import type { Gate } from "./gate/gate.js";
 import { Pool } from "./pool.js";
 import { awaited, now as clock } from "./time.js";

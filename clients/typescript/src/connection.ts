@@ -1,12 +1,12 @@
 /** Talks to the nodes: requests, streams of events, and the choice of the next node. */
 
-import type { Context } from "./context.js";
+import type { TransportContext } from "./transport-context.js";
 import { dial, dialDelay, SilenceError } from "./dialer.js";
 import { ClusterError, messageOf } from "./errors.js";
 import { HttpLink, type HttpResponse } from "./http.js";
 import type { Node } from "./nodes.js";
-import { reasonOf } from "./reason.js";
 import { between, cancel, later, now, Signal } from "./time.js";
+import { readTls } from "./tls.js";
 
 const MAX_IDLE = 30_000;
 const MAX_MESSAGE = 16 << 20;
@@ -33,7 +33,7 @@ export class Connection {
   private readonly closing = new Signal();
 
   constructor(
-    private readonly context: Context,
+    private readonly context: TransportContext,
     public node = context.nodes.preferred,
   ) {
     context.connections.add(this);
@@ -175,7 +175,7 @@ export class Connection {
     this.reloadToken();
     const { node } = this;
     const { settings, nodes, attemptTimeout } = this.context;
-    const tls = node.endpoint.tls ? settings.readTls() : undefined;
+    const tls = node.endpoint.tls ? readTls(settings) : undefined;
     const socket = dial(
       node.endpoint,
       (addresses) => nodes.choose(node, addresses),
@@ -219,7 +219,8 @@ export class Connection {
       problem = decode(text);
     } catch {
       // The errors of proxies are no JSON. Their pages of HTML explain nothing.
-      if (/^\s*[^\s<]/.test(text)) problem = { detail: `HTTP status ${status}: ${reasonOf(text)}` };
+      if (/^\s*[^\s<]/.test(text))
+        problem = { detail: `HTTP status ${status}: ${this.context.redact(text)}` };
     }
     const message = `${this.node.endpoint.label}: ${problem.detail ?? `HTTP status ${status}`}`;
     return new ClusterError(message, problem.reason ?? "", status || problem.status);

@@ -6,6 +6,9 @@ import { Clock } from "./clock.js";
 import type { ClusterError } from "./errors.js";
 import type { Log } from "./log.js";
 import { type Node, Nodes } from "./nodes.js";
+import type { GateContext } from "./gate/context.js";
+import type { OpenConnection, TransportContext } from "./transport-context.js";
+import { reasonOf } from "./reason.js";
 import { RejectionLog } from "./rejection-log.js";
 import type { Settings } from "./settings.js";
 import { UnseenWork } from "./unseen.js";
@@ -17,7 +20,7 @@ export function randomId(): string {
   return randomBytes(16).toString("hex");
 }
 
-export class Context {
+export class Context implements GateContext, TransportContext {
   readonly log: Log;
   readonly rejectionLog: RejectionLog;
   readonly unseen: UnseenWork | undefined;
@@ -27,7 +30,7 @@ export class Context {
   /** Standalone, or closed. */
   alone: boolean;
   /** What ends with the client. */
-  readonly connections = new Set<{ readonly node: Node; abandon(): void; close(): void }>();
+  readonly connections = new Set<OpenConnection>();
   /** The current session, and the previous one. */
   sessions: [string, ...string[]] = [randomId()];
   /** The number of outcomes that were given up. */
@@ -61,6 +64,10 @@ export class Context {
     return this.alone && !this.standalone;
   }
 
+  get unreachable(): boolean {
+    return this.nodes.unreachable;
+  }
+
   get attemptTimeout(): number {
     return ATTEMPT_TIMEOUT + this.extraWait;
   }
@@ -78,6 +85,10 @@ export class Context {
   drop(count: number, cause: string): void {
     this.dropped += count;
     if (count > 0) this.log.warn("outcomes are dropped", `${cause} (${count}, ${this.dropped} in all)`);
+  }
+
+  redact(text: string): string {
+    return reasonOf(text);
   }
 
   /** Logs a failed attempt, with advice if it is no passing trouble. */

@@ -7,17 +7,15 @@ import {
   grpcCode,
   inspect,
   isStatus,
-  isText,
   responseStatus,
   type Thrown,
   typeOf,
 } from "./blame.js";
 import { messageOf } from "./errors.js";
 import { findFacts } from "./facts/search.js";
-import { get, handled } from "./fields.js";
+import { get, handled, isText } from "./fields.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";
 import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
-import type { ClassRules } from "./view.js";
 import type { Facts } from "./wire.js";
 
 export { parseRetryAfter };
@@ -61,13 +59,20 @@ export class Failure {
   }
 }
 
+/** What the choice of a class needs to know about the rules for classes. */
+export interface ClassLookup {
+  /** Whether the user has a rule for this name. */
+  states(name: string): boolean;
+  ignores(errorClass: string): boolean;
+}
+
 /** What precedes the findings in an error. */
 export interface Choices {
   readonly reason?: string | undefined;
   readonly errorClass?: string | undefined;
   readonly retryAfter?: number | undefined;
   readonly isTimeout?: boolean;
-  readonly rules?: ClassRules;
+  readonly rules?: ClassLookup;
   /** The reason is the type of the error, or else the class. The facts have no codes. */
   readonly typeOnly?: boolean;
   /** The error or the response that has the facts. Without it, the failure has none. */

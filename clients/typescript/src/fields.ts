@@ -78,6 +78,10 @@ export function first<Item, Found>(
   return undefined;
 }
 
+export function isText(value: unknown): value is string {
+  return typeof value === "string" && value !== "";
+}
+
 export function isObject(value: unknown): value is object {
   return typeof value === "object" && value !== null;
 }

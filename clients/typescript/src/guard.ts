@@ -4,12 +4,13 @@ import { RejectedError, type TimeoutError } from "./errors.js";
 import type { Decision } from "./gate/admission.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
-import { type Circumstances, isCausedBy, type Judge, type Stated, type Verdict } from "./judge.js";
+import { type Circumstances, isCausedBy, type Stated } from "./classifier.js";
+import type { Finisher, Verdict } from "./finisher.js";
 import type { Running, Timeouts } from "./timeouts.js";
 
 /** What the calls of one breaker have in common. */
 export interface Plan<Result> {
-  readonly judge: Judge;
+  readonly finisher: Finisher;
   readonly action: (...args: never[]) => Result | PromiseLike<Result>;
   readonly timeouts: Timeouts | undefined;
   /** The action gets a signal before its arguments. It costs more than all the rest of a call. */
@@ -59,9 +60,9 @@ function obey<Result>(
   args: unknown[],
   signal: AbortSignal | undefined,
 ): Promise<Result> {
-  const { judge, timeouts, observer, obeysSignal } = plan;
+  const { finisher, timeouts, observer, obeysSignal } = plan;
   if (ticket instanceof RejectedError) {
-    judge.tell(gate, "rejected", 0);
+    finisher.tell(gate, "rejected", 0);
     return observer ? observer.onRejection(ticket, args) : Promise.reject(ticket);
   }
   const tooLate = !!signal?.aborted;
@@ -84,14 +85,14 @@ function obey<Result>(
         }
       }
       const failure = plan.failureIn?.(result);
-      if (failure) judge.fail(gate, ticket, failure.text, failure);
-      else judge.end(gate, ticket, "success");
+      if (failure) finisher.fail(gate, ticket, failure.text, failure);
+      else finisher.end(gate, ticket, "success");
       observer?.onSuccess(result, ticket.endedAt - ticket.began);
       return result;
     },
     (error: unknown) => {
       if (running) timeouts?.remove(running);
-      const verdict = judge.endWithError(gate, ticket, error, {
+      const verdict = finisher.endWithError(gate, ticket, error, {
         args,
         signal,
         tooLate,
@@ -146,7 +147,7 @@ function follow<Result>(
   generator: Result & AsyncGenerator,
   gate: Gate,
   ticket: Ticket,
-  { judge, observer }: Plan<Result>,
+  { finisher, observer }: Plan<Result>,
   circumstances: Circumstances,
 ): Result {
   const step = async (
@@ -156,11 +157,11 @@ function follow<Result>(
     started.add(generator);
     try {
       const next = await (ticket.canShare ? gate.admission.nesting.run(ticket, advance) : advance());
-      if (next.done && ticket.running) judge.end(gate, ticket, "success");
+      if (next.done && ticket.running) finisher.end(gate, ticket, "success");
       return next;
     } catch (error) {
       const mistaken = thrownIn.some((given) => isCausedBy(error, given));
-      if (ticket.running) judge.endWithError(gate, ticket, error, { ...circumstances, mistaken });
+      if (ticket.running) finisher.endWithError(gate, ticket, error, { ...circumstances, mistaken });
       throw error;
     }
   };

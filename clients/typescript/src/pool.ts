@@ -1,7 +1,7 @@
 /** The connections for the requests of the program, such as `status`. */
 
 import { Connection } from "./connection.js";
-import type { Context } from "./context.js";
+import type { TransportContext } from "./transport-context.js";
 import { ClusterError } from "./errors.js";
 import { awaited, now, Signal } from "./time.js";
 
@@ -12,7 +12,7 @@ export class Pool {
   private readonly waiting = new Set<Signal>();
   private borrowed = 0;
 
-  constructor(private readonly context: Context) {}
+  constructor(private readonly context: TransportContext) {}
 
   /** Throws a `ClusterError` if no connection is free by `deadline`. */
   async borrow(deadline: number): Promise<Connection> {

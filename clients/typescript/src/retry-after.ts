@@ -1,6 +1,6 @@
 /** The time for which a dependency asks to wait. */
 
-import { isText } from "./blame.js";
+import { isText } from "./fields.js";
 
 const MAX_RETRY_AFTER = 30 * 86_400_000;
 

@@ -1,10 +1,7 @@
 /** The settings of a client, and how they are read and checked. */
 
-import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { isIPv4 } from "node:net";
 import { basename, resolve } from "node:path";
-import { createSecureContext, type SecureContext } from "node:tls";
 
 import { checkNumber, ConfigError, messageOf, refuseUnknown } from "./errors.js";
 import {
@@ -87,7 +84,7 @@ const FIRST_VIEW_TIMEOUT = 300;
 const ENDPOINT = /^(?:(https?):\/\/)?(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d+))?\/?$/i;
 const DURATION = /(\d+(?:\.\d+)?) *(?:(ms|msec|millis)|(s|secs?|seconds?)|m|mins?|minutes?)(?![a-z])/g;
 
-/** @internal The constructor throws a `ConfigError` for all that it can check without a node. */
+/** @internal The constructor throws a `ConfigError` for an invalid option or variable. */
 export class Settings {
   /** Empty for a standalone client. */
   readonly endpoints: readonly Endpoint[];
@@ -105,7 +102,8 @@ export class Settings {
   readonly onCall: ClientOptions["onCall"];
   readonly onConnectivity: ClientOptions["onConnectivity"];
   readonly log: Log;
-  private readonly files: Record<"ca" | "cert" | "key" | "token", string | undefined>;
+  /** The absolute paths of the credentials. */
+  readonly files: Record<"ca" | "cert" | "key" | "token", string | undefined>;
   // Truly private, so that it is not printed with the client.
   readonly #token: string | undefined;
 
@@ -151,35 +149,14 @@ export class Settings {
     this.onConnectivity = options.onConnectivity;
     checkFunctions({ onCall: this.onCall, onConnectivity: this.onConnectivity });
     this.log = new Log(options.logger);
-    if (this.endpoints.length > 0) this.checkCredentials();
   }
 
   readToken(): string {
-    const token = (this.files.token ? read(this.files.token) : (this.#token ?? "")).trim();
+    const token = (this.files.token ? readCredential(this.files.token) : (this.#token ?? "")).trim();
     if (/[^ -~]/.test(token)) {
       throw new ConfigError("the token must be one line, as `brama token create` prints it");
     }
     return token;
-  }
-
-  readTls(): SecureContext {
-    const files = [this.files.ca, this.files.cert, this.files.key ?? this.files.cert];
-    const [ca, cert, key] = files.map((file) => file && read(file));
-    try {
-      // `createSecureContext` accepts any text as a CA.
-      if (ca !== undefined) new X509Certificate(ca);
-      return createSecureContext({ ca, cert, key });
-    } catch (cause) {
-      const names = [...new Set(files.filter(Boolean))].join(", ");
-      throw new ConfigError(`cannot use the PEM files ${names}: ${messageOf(cause)}`, { cause });
-    }
-  }
-
-  private checkCredentials(): void {
-    const advice = "needs an encrypted connection: set BRAMA_CA, or use https://";
-    if (this.readToken() && !this.endpoints.every(keepsSecrets)) throw new ConfigError(`a token ${advice}`);
-    if (this.endpoints.some((endpoint) => endpoint.tls)) this.readTls();
-    else if (this.files.cert) throw new ConfigError(`a certificate ${advice}`);
   }
 }
 
@@ -196,7 +173,8 @@ function absolute(file: string | undefined): string | undefined {
   return file ? resolve(file) : undefined;
 }
 
-function read(file: string): string {
+/** @internal Throws a `ConfigError` if the file cannot be read. */
+export function readCredential(file: string): string {
   try {
     return readFileSync(file, "utf8");
   } catch (cause) {
@@ -212,10 +190,6 @@ function parseEndpoint(text: string, hasCa: boolean): Endpoint {
     throw new ConfigError(`the endpoint ${JSON.stringify(text)} must be host:port or https://host:port`);
   }
   return { host, port, tls: hasCa || scheme === "https", label: `${ipv6 ? `[${host}]` : host}:${port}` };
-}
-
-function keepsSecrets({ host, tls }: Endpoint): boolean {
-  return tls || host === "localhost" || host === "::1" || (isIPv4(host) && host.startsWith("127."));
 }
 
 function defaultTimeout(): number {

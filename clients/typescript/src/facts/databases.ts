@@ -1,7 +1,6 @@
 /** Reads the shapes in which drivers and ORMs keep the answer of a database. */
 
-import { isText } from "../blame.js";
-import { asObject, first, isObject, seek, stored } from "../fields.js";
+import { asObject, first, isObject, isText, seek, stored } from "../fields.js";
 
 const SQLSTATE = /^[0-9A-Z]{5}$/;
 const SQLSTATES = ["sqlState", "sqlstate", "SQLState", "sql_state"];

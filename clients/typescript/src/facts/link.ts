@@ -3,9 +3,9 @@
  * a minified bundle has lost the names of its classes.
  */
 
-import { GRPC_CODES, isAbort, isNetworkCode, isStatus, isText, isTimeout, typeOf } from "../blame.js";
+import { GRPC_CODES, isAbort, isNetworkCode, isStatus, isTimeout, typeOf } from "../blame.js";
 import { attempt } from "../errors.js";
-import { asObject, field, handled, isError, isObject, seek, stored } from "../fields.js";
+import { asObject, field, handled, isError, isObject, isText, seek, stored } from "../fields.js";
 import { parseRetryAfter } from "../retry-after.js";
 import { cancellationCodesOf, numberOf, redisCodeOf, sqlstateOf } from "./databases.js";
 import { typesOf } from "./types.js";

@@ -1,7 +1,6 @@
 /** Names the types of an error. JavaScript has no qualified names. */
 
-import { isText } from "../blame.js";
-import { prototypesOf, stored } from "../fields.js";
+import { isText, prototypesOf, stored } from "../fields.js";
 
 const NAME = /^[\w$.:-]{1,128}$/;
 /** These go by their names, because each realm has its own. pg calls all its errors `error`. */

@@ -1,6 +1,6 @@
 /** Admits or rejects the calls of one circuit: "Decide" in docs/internals/protocol.md. */
 
-import type { Context } from "../context.js";
+import type { GateContext } from "./context.js";
 import { RejectedError, type RejectionCause, type State } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { awaited } from "../time.js";
@@ -53,7 +53,7 @@ export class Admission {
   private readonly backlog = new Backlog();
 
   constructor(
-    private readonly context: Context,
+    private readonly context: GateContext,
     private readonly label: string,
     private readonly state: CircuitState,
     private readonly registration: Registration,
@@ -119,8 +119,8 @@ export class Admission {
 
   /** The end of a wait for at most this part of the deadline. */
   private endOfWait({ since, deadline }: Caller, part: number): number {
-    const { nodes, settings } = this.context;
-    return nodes.unreachable ? since : since + Math.min(deadline * part, settings.acquireTimeout);
+    const { unreachable, settings } = this.context;
+    return unreachable ? since : since + Math.min(deadline * part, settings.acquireTimeout);
   }
 
   /** The answer, or the time until which the caller waits for a change. */
@@ -192,7 +192,7 @@ export class Admission {
     }
     const waitUntil = this.endOfWait(caller, PERMIT_PART);
     if (now < permits.askAt || now >= waitUntil) {
-      const canWait = now < caller.siblingDeadline && !this.context.nodes.unreachable;
+      const canWait = now < caller.siblingDeadline && !this.context.unreachable;
       if (canWait && probes.detains(caller.askedAt)) return this.decideSibling(probes, now, caller);
       const error = this.reject(now, view.state, view.reason, advice.next(now, permits.askAt - now));
       if (!hasWaited(caller)) probes.onRejected(error, caller.askedAt, now);

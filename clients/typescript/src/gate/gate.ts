@@ -1,7 +1,9 @@
 /** One circuit in one process: joins its parts, and hands them what the nodes say. */
 
-import type { Context } from "../context.js";
+import type { GateContext } from "./context.js";
 import type { State } from "../errors.js";
+import type { Failure } from "../failure.js";
+import type { Outcome } from "../hooks.js";
 import { isMissing, Reporting, rulesOf, View } from "../view.js";
 import * as wire from "../wire.js";
 import { Admission } from "./admission.js";
@@ -34,7 +36,7 @@ export class Gate {
   streamed = false;
 
   constructor(
-    readonly context: Context,
+    readonly context: GateContext,
     private readonly tasks: Tasks,
     readonly declaration: Declaration,
   ) {
@@ -70,6 +72,18 @@ export class Gate {
   /** The entry of `circuits` in a Sync. */
   wanted(): wire.Wanted {
     return this.registration.wanted(this.view.missing ? "" : this.tag);
+  }
+
+  /** Counts the end of an admitted call, and says as what. */
+  end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
+    if (ticket.canShare) this.admission.nesting.end();
+    const recorded = this.recorder.end(ticket, outcome);
+    if (ticket.slotOwner && recorded === "failure") ticket.slotOwner.innerFailures++;
+    if (ticket.probes) {
+      ticket.probes.onEnd(ticket, recorded);
+      this.state.changed();
+    }
+    return recorded;
   }
 
   onView(message: wire.View, streamed: boolean): void {

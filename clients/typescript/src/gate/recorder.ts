@@ -2,7 +2,7 @@
  * Counts the outcomes of one circuit, and asks for reports: "Report" in docs/internals/protocol.md.
  */
 
-import type { Context } from "../context.js";
+import type { GateContext } from "./context.js";
 import type { Failure } from "../failure.js";
 import type { Outcome } from "../hooks.js";
 import type * as wire from "../wire.js";
@@ -42,7 +42,7 @@ export class Recorder {
   private readonly rateAlarm = new RateAlarm(() => this.hurry({ regular: true }));
 
   constructor(
-    private readonly context: Context,
+    private readonly context: GateContext,
     private readonly state: CircuitState,
     private readonly hurry: (urgency?: Urgency) => void,
   ) {

@@ -1,6 +1,6 @@
 /** The state of one circuit in one process, and whether the view or the local breaker has it. */
 
-import type { Context } from "../context.js";
+import type { GateContext } from "./context.js";
 import { explain, type RejectionCause, type State } from "../errors.js";
 import { Rejections } from "../rejection-log.js";
 import { Signal } from "../time.js";
@@ -67,7 +67,7 @@ export class CircuitState {
   private cancelExpiry: (() => void) | undefined;
 
   constructor(
-    private readonly context: Context,
+    private readonly context: GateContext,
     label: string,
     public view: View,
     private readonly announce: (previous: State, state: State, reason: string | undefined) => void,
@@ -112,7 +112,7 @@ export class CircuitState {
       offline ||
       view.missing ||
       this.suspended ||
-      (hold && (now >= hold.until || this.context.nodes.unreachable))
+      (hold && (now >= hold.until || this.context.unreachable))
     )) {
       this.breaker = undefined;
     } else if (!this.breaker) {
@@ -156,7 +156,7 @@ export class CircuitState {
   }
 
   /** How calls are decided while the local breaker has the state. */
-  offlineChoice(): Context["settings"]["onUnreachable"] {
+  offlineChoice(): GateContext["settings"]["onUnreachable"] {
     return this.suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
   }
 
