@@ -46,7 +46,7 @@ defmodule Brama.Application do
 
   @impl true
   def prep_stop(state) do
-    if Process.whereis(Cluster), do: Brama.close(@close_timeout)
+    if Cluster.running?(), do: Brama.close(@close_timeout)
     state
   end
 
@@ -61,7 +61,7 @@ defmodule Brama.Application do
       :persistent_term.put(__MODULE__, true)
 
       System.at_exit(fn _status ->
-        if Process.whereis(Cluster) && Commands.flush(:exit, @close_timeout) != :ok do
+        if Cluster.running?() && Commands.flush(:exit, @close_timeout) != :ok do
           Brama.Log.warning("the script ends with outcomes that the cluster has not confirmed")
           Logger.flush()
         end

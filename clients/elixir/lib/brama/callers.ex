@@ -10,6 +10,9 @@ defmodule Brama.Callers do
   alias Brama.Circuit.Load
   alias Brama.Permit
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Callers
+
   @typedoc "A call with the process of its circuit."
   @type running :: {pid(), Permit.t()}
 
@@ -17,12 +20,12 @@ defmodule Brama.Callers do
   def create_table, do: :ets.new(__MODULE__, [:named_table, :public, write_concurrency: true])
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "Notes a call of this process. Returns the calls around it, for `leave/1`."
   @spec enter(Permit.t()) :: [running()]
   def enter(permit) do
-    server = Process.whereis(__MODULE__)
+    server = Process.whereis(@name)
 
     {starter, outer} =
       case Process.get(__MODULE__) do
@@ -70,7 +73,7 @@ defmodule Brama.Callers do
     held = Process.get(:brama_held, %{})
     held = if permit, do: Map.put(held, name, permit), else: Map.delete(held, name)
     :ets.insert(__MODULE__, {{:held, self()}, held})
-    if !Process.put(:brama_held, held), do: send({__MODULE__, node()}, {:monitor, self()})
+    if !Process.put(:brama_held, held), do: send({@name, node()}, {:monitor, self()})
   end
 
   @doc "The process that waits for this task, or else the one that has spawned this process."

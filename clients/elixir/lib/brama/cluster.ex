@@ -7,6 +7,9 @@ defmodule Brama.Cluster do
   alias Brama.{Circuit, Clock, Error, Log, Name, Settings}
   alias Brama.Cluster.{EventFeed, HTTP, Nodes, Pool, Reporter, Scout, Turns, Watcher}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Cluster
+
   @type result :: {:ok, map()} | {:error, Error.t()}
 
   @typedoc "What has brought a view: the answer to a report, a stream, or its replacement."
@@ -19,7 +22,11 @@ defmodule Brama.Cluster do
   @sync "/v1/client/sync"
 
   @spec start_link(term()) :: Supervisor.on_start()
-  def start_link(_), do: Supervisor.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: Supervisor.start_link(__MODULE__, nil, name: @name)
+
+  @doc "False in a standalone VM, and after `Brama.close/1`."
+  @spec running?() :: boolean()
+  def running?, do: Process.whereis(@name) != nil
 
   @impl true
   def init(nil) do

@@ -126,7 +126,7 @@ defmodule Brama.Commands do
   @doc "With `:close` and `:exit`, it ends when all nodes have refused once more."
   @spec flush(:flush | :close | :exit, non_neg_integer()) :: :ok | {:error, :timeout}
   def flush(kind, timeout) do
-    if kind != :flush and Process.whereis(Cluster), do: Nodes.retry()
+    if kind != :flush and Cluster.running?(), do: Nodes.retry()
     until = Clock.deadline(timeout)
     # All circuits are asked first, so that they share batches.
     requests =

@@ -9,6 +9,9 @@ defmodule Brama.RejectionLog do
 
   alias Brama.{Clock, Log}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.RejectionLog
+
   # A circuit has one pair of lines in this time, and the VM has `@max_lines`.
   @period 10_000
   @max_lines 20
@@ -16,15 +19,15 @@ defmodule Brama.RejectionLog do
   defstruct circuits: %{}, room: @max_lines, begun: 0, ended: 0, timer: nil
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, %__MODULE__{}, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, %__MODULE__{}, name: @name)
 
   @doc "The calling circuit has begun to reject calls."
   @spec rejects(String.t(), String.t()) :: :ok
-  def rejects(name, why), do: GenServer.cast(__MODULE__, {:rejects, self(), name, why})
+  def rejects(name, why), do: GenServer.cast(@name, {:rejects, self(), name, why})
 
   @doc "The calling circuit admits all calls again. The end of its process means the same."
   @spec admits() :: :ok
-  def admits, do: GenServer.cast(__MODULE__, {:admits, self()})
+  def admits, do: GenServer.cast(@name, {:admits, self()})
 
   @impl true
   def init(log), do: {:ok, log}

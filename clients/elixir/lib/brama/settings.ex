@@ -4,6 +4,8 @@ defmodule Brama.Settings do
 
   require Logger
 
+  # The metadata of a log line are public, so they do not follow the module's name.
+  @log_source [mfa: {Brama.Settings, :load!, 0}]
   @version Mix.Project.config()[:version]
   @units Map.new(
            for {ms, names} <- [
@@ -27,7 +29,8 @@ defmodule Brama.Settings do
     if addresses == [] and not standalone do
       Logger.warning(
         "Brama: no endpoints are set, so this VM shares its circuits with nobody. " <>
-          "Set BRAMA_ENDPOINTS, or `config :brama, standalone: true`."
+          "Set BRAMA_ENDPOINTS, or `config :brama, standalone: true`.",
+        @log_source
       )
     end
 

@@ -8,6 +8,9 @@ defmodule Brama.Stalls do
 
   alias Brama.{Clock, Cluster}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Stalls
+
   @tick 250
   @stall 250
   @pause 3_000
@@ -28,7 +31,7 @@ defmodule Brama.Stalls do
   end
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "When the last pause began. Before the first one, a time before the application's start."
   @spec last_pause(integer()) :: integer()

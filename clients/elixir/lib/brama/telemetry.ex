@@ -8,6 +8,9 @@ defmodule Brama.Telemetry do
 
   alias Brama.{Backlog, Cluster}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Telemetry
+
   @typedoc "The arguments of `:telemetry.execute/3`."
   @type event :: {[atom()], map(), map()}
 
@@ -19,7 +22,7 @@ defmodule Brama.Telemetry do
   end
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "The event for the end of a call that was admitted at the monotonic time `started`."
   @spec call(map(), :success | :failure | :ignored | :rejected, integer() | nil) :: event()

@@ -7,6 +7,9 @@ defmodule Brama.Cluster.Nodes do
 
   alias Brama.{Circuit, Clock, Cluster, Settings}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Cluster.Nodes
+
   @typedoc "`address` is `nil` if the name has none."
   @type t :: %{
           scheme: String.t(),
@@ -20,7 +23,7 @@ defmodule Brama.Cluster.Nodes do
   @longest_interval 30_000
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "Nodes are numbered without end: after the last one comes the first."
   @spec at(non_neg_integer(), integer()) :: t()
@@ -57,7 +60,7 @@ defmodule Brama.Cluster.Nodes do
     if result != :silent, do: :ets.delete(Cluster, {:silent, node})
 
     if result != :answered or Cluster.get(:failed) != [],
-      do: GenServer.cast(__MODULE__, {:note, node, result})
+      do: GenServer.cast(@name, {:note, node, result})
 
     if result == :answered and Cluster.get(:down), do: Cluster.put(down: false)
     :ok
@@ -68,7 +71,7 @@ defmodule Brama.Cluster.Nodes do
   def retry, do: Cluster.put(failed: [], down: false)
 
   defp first_nodes(until) do
-    GenServer.call(__MODULE__, :nodes, Clock.left(until))
+    GenServer.call(@name, :nodes, Clock.left(until))
   catch
     :exit, _ -> Enum.map(Settings.get().endpoints, &node_of(&1, nil))
   end

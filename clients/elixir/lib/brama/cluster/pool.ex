@@ -6,23 +6,26 @@ defmodule Brama.Cluster.Pool do
   alias Brama.Clock
   alias Brama.Cluster.{Nodes, Socket}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Cluster.Pool
+
   @max_idle 8
   @idle_timeout 30_000
 
   @spec start_link(term()) :: Agent.on_start()
-  def start_link(_), do: Agent.start_link(fn -> [] end, name: __MODULE__)
+  def start_link(_), do: Agent.start_link(fn -> [] end, name: @name)
 
   @spec checkout(Nodes.t(), integer()) :: {:ok, Socket.t()} | {:error, term()}
   def checkout(endpoint, until) do
     user = self()
-    Agent.get_and_update(__MODULE__, &take(&1, endpoint, user)) || Socket.connect(endpoint, until)
+    Agent.get_and_update(@name, &take(&1, endpoint, user)) || Socket.connect(endpoint, until)
   catch
     :exit, _ -> {:error, :client_closed}
   end
 
   @spec checkin(Nodes.t(), Socket.t()) :: term()
   def checkin(endpoint, socket) do
-    pool = Process.whereis(__MODULE__)
+    pool = Process.whereis(@name)
 
     if pool && Socket.give(socket, pool) == :ok,
       do: Agent.cast(pool, &trim([{endpoint, socket, Clock.deadline(@idle_timeout)} | &1])),

@@ -10,6 +10,9 @@ defmodule Brama.Cluster.Reporter do
   alias Brama.Circuit.{Agenda, Declaration, Gate, Outbox}
   alias Brama.Cluster.Nodes
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Cluster.Reporter
+
   @burst 8
   @gap 15
   @give_up_after 8 * 60_000
@@ -19,18 +22,18 @@ defmodule Brama.Cluster.Reporter do
   @full_bytes 256 * 1024
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @spec due(pid(), boolean()) :: :ok
-  def due(circuit, urgent?), do: GenServer.cast(__MODULE__, {:due, circuit, urgent?})
+  def due(circuit, urgent?), do: GenServer.cast(@name, {:due, circuit, urgent?})
 
   @doc "The interval of regular reports has this new limit."
   @spec reschedule(pos_integer()) :: :ok
-  def reschedule(limit), do: GenServer.cast(__MODULE__, {:reschedule, limit})
+  def reschedule(limit), do: GenServer.cast(@name, {:reschedule, limit})
 
   @doc "Another node is in use now. A batch that has begun without a stream continues there."
   @spec follow_node() :: term()
-  def follow_node, do: if(pid = Process.whereis(__MODULE__), do: send(pid, :follow_node))
+  def follow_node, do: if(pid = Process.whereis(@name), do: send(pid, :follow_node))
 
   @impl true
   def init(nil) do

@@ -8,6 +8,9 @@ defmodule Brama.Cluster.Scout do
   alias Brama.Circuit.Gate
   alias Brama.Cluster.{HTTP, Nodes, Reporter, Watcher}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Cluster.Scout
+
   # A node is silent after a third of a call's wait, within these limits.
   @min_silence 25
   @max_silence 250
@@ -22,23 +25,23 @@ defmodule Brama.Cluster.Scout do
   defstruct [:urgent_until, :timer, moved: false, inquiries: %{}, silence: @max_silence]
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "A view is needed within so many milliseconds."
   @spec hurry(non_neg_integer()) :: :ok
-  def hurry(wait), do: GenServer.cast(__MODULE__, {:hurry, wait})
+  def hurry(wait), do: GenServer.cast(@name, {:hurry, wait})
 
   @doc "The node with this number has said that it has no quorum."
   @spec no_quorum(non_neg_integer()) :: :ok
-  def no_quorum(node), do: GenServer.cast(__MODULE__, {:no_quorum, node})
+  def no_quorum(node), do: GenServer.cast(@name, {:no_quorum, node})
 
   @doc "The streams have begun or ceased to work, or the VM has gone offline."
   @spec review() :: :ok
-  def review, do: GenServer.cast(__MODULE__, :review)
+  def review, do: GenServer.cast(@name, :review)
 
   @doc "Whether a node without a quorum would tell the mode of a new circuit."
   @spec hears_modes?() :: boolean()
-  def hears_modes?, do: Cluster.get(:without_quorum) != [] and Process.whereis(__MODULE__) != nil
+  def hears_modes?, do: Cluster.get(:without_quorum) != [] and Process.whereis(@name) != nil
 
   @impl true
   def init(nil), do: {:ok, %__MODULE__{}}

@@ -6,12 +6,15 @@ defmodule Brama.Cluster.Turns do
 
   alias Brama.Clock
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Cluster.Turns
+
   @type lane :: :commands | :permits
 
   @limits %{commands: 4, permits: 8}
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "Runs `fun` in the caller when it is its turn, unless that is after `until`."
   @spec run(lane(), integer(), (-> result)) :: result | :no_turn when result: term()
@@ -21,12 +24,12 @@ defmodule Brama.Cluster.Turns do
     try do
       if take(lane, id, until), do: fun.(), else: :no_turn
     after
-      GenServer.cast(__MODULE__, {:done, id})
+      GenServer.cast(@name, {:done, id})
     end
   end
 
   defp take(lane, id, until) do
-    GenServer.call(__MODULE__, {:take, lane, id}, Clock.left(until))
+    GenServer.call(@name, {:take, lane, id}, Clock.left(until))
   catch
     :exit, _ -> false
   end

@@ -12,18 +12,24 @@ defmodule Brama.Cluster.Watcher do
   alias Brama.Circuit.Gate
   alias Brama.Cluster.{Scout, ViewStream}
 
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Cluster.Watcher
+
+  # The same holds for the metadata of a log line.
+  @log_source [mfa: {Brama.Cluster.Watcher, :online, 1}]
+
   @circuits_per_stream 1_000
 
   @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "A circuit has started or stopped."
   @spec refresh() :: :ok
-  def refresh, do: GenServer.cast(__MODULE__, :refresh)
+  def refresh, do: GenServer.cast(@name, :refresh)
 
   @doc "Opens the streams on this node, unless they work by now."
   @spec move(non_neg_integer()) :: :ok
-  def move(node), do: GenServer.cast(__MODULE__, {:move, node})
+  def move(node), do: GenServer.cast(@name, {:move, node})
 
   # `streams` says of each whether it has a quorum. `timers` has those that run, by their purpose.
   # `online` is what telemetry was told last.
@@ -116,7 +122,7 @@ defmodule Brama.Cluster.Watcher do
 
   defp online(state) do
     if Cluster.get(:offline) do
-      Logger.info("Brama: the cluster is reachable again")
+      Logger.info("Brama: the cluster is reachable again", @log_source)
       Cluster.set_offline(false)
     end
 
