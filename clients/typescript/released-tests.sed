@@ -2,3 +2,4 @@
 # `check released-tests` applies this file. No rule may match a test of a later release.
 
 s/context\.patience/context.extraWait/
+s#gate\.admission\.admit\(#require("../src/gate/admission.js").admit(gate, #

@@ -11,6 +11,7 @@ import {
   RejectedError,
   type State,
 } from "./errors.js";
+import { admit } from "./gate/admission.js";
 import type { Gate } from "./gate/gate.js";
 import type { Declaration } from "./gate/registration.js";
 import { guard, type Plan } from "./guard.js";
@@ -138,7 +139,7 @@ export class Circuit {
   async acquire(options: { signal?: AbortSignal | null | undefined } = {}): Promise<Call> {
     options.signal?.throwIfAborted();
     const { gate } = this;
-    const ticket = await gate.admission.admit(Infinity, options.signal ?? undefined, true);
+    const ticket = await admit(gate, Infinity, options.signal ?? undefined, true);
     if (!(ticket instanceof RejectedError)) return new Call(this.finisher, gate, ticket);
     this.finisher.tell(gate, "rejected", 0);
     throw ticket;

@@ -7,7 +7,6 @@ import { describeError, type Failure } from "./failure.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
 import type { CircuitName, Outcome } from "./hooks.js";
-import { labelOf } from "./wire.js";
 
 /** What the caller does after an error. Only `failure` and `ignored` get the fallback. */
 export type Verdict = "success" | "failure" | "ignored" | "aborted";
@@ -80,7 +79,7 @@ function learnFromProbe(gate: Gate, ticket: Ticket, error: unknown, signal?: Abo
   const { probes } = ticket;
   if (!probes) return false;
   const has = (test: (link: object) => boolean): boolean => !!attempt(() => chainOf(error).some(test));
-  const isOwn = has((link) => link instanceof RejectedError && link.circuit === labelOf(gate.name));
+  const isOwn = has((link) => link instanceof RejectedError && link.circuit === gate.label);
   // The reason of an abort is often the rejection of a sibling.
   if (signal?.aborted || has(isAbort)) {
     // A probe that passes its caller's deadline has failed.

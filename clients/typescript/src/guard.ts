@@ -1,7 +1,7 @@
 /** Runs one guarded function: asks for admission, limits its time, and has its end judged. */
 
 import { RejectedError, type TimeoutError } from "./errors.js";
-import type { Decision } from "./gate/admission.js";
+import { admit, type Decision } from "./gate/admission.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
 import { type Circumstances, isCausedBy, type Stated } from "./classifier.js";
@@ -47,7 +47,7 @@ export function guard<Result>(
   args: unknown[],
   signal: AbortSignal | undefined,
 ): Promise<Result> {
-  const answer = gate.admission.admit(plan.timeouts?.limit ?? Infinity, signal, plan.obeysSignal);
+  const answer = admit(gate, plan.timeouts?.limit ?? Infinity, signal, plan.obeysSignal);
   if (!(answer instanceof Promise)) return obey(gate, answer, plan, context, args, signal);
   return answer.then((decision) => obey(gate, decision, plan, context, args, signal));
 }
@@ -119,7 +119,7 @@ function invoke<Result>(
 ): Promise<Result> {
   try {
     if (!ticket.canShare) return Promise.resolve(action.apply(context, args as never[]));
-    return gate.admission.nesting.run(ticket, () => Promise.resolve(action.apply(context, args as never[])));
+    return gate.nesting.run(ticket, () => Promise.resolve(action.apply(context, args as never[])));
   } catch (error) {
     return Promise.reject(error);
   } finally {
@@ -156,7 +156,7 @@ function follow<Result>(
   ): Promise<IteratorResult<unknown>> => {
     started.add(generator);
     try {
-      const next = await (ticket.canShare ? gate.admission.nesting.run(ticket, advance) : advance());
+      const next = await (ticket.canShare ? gate.nesting.run(ticket, advance) : advance());
       if (next.done && ticket.running) finisher.end(gate, ticket, "success");
       return next;
     } catch (error) {

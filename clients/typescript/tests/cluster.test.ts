@@ -20,6 +20,7 @@ import {
   type Policy,
   RejectedError,
 } from "../src/index.js";
+import { admit } from "../src/gate/admission.js";
 import { encodePolicy } from "../src/policy.js";
 import { block, Cluster, HOST, listen, PATIENT, Program, reservePort, until } from "./support.js";
 
@@ -162,7 +163,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const shedding = { share: 0.25, reason: "overloaded" };
     gate.state.feed = { offlineAt: Infinity, need: () => 0 };
     gate.onView({ name: gate.name, admit: "all", shedding, ramp: { total_ms: 1e9, min: 0 } }, true);
-    const answers = Array.from({ length: 4000 }, () => gate.admission.admit(Infinity, undefined, false));
+    const answers = Array.from({ length: 4000 }, () => admit(gate, Infinity, undefined, false));
     const rejections = answers.filter((answer) => answer instanceof RejectedError);
     assert(Math.abs(rejections.length - 3000) < 250);
     assert.deepEqual([rejections[0]?.reason, rejections[0]?.retryAfter], ["overloaded", 100]);

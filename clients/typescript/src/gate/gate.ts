@@ -6,7 +6,8 @@ import type { Failure } from "../failure.js";
 import type { Outcome } from "../hooks.js";
 import { isMissing, Reporting, rulesOf, View } from "../view.js";
 import * as wire from "../wire.js";
-import { Admission } from "./admission.js";
+import { Backlog } from "./backlog.js";
+import { Nesting } from "./nesting.js";
 import { Permits } from "./permits.js";
 import { Recorder, type Urgency } from "./recorder.js";
 import { type Declaration, Registration } from "./registration.js";
@@ -27,11 +28,14 @@ export interface Tasks {
 
 export class Gate {
   readonly name: wire.Name;
+  /** The name as messages show it. */
+  readonly label: string;
   readonly state: CircuitState;
   readonly registration: Registration;
   readonly recorder: Recorder;
   readonly permits: Permits;
-  readonly admission: Admission;
+  readonly nesting = new Nesting();
+  readonly backlog = new Backlog();
   /** Whether `state.report` is that of a stream. */
   streamed = false;
 
@@ -45,9 +49,8 @@ export class Gate {
       context.clock.now(),
     );
     this.name = declaration.name;
-    this.state = new CircuitState(context, wire.labelOf(this.name), view, (...change) =>
-      tasks.announce(this, ...change),
-    );
+    this.label = wire.labelOf(this.name);
+    this.state = new CircuitState(context, this.label, view, (...change) => tasks.announce(this, ...change));
     this.registration = new Registration(declaration, context.settings.firstViewTimeout, () => {
       tasks.register(this);
     });
@@ -56,8 +59,6 @@ export class Gate {
       () => tasks.acquire(this),
       (grant) => this.recorder.end(grant, "ignored"),
     );
-    const { name, state, registration, permits, recorder } = this;
-    this.admission = new Admission(context, wire.labelOf(name), state, registration, permits, recorder);
   }
 
   get view(): View {
@@ -76,7 +77,7 @@ export class Gate {
 
   /** Counts the end of an admitted call, and says as what. */
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
-    if (ticket.canShare) this.admission.nesting.end();
+    if (ticket.canShare) this.nesting.end();
     const recorded = this.recorder.end(ticket, outcome);
     if (ticket.slotOwner && recorded === "failure") ticket.slotOwner.innerFailures++;
     if (ticket.probes) {
