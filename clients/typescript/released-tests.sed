@@ -3,3 +3,4 @@
 
 s/context\.patience/context.extraWait/
 s#gate\.admission\.admit\(#require("../src/gate/admission.js").admit(gate, #
+s/clock\.stalled/clock.stalls.total/

@@ -38,7 +38,7 @@ export class Poller extends Feed {
     try {
       await this.cluster.sync(connection, { circuits });
       // The answer is old if the process has stood still since.
-      if (askedAt < context.clock.resumedAt) return;
+      if (askedAt < context.clock.stalls.resumedAt) return;
       this.askedAt = askedAt;
       this.wanted = false;
       if (!context.alone) this.onCurrent(connection.node);

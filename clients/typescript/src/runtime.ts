@@ -102,7 +102,7 @@ export class Runtime {
       const connection = new Connection(this.context);
       void this.repeat(() => task.step(connection));
     }
-    this.context.clock.start((since, now) => this.resume(since, now));
+    this.context.clock.stalls.start((since, now) => this.resume(since, now));
     this.context.nodes.onUnreachable = () => {
       this.reporter.onUnreachable();
       for (const gate of this.gates.values()) gate.state.changes.notify();
@@ -169,7 +169,7 @@ export class Runtime {
   private stop(): void {
     if (!this.context.alone) this.reporter.giveUp("the cluster has not taken them before the close");
     this.context.alone = true;
-    this.context.clock.stop();
+    this.context.clock.stalls.stop();
     this.context.rejectionLog.stop();
     running.delete(this);
     if (running.size === 0) process.off("beforeExit", reportBeforeExit).off("exit", giveUpAtExit);

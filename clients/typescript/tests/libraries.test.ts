@@ -48,7 +48,8 @@ async function opens(errorClass: string, attempt: Attempt): Promise<boolean> {
   await attempt(circuit).catch(String);
   const { state, ignored } = await circuit.status();
   // A stall of the machine makes the client ignore a timeout. Nothing else may vary.
-  if (ignored === 0 || circuit.gate.context.clock.stalled === 0) assert.equal(state, "open", String(attempt));
+  if (ignored === 0 || circuit.gate.context.clock.stalls.total === 0)
+    assert.equal(state, "open", String(attempt));
   return state === "open";
 }
 

@@ -53,9 +53,9 @@ export class Recorder {
     const { clock } = this.context;
     const { slow } = this.state.view;
     ticket.running = true;
-    ticket.stalledBefore = clock.stalled;
+    ticket.stalledBefore = clock.stalls.total;
     ticket.successesBefore = this.successes;
-    clock.beginCall();
+    clock.stalls.beginCall();
     if (this.state.report.load) this.load.begin(ticket);
     if (slow) this.slowCalls.add(ticket, slow);
   }
@@ -75,7 +75,7 @@ export class Recorder {
     const { state, context } = this;
     const now = (ticket.endedAt = context.clock.now());
     const failure = typeof outcome === "string" ? undefined : outcome;
-    if (ticket.running) context.clock.endCall();
+    if (ticket.running) context.clock.stalls.endCall();
     ticket.running = false;
     if (outcome === "success") this.successes++;
     this.load.end(ticket, outcome);
@@ -99,7 +99,7 @@ export class Recorder {
   oldBefore(now: number): number {
     const { view, report } = this.state;
     const age = Math.max(view.offline.window, 2 * Math.min(this.context.reportInterval, report.every));
-    return Math.max(this.recoveredAt, this.context.clock.resumedAt, now - age);
+    return Math.max(this.recoveredAt, this.context.clock.stalls.resumedAt, now - age);
   }
 
   /** Removes the outcomes for a report. */
@@ -132,7 +132,7 @@ export class Recorder {
 
   private ignores(ticket: Ticket, { errorClass, isTimeout }: Failure): boolean {
     if (this.state.view.classes.ignores(errorClass)) return true;
-    const lost = ticket.waited + this.context.clock.stalled - ticket.stalledBefore;
+    const lost = ticket.waited + this.context.clock.stalls.total - ticket.stalledBefore;
     const whole = ticket.waited + ticket.endedAt - ticket.began;
     const exceeds = (time: number, part: number): boolean => time >= LOST_TIME && time > part * whole;
     return isTimeout && (exceeds(ticket.waited, WAIT_PART) || exceeds(lost, STALL_PART));
@@ -140,7 +140,7 @@ export class Recorder {
 
   /** A call during which the process stood still says nothing about the dependency. */
   private wasInterrupted(ticket: Ticket): boolean {
-    return ticket.began < this.context.clock.resumedAt;
+    return ticket.began < this.context.clock.stalls.resumedAt;
   }
 
   private countResult(ticket: Ticket, failure: Failure | undefined, now: number): void {

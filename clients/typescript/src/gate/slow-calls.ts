@@ -26,7 +26,7 @@ export class SlowCalls {
 
   /** A stall of the process makes no call slow. */
   private dueAt(ticket: Ticket): number {
-    return ticket.slowAt + this.clock.stalled - ticket.stalledBefore;
+    return ticket.slowAt + this.clock.stalls.total - ticket.stalledBefore;
   }
 
   private checkAt(at: number, now: number): void {

@@ -20,7 +20,7 @@ export class Ticket {
   innerFailures = 0;
   /** How long it has waited for the client before `began`. */
   waited = 0;
-  /** `Clock.stalled` at `began`, plus the time for which its own code has blocked. */
+  /** `Stalls.total` at `began`, plus the time for which its own code has blocked. */
   stalledBefore = 0;
   /** `Recorder.successes` at `began`. */
   successesBefore = 0;
