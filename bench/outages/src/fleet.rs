@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  process ◄── network ──► server ◄──► log
-//!  CircuitLogic            FleetLogic  Machine
+//!  Gate                    FleetLogic  Machine
 //!  ReportSchedule          Group
 //!                          Controller
 //! ```
@@ -263,7 +263,7 @@ impl Fleet {
 }
 
 impl Guard for Fleet {
-    type Ticket = brama_client::admission::Call;
+    type Ticket = brama_client::admission::Ticket;
     type Event = Event;
 
     fn ask(&mut self, request: Request, clock: &mut Clock<Self>) {

@@ -1,4 +1,4 @@
-//! The structure of the crates: modules import only downwards, and the client's logic is pure.
+//! The structure of the crates: modules import only downwards, and the client's admission is pure.
 
 #![allow(clippy::unwrap_used)]
 
@@ -229,7 +229,14 @@ fn no_source_folder_has_more_than_20_modules() {
 }
 
 #[test]
-fn the_logic_of_the_client_has_no_clock_lock_task_or_randomness_of_its_own() {
+fn the_transport_of_the_client_knows_no_circuits() {
+    for (file, code) in code_of(&crates().join("client/src/transport")) {
+        assert!(!code.contains("crate::admission"), "{}", file.display());
+    }
+}
+
+#[test]
+fn the_admission_of_the_client_has_no_clock_lock_task_or_randomness_of_its_own() {
     let forbidden = [
         "::now()",
         ".elapsed()",

@@ -1,11 +1,11 @@
-//! Runs the [`CircuitLogic`] of one Rust client, in place of its tasks and of its connection. The
+//! Runs the [`Gate`] of one Rust client, in place of its tasks and of its connection. The
 //! client has its default settings.
 
 use std::time::{Duration, Instant};
 
 use brama_client::admission::{
-    self, Call, CircuitLogic, Due, Inside, Next, NoAnswer, Outcomes, ReportKind, ReportSchedule, Settings,
-    Source, Stalled, Verdict, View, Wait,
+    self, Due, Gate, Inside, Next, NoAnswer, Outcomes, ReportKind, ReportSchedule, Settings, Source, Stalled,
+    Ticket, Verdict, View, Wait,
 };
 use brama_core::command::{PermitId, ReportBatch, SessionStamp};
 use brama_core::limits::SESSION_IDLE_MS;
@@ -39,7 +39,7 @@ enum Life {
 
 pub(super) struct Process {
     index: usize,
-    logic: CircuitLogic,
+    gate: Gate,
     schedule: ReportSchedule,
     life: Life,
     /// Whether it neither states its load nor obeys a limit, as a client of 0.8.0.
@@ -79,7 +79,7 @@ impl Process {
         };
         Self {
             index,
-            logic: CircuitLogic::new(CIRCUIT.clone(), settings, clock.dice.random()),
+            gate: Gate::new(CIRCUIT.clone(), settings, clock.dice.random()),
             schedule: ReportSchedule::new(REPORT_INTERVAL, clock.dice.random()),
             life: Life::Running,
             is_released: false,
@@ -126,7 +126,7 @@ impl Process {
     /// It decides alone until it has a stream again.
     pub(super) fn go_offline(&mut self, clock: &mut Clock<Fleet>) {
         if self.has_started && self.life != Life::Ended && !std::mem::replace(&mut self.is_offline, true) {
-            self.logic.go_offline(network::instant(clock));
+            self.gate.go_offline(network::instant(clock));
             self.advance(clock);
         }
     }
@@ -154,20 +154,20 @@ impl Process {
     pub(super) fn ask(&mut self, request: Request, clock: &mut Clock<Fleet>) {
         let now = network::instant(clock);
         let limit = clock.load.time_limit(&request).map(Duration::from_secs_f64);
-        self.logic.on_time_limit(limit);
+        self.gate.on_time_limit(limit);
         let inside = match clock.outer_call(&request) {
             Some(outer) if outer.is_probe() => Inside::Probe,
-            Some(outer) if !self.is_released && self.logic.lends_place(outer.generation(), 0) => Inside::Call,
+            Some(outer) if !self.is_released && self.gate.shares_slot(outer.generation(), 0) => Inside::Call,
             _ => Inside::Nothing,
         };
-        match self.logic.decide(inside, now) {
+        match self.gate.try_decide(inside, now) {
             Some(verdict) => self.obey(request, verdict, clock),
             None => self.poll(request, Wait::new(limit, now).inside(inside), clock),
         }
         self.advance(clock);
     }
 
-    pub(super) fn end(&mut self, call: Call, ending: Ending, clock: &mut Clock<Fleet>) {
+    pub(super) fn end(&mut self, call: Ticket, ending: Ending, clock: &mut Clock<Fleet>) {
         let failure = |reason, class: Option<&str>| {
             admission::Ending::Failure(Outcomes::failure(reason, class.map(Into::into), None))
         };
@@ -185,24 +185,24 @@ impl Process {
             Ending::Throttled => failure("too many requests", Some("429")),
         };
         self.running -= 1;
-        self.logic
+        self.gate
             .end(call, ending, Stalled::default, network::instant(clock));
         self.advance(clock);
     }
 
     pub(super) fn on_message(&mut self, message: v1::SyncResponse, clock: &mut Clock<Fleet>) {
         self.pace = message.pace.unwrap_or_default();
-        self.logic.set_max_share(self.pace.max_share);
+        self.gate.set_max_share(self.pace.max_share);
         for view in message.views {
             let asks = view.admit() == v1::Admit::Ask;
             self.on_view(view, Source::Stream, clock);
             if asks {
                 let spread = Duration::from_millis(self.pace.spread_ms.into());
-                self.logic.spread_permit_requests(spread, network::instant(clock));
+                self.gate.spread_permit_requests(spread, network::instant(clock));
             }
         }
         if std::mem::take(&mut self.is_offline) {
-            self.logic.go_online(network::instant(clock));
+            self.gate.go_online(network::instant(clock));
         }
         self.advance(clock);
     }
@@ -211,7 +211,7 @@ impl Process {
         if self.node != Some(response.node) {
             return;
         }
-        self.logic.set_max_share(response.pace.max_share);
+        self.gate.set_max_share(response.pace.max_share);
         if let Some(view) = response.view {
             self.on_view(view, Source::Sync, clock);
         }
@@ -225,25 +225,25 @@ impl Process {
                     },
                 ) = self.acquiring.remove(index);
                 let next = self
-                    .logic
+                    .gate
                     .on_permit(admission, pause, &mut wait, network::instant(clock));
                 self.follow(request, wait, next, clock);
             }
         } else {
             self.report = None;
-            self.logic.on_batch_done();
+            self.gate.on_batch_done();
         }
         self.advance(clock);
     }
 
     pub(super) fn on_wake(&mut self, clock: &mut Clock<Fleet>) {
         let now = network::instant(clock);
-        if self.logic.deadline().is_some_and(|at| at <= now) {
-            self.logic.on_deadline(|_| Duration::ZERO, now);
+        if self.gate.deadline().is_some_and(|at| at <= now) {
+            self.gate.on_deadline(|_| Duration::ZERO, now);
         }
         for (permit, waiting) in self.acquiring.extract_if(.., |(_, waiting)| waiting.until <= now) {
-            self.logic.on_no_answer(permit, NoAnswer::MayBeApplied, now);
-            self.logic.give_up(now);
+            self.gate.on_no_answer(permit, NoAnswer::MayBeApplied, now);
+            self.gate.give_up(now);
             clock.reject(waiting.request);
         }
         let due: Vec<_> = self
@@ -262,12 +262,12 @@ impl Process {
             view.report.iter_mut().for_each(|report| report.load = false);
         }
         let view = View::received(view, network::cluster_time(clock)).expect("a node sends valid views");
-        self.logic
+        self.gate
             .on_view(view, source, [self.session.id, 0], network::instant(clock));
     }
 
     fn poll(&mut self, request: Request, mut wait: Wait, clock: &mut Clock<Fleet>) {
-        let next = self.logic.poll(&mut wait, false, network::instant(clock));
+        let next = self.gate.poll(&mut wait, false, network::instant(clock));
         self.follow(request, wait, next, clock);
     }
 
@@ -300,7 +300,7 @@ impl Process {
             return;
         }
         loop {
-            let effects = self.logic.take_effects();
+            let effects = self.gate.take_effects();
             if let Some(urgency) = effects.report {
                 self.early = Some(self.early.unwrap_or(true) && urgency.can_wait(self.report_pace()));
             }
@@ -317,7 +317,7 @@ impl Process {
         let waits = self.waiting.iter().chain(acquiring).map(|waiting| waiting.until);
         let others = [
             reports_at,
-            self.logic.deadline(),
+            self.gate.deadline(),
             self.closes_at.filter(|at| *at > now),
         ];
         if let Some(at) = waits.chain(others.into_iter().flatten()).min() {
@@ -340,7 +340,7 @@ impl Process {
                 self.send_batch(ReportKind::Regular, now, clock);
                 continue;
             }
-            let short = self.logic.report_interval();
+            let short = self.gate.report_interval();
             let (due, at) = self
                 .schedule
                 .next(self.report_pace(), short, self.early.is_some(), now);
@@ -365,7 +365,7 @@ impl Process {
             items.push(item);
             true
         };
-        self.logic.take_items(kind, take, now);
+        self.gate.take_items(kind, take, now);
         if items.is_empty() {
             return;
         }
@@ -392,7 +392,7 @@ impl Process {
             process: self.index,
             session: self.session.id,
             body,
-            wanted: needs_view.then(|| self.logic.wanted()),
+            wanted: needs_view.then(|| self.gate.wanted()),
         }
     }
 

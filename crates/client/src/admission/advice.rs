@@ -16,7 +16,7 @@ const IDLE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Advice {
-    /// From the first rejection to the last advised time.
+    /// The time from the first rejection to the last advised retry.
     span: Option<Range<Instant>>,
     /// A generator of its own, so that advice changes no decision of a seeded simulation.
     random: SmallRng,

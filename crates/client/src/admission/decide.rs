@@ -31,27 +31,27 @@ use brama_core::command::PermitId;
 use brama_core::command::reply::Admission;
 use rand::Rng;
 
-use super::gate::{CircuitLogic, OnUnreachable, Phase};
+use super::gate::{Gate, OnUnreachable, Phase};
 use super::probes::NoAnswer;
-use super::ticket::{Call, HeldPermit};
+use super::ticket::{HeldPermit, Ticket};
 use crate::types::call_error::{Rejection, RejectionCause};
 use crate::types::requests::Register;
 
 const MAX_SIBLING_WAIT: Duration = Duration::from_secs(30);
 /// The wait of a sibling without a time limit that is overdue and may not pass.
 const MAX_OVERDUE_WAIT: Duration = Duration::from_secs(120);
-/// So many attempts of a loop of retries share the place of their outer call.
+/// So many attempts of a loop of retries share the slot of their outer call.
 const MAX_INNER_FAILURES: u8 = 3;
 
 /// An admitted call, or why it is not allowed.
-pub type Verdict = Result<Call, Rejection>;
+pub type Verdict = Result<Ticket, Rejection>;
 
 /// Inside what a call begins, as its own context shows. Only calls of its circuit matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Inside {
-    /// It is an ordinary call.
+    /// The call is inside no other call.
     Nothing,
-    /// A call that has not ended. It shares the place of that call, so shedding does not apply.
+    /// A call that has not ended. It shares the slot of that call, so shedding does not apply.
     Call,
     /// A probe that has not ended. It also shares the permit.
     Probe,
@@ -83,19 +83,19 @@ pub struct Wait {
 /// What a waiting call does next.
 #[derive(Debug)]
 pub enum Next {
-    /// It has its verdict.
+    /// The call has its verdict.
     Decided(Verdict),
     /// It fails, because the circuit is not registered and this program cannot register it.
     NotRegistered,
     /// It is polled again at this time, after [`Effects::wakes`](super::Effects::wakes), or when
     /// the last node goes down.
     Wait(Instant),
-    /// It asks the cluster for a permit. Each request ends with [`CircuitLogic::on_permit`],
-    /// [`CircuitLogic::on_late_permit`] or [`CircuitLogic::on_no_answer`].
+    /// It asks the cluster for a permit. Each request ends with [`Gate::on_permit`],
+    /// [`Gate::on_late_permit`] or [`Gate::on_no_answer`].
     Acquire {
         /// The id for the request.
         permit: PermitId,
-        /// When the call [gives up](CircuitLogic::give_up), and leaves the answer to the next one.
+        /// When the call [gives up](Gate::give_up), and leaves the answer to the next one.
         until: Option<Instant>,
         /// When the request ends.
         deadline: Instant,
@@ -103,7 +103,7 @@ pub enum Next {
     /// It registers the circuit, and is then polled again. If the wait ends before, the report of
     /// its outcome registers the circuit.
     Register {
-        /// As the program has registered it.
+        /// The registration that the program has made.
         register: Arc<Register>,
         /// When the call stops waiting.
         until: Instant,
@@ -113,7 +113,7 @@ pub enum Next {
 }
 
 impl Wait {
-    /// Of a call that begins now. `limit`: its time limit, if the client knows it.
+    /// The wait of a call that begins now. `limit`: its time limit, if the client knows it.
     pub fn new(limit: Option<Duration>, now: Instant) -> Self {
         Self {
             began: now,
@@ -152,21 +152,21 @@ impl Wait {
     }
 }
 
-impl CircuitLogic {
-    /// Decides about a call without waiting. `None`: the call needs [`CircuitLogic::poll`].
-    pub fn decide(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
-        let verdict = self.by_state(inside, now, now).ok()?;
-        Some(verdict.map(|call| self.give_place(call, inside, now)))
+impl Gate {
+    /// Decides about a call without waiting. `None`: the call needs [`Gate::poll`].
+    pub fn try_decide(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
+        let verdict = self.decide(inside, now, now).ok()?;
+        Some(verdict.map(|call| self.give_slot(call, inside, now)))
     }
 
     /// Decides about a call that can wait. `is_down`: the latest attempt on every node has failed.
     pub fn poll(&mut self, wait: &mut Wait, is_down: bool, now: Instant) -> Next {
-        wait.limit = wait.limit.filter(|_| !self.settings.is_patient);
+        wait.limit = wait.limit.filter(|_| !self.settings.ignores_deadlines);
         if std::mem::take(&mut wait.waits_for_probe) {
             wait.since = now;
         }
         let (began, deadline) = (wait.began, wait.since + self.settings.acquire_timeout);
-        let mut decision = self.by_state(wait.inside, began, now);
+        let mut decision = self.decide(wait.inside, began, now);
         loop {
             decision = match decision {
                 Ok(verdict) => return Next::Decided(self.after_wait(verdict, wait, now)),
@@ -213,7 +213,7 @@ impl CircuitLogic {
                 Err(Need::Permit) => self.refuse(self.view.rejection(StateName::HalfOpen, now), began, now),
                 Err(Need::Probe) => match wait.until_probe_ends(now) {
                     Some(until) => return Next::Wait(until),
-                    None if self.probes.passes_overdue() => Ok(Ok(Call::overdue_sibling(now))),
+                    None if self.probes.passes_overdue() => Ok(Ok(Ticket::overdue_sibling(now))),
                     None => match wait.overdue_until(now).filter(|_| self.probes.is_running()) {
                         Some(until) => return Next::Wait(until),
                         None => Ok(Err(self.reject(StateName::HalfOpen, now))),
@@ -227,8 +227,8 @@ impl CircuitLogic {
     #[cfg(feature = "macros")]
     pub(crate) fn decide_at_once(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
         let is_declared = self.registration.get().is_some() || self.registration.has_invalid_policy;
-        Some(match self.by_state(inside, now, now) {
-            Ok(verdict) => verdict.map(|call| self.give_place(call, inside, now)),
+        Some(match self.decide(inside, now, now) {
+            Ok(verdict) => verdict.map(|call| self.give_slot(call, inside, now)),
             Err(Need::Registration) if !is_declared => return None,
             // The report of the outcome registers the circuit.
             Err(Need::View | Need::Registration) => {
@@ -236,7 +236,7 @@ impl CircuitLogic {
                 self.decide_offline(&Wait::new(None, now).inside(inside), now)
             }
             Err(Need::Answer(_)) => Err(self.reject_by_hold(now)),
-            Err(Need::Probe) if self.probes.passes_overdue() => Ok(Call::overdue_sibling(now)),
+            Err(Need::Probe) if self.probes.passes_overdue() => Ok(Ticket::overdue_sibling(now)),
             Err(Need::Permit | Need::Probe) => Err(self.give_up(now)),
         })
     }
@@ -267,7 +267,7 @@ impl CircuitLogic {
         }
     }
 
-    /// As [`CircuitLogic::on_permit`], after the call has given up. The next call gets the permit,
+    /// As [`Gate::on_permit`], after the call has given up. The next call gets the permit,
     /// because a program whose calls cannot wait for a round trip would otherwise never probe.
     pub fn on_late_permit(&mut self, admission: &Admission, pause: Duration, now: Instant) {
         self.end_request(admission, pause, now);
@@ -292,8 +292,8 @@ impl CircuitLogic {
     }
 
     /// Begins the request for a permit for which no call waits, if one is wanted. Returns its id
-    /// and its deadline. It ends with [`CircuitLogic::on_late_permit`] or
-    /// [`CircuitLogic::on_no_answer`].
+    /// and its deadline. It ends with [`Gate::on_late_permit`] or
+    /// [`Gate::on_no_answer`].
     pub fn request_in_background(&mut self, now: Instant) -> Option<(PermitId, Instant)> {
         (std::mem::take(&mut self.probes.is_wanted) && self.probes.begin_request(1, now)).then(|| {
             (
@@ -338,16 +338,16 @@ impl CircuitLogic {
     }
 
     /// `began`: when the call began to wait.
-    fn by_state(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
+    fn decide(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.view.end_ramp(now);
-        if !self.allows_all() && (inside == Inside::Probe || self.probes.lends_permit()) {
-            return Ok(Ok(Call::nested(now)));
+        if !self.allows_all() && (inside == Inside::Probe || self.probes.shares_permit()) {
+            return Ok(Ok(Ticket::nested(now)));
         }
         match self.phase {
             Phase::Closed => match self.holds.current() {
                 Some(hold) if now < hold.until => Err(Need::Answer(hold.until)),
                 Some(_) => self.offline_decision(began, now),
-                None if self.offline.is_suspended => self.by_local_breaker(began, now),
+                None if self.offline.is_suspended => self.by_offline_breaker(began, now),
                 None => match self.reject_by_load(inside, now) {
                     Some(rejection) => self.refuse(rejection, began, now),
                     None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
@@ -380,7 +380,7 @@ impl CircuitLogic {
         }
         let draw = match &self.view.limit {
             Some(limit) if self.load.admits(limit, &mut self.random, now) => return None,
-            // Above any share of a shedding.
+            // This draw is above any share of a shedding.
             Some(_) => 1.0,
             None => self.random.random(),
         };
@@ -391,9 +391,9 @@ impl CircuitLogic {
         Some(rejection)
     }
 
-    /// Whether a call of this generation still lends its place, after `failures` calls inside it
+    /// Whether a call of this generation still shares its slot, after `failures` calls inside it
     /// have failed. A long call would otherwise turn the guard off.
-    pub fn lends_place(&self, generation: u64, failures: u8) -> bool {
+    pub fn shares_slot(&self, generation: u64, failures: u8) -> bool {
         let is_down = self
             .view
             .shedding_rejection
@@ -412,17 +412,17 @@ impl CircuitLogic {
                 cause: RejectionCause::Offline,
                 ..self.reject(self.view.state.unwrap_or(StateName::Open), now)
             })),
-            OnUnreachable::LocalBreaker => self.by_local_breaker(began, now),
+            OnUnreachable::LocalBreaker => self.by_offline_breaker(began, now),
         }
     }
 
     /// The first call creates the breaker.
-    fn by_local_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+    fn by_offline_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
         let overdue_at = self.holds.current().map(|hold| hold.until.min(now));
         let hold = self.holds.current().map(|hold| (None, hold.reason.clone()));
         // If the circuit is closed without a hold, the cluster decides again since a moment ago.
         if self.offline.breaker(now).is_none() && (hold.is_some() || self.phase != Phase::Closed) {
-            self.start_local_breaker(hold, now);
+            self.start_offline_breaker(hold, now);
             if let Some(at) = overdue_at {
                 self.follow_own_breaker(at, now);
             }
@@ -454,7 +454,7 @@ impl CircuitLogic {
         {
             return self.refuse(rejection, began, now);
         }
-        let permit = HeldPermit::LocalBreaker {
+        let permit = HeldPermit::OfflineBreaker {
             number: self.offline.number,
             generation: admission.generation,
             permit: admission.permit.map(|(permit, _)| permit),
@@ -506,8 +506,8 @@ impl CircuitLogic {
     }
 
     fn after_wait(&mut self, verdict: Verdict, wait: &Wait, now: Instant) -> Verdict {
-        let verdict = verdict.map(|call| self.give_place(call, wait.inside, now));
-        match self.settings.is_patient {
+        let verdict = verdict.map(|call| self.give_slot(call, wait.inside, now));
+        match self.settings.ignores_deadlines {
             true => verdict,
             false => verdict.map(|call| call.after(now.saturating_duration_since(wait.began))),
         }

@@ -12,7 +12,7 @@ use rand::{Rng, SeedableRng};
 
 use super::advice::Advice;
 use super::backlog::Backlog;
-use super::heard_mode::NewestMode;
+use super::heard_mode::HeardMode;
 use super::hold::Holds;
 use super::load::LoadMeter;
 use super::offline_breaker::Offline;
@@ -22,7 +22,7 @@ use super::own_breaker::OwnBreaker;
 use super::probes::Probes;
 use super::recorder::Counted;
 use super::recorder::own_rate::OwnRate;
-use super::recorder::sampler::Picker;
+use super::recorder::sampler::Sampler;
 use super::registration::Registration;
 use super::schedule::Urgency;
 use super::ticket::WatchedCalls;
@@ -58,8 +58,8 @@ pub struct Settings {
     pub drop_limit: Option<Duration>,
     /// Whether the client neither shortens waits nor ignores timeouts. So the tests of programs
     /// count the same on a busy machine.
-    pub is_patient: bool,
-    /// Whether the client has no cluster, so that its local breaker is the circuit.
+    pub ignores_deadlines: bool,
+    /// Whether the client has no cluster, so that its offline breaker is the circuit.
     pub is_standalone: bool,
 }
 
@@ -71,7 +71,7 @@ impl Default for Settings {
             view_timeout: Duration::from_secs(1),
             unreachable_after: Duration::from_secs(3),
             drop_limit: None,
-            is_patient: false,
+            ignores_deadlines: false,
             is_standalone: false,
         }
     }
@@ -82,11 +82,11 @@ impl Default for Settings {
 pub struct Effects {
     /// Outcomes wait that need an early report.
     pub report: Option<Urgency>,
-    /// Waiting calls must be [polled](CircuitLogic::poll) again.
+    /// Waiting calls must be [polled](Gate::poll) again.
     pub wakes: bool,
     /// A registration waits to be sent.
     pub registers: bool,
-    /// A request for a permit waits to be [sent](CircuitLogic::request_in_background).
+    /// A request for a permit waits to be [sent](Gate::request_in_background).
     pub wants_permit: bool,
     /// A call needs a view, and can wait for this long.
     pub needs_view: Option<Duration>,
@@ -115,7 +115,7 @@ pub(super) enum Phase {
 
 /// One circuit in one client: see [the module](super).
 #[derive(Debug)]
-pub struct CircuitLogic {
+pub struct Gate {
     pub(super) name: CircuitName,
     pub(crate) settings: Settings,
     /// The default policy of the cluster. `None`: it is not known yet.
@@ -131,12 +131,12 @@ pub struct CircuitLogic {
     pub(super) is_watched: bool,
     /// When the first call began to wait for a view.
     pub(super) first_wait: Option<Instant>,
-    /// The state that calls obey: that of the view, or that of the local breaker.
+    /// The state that calls obey: that of the view, or that of the offline breaker.
     pub(super) obeyed_state: Option<StateName>,
     pub(super) holds: Holds,
     pub(super) probes: Probes,
     pub(super) offline: Offline,
-    pub(super) newest_mode: NewestMode,
+    pub(super) heard_mode: HeardMode,
     pub(super) offline_calls: LastOfflineCalls,
     pub(super) own: OwnBreaker,
     pub(crate) registration: Registration,
@@ -149,8 +149,8 @@ pub struct CircuitLogic {
     pub(super) success_matters: bool,
     pub(super) counted: Counted,
     pub(super) pending: PendingOutcomes,
-    pub(super) picker: Picker,
-    /// The limit of the node for the share of picked calls.
+    pub(super) sampler: Sampler,
+    /// The limit of the node for the share of sampled calls.
     pub(super) max_share: f64,
     pub(super) own_rate: OwnRate,
     pub(super) load: LoadMeter,
@@ -159,7 +159,7 @@ pub struct CircuitLogic {
     pub(super) watched_calls: WatchedCalls,
 }
 
-impl CircuitLogic {
+impl Gate {
     /// A circuit without a view. Equal seeds and inputs give equal results.
     pub fn new(name: CircuitName, settings: Settings, seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
@@ -167,7 +167,7 @@ impl CircuitLogic {
             name,
             settings,
             defaults: None,
-            picker: Picker::new(random.random()),
+            sampler: Sampler::new(random.random()),
             random,
             max_share: 1.0,
             effects: Effects::default(),
@@ -180,7 +180,7 @@ impl CircuitLogic {
             holds: Holds::default(),
             probes: Probes::default(),
             offline: Offline::default(),
-            newest_mode: NewestMode::default(),
+            heard_mode: HeardMode::default(),
             offline_calls: LastOfflineCalls::default(),
             own: OwnBreaker::default(),
             registration: Registration::default(),
@@ -206,7 +206,7 @@ impl CircuitLogic {
         std::mem::take(&mut self.effects)
     }
 
-    /// When to call [`CircuitLogic::on_deadline`]. `None`: there is no need.
+    /// When to call [`Gate::on_deadline`]. `None`: there is no need.
     pub fn deadline(&self) -> Option<Instant> {
         let deadlines = [self.watched_calls.check_at, self.probes.spare_until()];
         deadlines.into_iter().flatten().min()
@@ -229,8 +229,8 @@ impl CircuitLogic {
     }
 
     /// While all calls pass and nothing measures them: their generation, and whether a success can
-    /// change a decision. The owner may then admit calls [by itself](super::Call::untimed), and
-    /// [only count](CircuitLogic::add_successes) the successes that cannot.
+    /// change a decision. The owner may then admit calls [by itself](super::Ticket::untimed), and
+    /// [only count](Gate::add_successes) the successes that cannot.
     pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
         let measures_calls = self.settings.drop_limit.is_some()
             || self.watched_calls.limit.is_some()
@@ -240,12 +240,12 @@ impl CircuitLogic {
     }
 
     /// Whether the cluster can limit the running calls.
-    pub(crate) fn has_places(&self) -> bool {
+    pub(crate) fn has_slots(&self) -> bool {
         self.reporting.load
     }
 
-    pub(crate) fn picker(&self) -> Picker {
-        self.picker
+    pub(crate) fn sampler(&self) -> Sampler {
+        self.sampler
     }
 
     /// The state in the last view. `None`: the circuit is not registered, or not known yet.
@@ -257,7 +257,7 @@ impl CircuitLogic {
         self.obeyed_state
     }
 
-    /// Whether neither the cluster nor the local breaker has the circuit.
+    /// Whether neither the cluster nor the offline breaker has the circuit.
     pub(crate) fn is_missing(&self) -> bool {
         self.phase == Phase::NotRegistered && !self.offline.has_breaker()
     }

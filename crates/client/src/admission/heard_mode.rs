@@ -1,27 +1,27 @@
 //! The mode that a client obeys when it finds no node with a quorum.
 //!
 //! Such a node can be far behind, so its judgements are of no use. But a mode is an order, and
-//! holds until the next one. So the local breaker gets the mode, or its absence, from the view with
-//! the highest revision that the client has seen.
+//! holds until the next one. So the offline breaker gets the mode, or its absence, from the view
+//! with the highest revision that the client has seen.
 
 use std::time::Instant;
 
-use super::gate::{CircuitLogic, Phase};
+use super::gate::{Gate, Phase};
 use super::view::{CachedView, KnownStatus, View};
 
-/// From a view that can be newer than the cached one.
+/// The mode in a view that can be newer than the cached one.
 #[derive(Debug, Default)]
-pub(super) struct NewestMode {
+pub(super) struct HeardMode {
     revision: u64,
     /// `None`: the circuit has no mode.
     status: Option<KnownStatus>,
 }
 
-impl CircuitLogic {
+impl Gate {
     /// Takes only the mode of a view, from a node that need not have a quorum.
     pub(crate) fn on_mode(&mut self, view: &View, now: Instant) {
         let CachedView { revision, status, .. } = CachedView::of(view, now);
-        if revision <= self.newest_mode.revision.max(self.view.revision) {
+        if revision <= self.heard_mode.revision.max(self.view.revision) {
             return;
         }
         let status = status.filter(|status| status.mode_id().is_some()).map(|status| {
@@ -31,7 +31,7 @@ impl CircuitLogic {
                 .filter(|known| known.mode_id() == status.mode_id());
             known.cloned().unwrap_or(status)
         });
-        self.newest_mode = NewestMode { revision, status };
+        self.heard_mode = HeardMode { revision, status };
         self.follow_mode(now);
     }
 
@@ -43,7 +43,7 @@ impl CircuitLogic {
         }
     }
 
-    /// Gives the local breaker the mode that holds now.
+    /// Gives the offline breaker the mode that holds now.
     pub(super) fn follow_mode(&mut self, now: Instant) {
         let status = match self.phase {
             Phase::Unknown | Phase::Offline => self.newest_status().cloned(),
@@ -55,8 +55,8 @@ impl CircuitLogic {
     }
 
     fn newest_status(&self) -> Option<&KnownStatus> {
-        match self.newest_mode.revision > self.view.revision {
-            true => self.newest_mode.status.as_ref(),
+        match self.heard_mode.revision > self.view.revision {
+            true => self.heard_mode.status.as_ref(),
             false => self.view.status.as_ref(),
         }
     }
@@ -73,7 +73,7 @@ mod tests {
     use crate::admission::{Next, OnUnreachable};
     use crate::types::call_error::RejectionCause;
 
-    /// For a minute.
+    /// The status of a circuit that is forced open for a minute.
     fn forced_open(revision: u64) -> CircuitStatus {
         let mode = ModeStatus {
             mode: Mode::ForcedOpen,
@@ -96,16 +96,16 @@ mod tests {
     }
 
     fn hear(circuit: &mut Test, status: &CircuitStatus) {
-        circuit.logic.on_mode(&view(status), circuit.now);
+        circuit.gate.on_mode(&view(status), circuit.now);
     }
 
     #[test]
     fn a_waiting_call_gets_the_mode_only_when_no_quorum_is_found() {
-        let ends: [fn(&mut Test); 2] = [|it| it.pass(1000), |it| it.logic.on_no_quorum(it.now)];
+        let ends: [fn(&mut Test); 2] = [|it| it.pass(1000), |it| it.gate.on_no_quorum(it.now)];
         for end in ends {
             let mut circuit = Test::new(OnUnreachable::default());
             let mut wait = circuit.wait();
-            circuit.logic.on_no_quorum(circuit.now);
+            circuit.gate.on_no_quorum(circuit.now);
             hear(&mut circuit, &forced_open(5));
             assert!(matches!(circuit.poll(&mut wait), Next::Wait(_)));
             end(&mut circuit);
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn the_highest_revision_sets_and_lifts_the_mode_and_nothing_else() {
         let mut circuit = closed(1, 5);
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         hear(&mut circuit, &forced_open(4));
         circuit.call(Outcome::Success);
         hear(&mut circuit, &forced_open(7));
@@ -131,7 +131,7 @@ mod tests {
     fn a_mode_keeps_its_end_when_it_is_heard_again() {
         let mut circuit = closed(1, 1);
         circuit.on_status(&forced_open(2));
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         circuit.pass(59_000);
         hear(&mut circuit, &forced_open(3));
         circuit.reject();
@@ -146,11 +146,11 @@ mod tests {
             let mut circuit = closed(1, 1);
             hear(&mut circuit, &forced_open(5));
             if is_replaced {
-                circuit.logic.accept_any_revision();
+                circuit.gate.accept_any_revision();
             }
             circuit.on_status(&status(StateName::Closed, 1, revision));
             circuit.call(Outcome::Success);
-            circuit.logic.go_offline(circuit.now);
+            circuit.gate.go_offline(circuit.now);
             assert_eq!(circuit.decide().unwrap().is_ok(), passes);
         }
     }

@@ -26,7 +26,7 @@ pub(super) struct OwnRun {
     class: Option<Name>,
     failures: u32,
     /// See [`super::recorder::sampler`].
-    pub(super) unpicked: u64,
+    pub(super) unsampled: u64,
     pub(super) began: Instant,
 }
 
@@ -44,7 +44,7 @@ impl Holds {
     pub(super) fn count_failure(
         &mut self,
         class: Option<Name>,
-        is_unpicked: bool,
+        is_unsampled: bool,
         limit: u32,
         now: Instant,
     ) -> Option<OwnRun> {
@@ -56,13 +56,13 @@ impl Holds {
             runs.push(OwnRun {
                 class,
                 failures: 0,
-                unpicked: 0,
+                unsampled: 0,
                 began: now,
             });
             runs.len() - 1
         });
         runs[index].failures += 1;
-        runs[index].unpicked += u64::from(is_unpicked);
+        runs[index].unsampled += u64::from(is_unsampled);
         (runs[index].failures >= limit).then(|| runs.swap_remove(index))
     }
 

@@ -20,11 +20,11 @@ const QUICK_CALLS: u32 = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct LoadMeter {
-    /// The running calls of this turn and of the one before, by its parity. Older calls have given
-    /// their places back.
+    /// The running calls of this period and of the one before, by its parity. Older calls have
+    /// given their slots back.
     running: [u32; 2],
-    turn: u32,
-    turned_at: Option<Instant>,
+    period: u32,
+    period_began_at: Option<Instant>,
     /// The admission of the last call.
     began_at: Option<Instant>,
     /// The quick calls in a row since the last report, up to [`QUICK_CALLS`].
@@ -33,7 +33,7 @@ pub(super) struct LoadMeter {
     time_limit: Option<Duration>,
     /// The guess for an unknown time limit. A success that takes longer refutes it.
     timed_out_after: Duration,
-    /// Decides whether the fraction of the limit gives a place.
+    /// Decides whether the fraction of the limit gives a slot.
     draw: f64,
     /// The tokens, and when they were counted. `None`: no rate applies.
     bucket: Option<(f64, Instant)>,
@@ -42,9 +42,9 @@ pub(super) struct LoadMeter {
 impl LoadMeter {
     /// Whether a call passes the limit. If so, it has taken its token.
     pub(super) fn admits(&mut self, limit: &RunningLimit, random: &mut impl Rng, now: Instant) -> bool {
-        self.take_turns(Duration::from_millis(limit.max_call_ms), now);
-        let places = (limit.running + self.draw).floor().max(1.0);
-        if random.random::<f64>() >= limit.share || f64::from(self.running()) >= places {
+        self.advance_periods(Duration::from_millis(limit.max_call_ms), now);
+        let slots = (limit.running + self.draw).floor().max(1.0);
+        if random.random::<f64>() >= limit.share || f64::from(self.running()) >= slots {
             return false;
         }
         self.refill(Some(limit), now);
@@ -64,19 +64,19 @@ impl LoadMeter {
         });
     }
 
-    /// Counts an admitted call. Returns the turn for its end.
+    /// Counts an admitted call. Returns the period for its end.
     pub(super) fn begin(&mut self, now: Instant) -> u32 {
         self.began_at = Some(now);
-        self.running[self.turn as usize % 2] += 1;
-        self.turn
+        self.running[self.period as usize % 2] += 1;
+        self.period
     }
 
-    pub(super) fn end(&mut self, turn: u32, took: Duration, random: &mut impl Rng) {
+    pub(super) fn end(&mut self, period: u32, took: Duration, random: &mut impl Rng) {
         if self.needs_calls() {
             self.quick = if took < QUICK { self.quick + 1 } else { 0 };
         }
-        if self.turn.wrapping_sub(turn) < 2 {
-            let running = &mut self.running[turn as usize % 2];
+        if self.period.wrapping_sub(period) < 2 {
+            let running = &mut self.running[period as usize % 2];
             *running = running.saturating_sub(1);
         }
         self.draw = random.random();
@@ -104,7 +104,7 @@ impl LoadMeter {
 
     /// The load for a report.
     pub(super) fn report(&mut self, now: Instant) -> Load {
-        self.take_turns(MAX_CALL, now);
+        self.advance_periods(MAX_CALL, now);
         self.quick = 0;
         let timeout = self.time_limit.unwrap_or(self.timed_out_after);
         Load {
@@ -118,17 +118,17 @@ impl LoadMeter {
         self.running[0] + self.running[1]
     }
 
-    fn take_turns(&mut self, max_call: Duration, now: Instant) {
+    fn advance_periods(&mut self, max_call: Duration, now: Instant) {
         let is_over = |at| now.saturating_duration_since(at) >= max_call;
-        // Nobody takes turns while nobody calls.
-        let turns = if self.began_at.take_if(|at| is_over(*at)).is_some() {
+        // The periods do not advance while nobody calls.
+        let periods = if self.began_at.take_if(|at| is_over(*at)).is_some() {
             2
         } else {
-            u32::from(is_over(*self.turned_at.get_or_insert(now)))
+            u32::from(is_over(*self.period_began_at.get_or_insert(now)))
         };
-        for _ in 0..turns {
-            (self.turn, self.turned_at) = (self.turn.wrapping_add(1), Some(now));
-            self.running[self.turn as usize % 2] = 0;
+        for _ in 0..periods {
+            (self.period, self.period_began_at) = (self.period.wrapping_add(1), Some(now));
+            self.running[self.period as usize % 2] = 0;
         }
     }
 }

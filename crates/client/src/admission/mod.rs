@@ -4,26 +4,26 @@
 //! It is public only for the simulator in `bench/outages`, and can change in any release.
 //!
 //! ```text
-//!  views ────────────►┌──────────────┐──► verdicts, waits, requests for permits
-//!  calls, their ends ►│ CircuitLogic │──► items of reports
-//!  answers, the time ►└──────────────┘──► effects, the next deadline
+//!  views ────────────►┌──────┐──► verdicts, waits, requests for permits
+//!  calls, their ends ►│ Gate │──► items of reports
+//!  answers, the time ►└──────┘──► effects, the next deadline
 //! ```
 //!
-//! The owner of a [`CircuitLogic`] does these things:
+//! The owner of a [`Gate`] does these things:
 //!
 //! | when | it calls |
 //! | --- | --- |
-//! | a view arrives | [`CircuitLogic::on_view`] |
-//! | a call begins | [`CircuitLogic::decide`]. If that is not enough, [`CircuitLogic::poll`] |
-//! | a call ends | [`CircuitLogic::end`] |
-//! | the [`ReportSchedule`] says so | [`CircuitLogic::take_items`] |
-//! | that batch is answered | [`CircuitLogic::on_batch_done`] |
-//! | [`CircuitLogic::deadline`] has come | [`CircuitLogic::on_deadline`] |
-//! | [`Effects::wants_permit`] is set | [`CircuitLogic::request_in_background`] |
-//! | after each of these | [`CircuitLogic::take_effects`] |
+//! | a view arrives | [`Gate::on_view`] |
+//! | a call begins | [`Gate::try_decide`]. If that is not enough, [`Gate::poll`] |
+//! | a call ends | [`Gate::end`] |
+//! | the [`ReportSchedule`] says so | [`Gate::take_items`] |
+//! | that batch is answered | [`Gate::on_batch_done`] |
+//! | [`Gate::deadline`] has come | [`Gate::on_deadline`] |
+//! | [`Effects::wants_permit`] is set | [`Gate::request_in_background`] |
+//! | after each of these | [`Gate::take_effects`] |
 //!
-//! While the client is connected, views decide. The status in a view is for the local breaker, and
-//! for what programs are shown.
+//! While the client is connected, views decide. The status in a view is for the offline breaker,
+//! and for what programs are shown.
 
 mod advice;
 mod backlog;
@@ -50,14 +50,14 @@ mod update;
 mod view;
 
 pub use self::decide::{Inside, Next, Verdict, Wait};
-pub use self::gate::{CircuitLogic, Effects, OnUnreachable, Settings};
+pub use self::gate::{Effects, Gate, OnUnreachable, Settings};
 pub use self::outcomes::recorded::Outcomes;
 pub use self::probes::NoAnswer;
 pub use self::recorder::rate_sample::ReportKind;
-pub(crate) use self::recorder::sampler::Picker;
+pub(crate) use self::recorder::sampler::Sampler;
 pub(crate) use self::registration::Registration;
 pub use self::schedule::{Due, ReportSchedule, Urgency, needs_views};
-pub use self::ticket::Call;
+pub use self::ticket::Ticket;
 pub use self::update::Source;
 #[cfg(feature = "testing")]
 pub(crate) use self::view::Ramp;

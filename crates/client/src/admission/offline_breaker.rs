@@ -51,12 +51,12 @@ const LIMITS: Limits = Limits {
     max_event_bytes: 64 * 1024,
 };
 
-/// The local breaker, and why it decides.
+/// The offline breaker, and why it decides.
 #[derive(Debug, Default)]
 pub(super) struct Offline {
     /// Exists offline from the first call on, during an overdue hold, during a suspension, and
     /// while requests for permits get no answer.
-    breaker: Option<Box<LocalBreaker>>,
+    breaker: Option<Box<OfflineBreaker>>,
     /// Incremented for each breaker, so that an outcome is reported only to the one that admitted
     /// its call.
     pub(super) number: u64,
@@ -68,7 +68,7 @@ pub(super) struct Offline {
 
 /// A breaker of one circuit.
 #[derive(Debug)]
-pub(super) struct LocalBreaker {
+pub(super) struct OfflineBreaker {
     machine: Machine,
     name: CircuitName,
     random: SmallRng,
@@ -111,7 +111,7 @@ pub(super) enum Transition {
 
 impl Offline {
     /// The breaker, whose methods then act at this time.
-    pub(super) fn breaker(&mut self, now: Instant) -> Option<&mut LocalBreaker> {
+    pub(super) fn breaker(&mut self, now: Instant) -> Option<&mut OfflineBreaker> {
         let breaker = self.breaker.as_deref_mut()?;
         breaker.now = now;
         Some(breaker)
@@ -121,7 +121,7 @@ impl Offline {
         self.breaker.is_some()
     }
 
-    pub(super) fn set_breaker(&mut self, breaker: LocalBreaker) {
+    pub(super) fn set_breaker(&mut self, breaker: OfflineBreaker) {
         self.number += 1;
         self.breaker = Some(Box::new(breaker));
     }
@@ -131,7 +131,7 @@ impl Offline {
     }
 }
 
-impl LocalBreaker {
+impl OfflineBreaker {
     /// A breaker that starts with the given state. Its policy is `own` with `defaults`, or that in
     /// `view` if the program has none.
     pub(super) fn new(
@@ -362,7 +362,7 @@ impl LocalBreaker {
         }
     }
 
-    /// Counts the outcome of a call that [`LocalBreaker::acquire`] admitted.
+    /// Counts the outcome of a call that [`OfflineBreaker::acquire`] admitted.
     pub(super) fn report(
         &mut self,
         outcomes: Outcomes,
@@ -506,9 +506,10 @@ impl LocalBreaker {
 
     fn apply_at(&mut self, time: ClusterTime, command: Command) -> Option<Reply> {
         self.try_apply(time, command)?
-            .inspect_err(
-                |refusal| tracing::error!(target: LOG_TARGET, %refusal, name = %self.name, "the local breaker refused a command"),
-            )
+            .inspect_err(|refusal| {
+                let name = &self.name;
+                tracing::error!(target: LOG_TARGET, %refusal, %name, "the local breaker refused a command");
+            })
             .ok()
     }
 }

@@ -9,15 +9,15 @@ use brama_core::command::ReportItem;
 use brama_core::report::OfflineCalls;
 
 use super::failure_rule::Kind;
-use super::gate::{CircuitLogic, Phase};
+use super::gate::{Gate, Phase};
 use super::outcomes::pending_item::PendingItem;
 use super::outcomes::recorded::Outcomes;
 use super::schedule::Urgency;
-use super::ticket::{Call, HeldPermit};
+use super::ticket::{HeldPermit, Ticket};
 
 #[derive(Debug, Default)]
 pub(super) struct LastOfflineCalls {
-    /// When the last successful probe of the local breaker began.
+    /// When the last successful probe of the offline breaker began.
     probe_began: Option<Instant>,
     failure_ended: Option<Instant>,
     /// The successes from the first such probe on, or since a later failure.
@@ -26,9 +26,9 @@ pub(super) struct LastOfflineCalls {
     due: Option<u64>,
 }
 
-impl CircuitLogic {
+impl Gate {
     /// Remembers a call that ends now.
-    pub(super) fn follow_offline_call(&mut self, call: Call, kind: Kind, now: Instant) {
+    pub(super) fn follow_offline_call(&mut self, call: Ticket, kind: Kind, now: Instant) {
         let is_offline = matches!(self.phase, Phase::Unknown | Phase::Offline) || self.probes.is_offline(now);
         let has_mode = self
             .offline
@@ -42,7 +42,7 @@ impl CircuitLogic {
                 (last.failure_ended, last.successes) = (Some(now), 0);
             }
         } else if counts && kind == Kind::Success {
-            if matches!(call.permit, HeldPermit::LocalBreaker { permit: Some(_), .. }) {
+            if matches!(call.permit, HeldPermit::OfflineBreaker { permit: Some(_), .. }) {
                 last.probe_began = last.probe_began.max(call.admitted_at);
             }
             last.successes = last.successes.saturating_add(last.probe_began.is_some().into());
@@ -89,7 +89,7 @@ mod tests {
     fn probed() -> Test {
         let mut circuit = closed(1, 1);
         circuit.on_status(&status(StateName::Open, 2, 2));
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         circuit.pass(6000);
         let probe = circuit.admit();
         circuit.pass(300);
@@ -152,7 +152,7 @@ mod tests {
     fn a_closed_circuit_and_another_cluster_get_nothing() {
         let (mut closed, mut replaced) = (probed(), probed());
         closed.on_status(&status(StateName::Closed, 4, 4));
-        replaced.logic.accept_any_revision();
+        replaced.gate.accept_any_revision();
         for mut circuit in [closed, replaced] {
             circuit.on_status(&status(StateName::HalfOpen, 6, 6));
             assert!(reported(&mut circuit).is_empty());

@@ -42,17 +42,17 @@ pub(super) struct PendingOutcomes {
 }
 
 impl PendingOutcomes {
-    /// Makes calls count for consecutive failures that were appended as not picked.
-    pub(super) fn pick(&mut self, generation: Option<u64>, calls: &Summary) {
+    /// Makes calls count for consecutive failures that were appended as not sampled.
+    pub(super) fn mark_sampled(&mut self, generation: Option<u64>, calls: &Summary) {
         // The item with the calls may be on its way already.
         let none = Outcomes {
-            is_unpicked: true,
+            is_unsampled: true,
             ..Outcomes::default()
         };
         self.append(generation, none, None, &mut Effects::default());
         let last = self.items.back_mut().filter(|item| item.generation == generation);
-        if let Some(picked) = last.and_then(|item| item.picked.as_mut()) {
-            *picked = picked.then(calls);
+        if let Some(sampled) = last.and_then(|item| item.sampled.as_mut()) {
+            *sampled = sampled.then(calls);
         }
     }
 

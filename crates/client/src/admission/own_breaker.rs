@@ -1,6 +1,6 @@
 //! Knows when a breaker of this client alone would probe.
 //!
-//! If the [local breaker](super::offline_breaker) has inherited its opening, a whole open period
+//! If the [offline breaker](super::offline_breaker) has inherited its opening, a whole open period
 //! after a failed probe can be far too long: a breaker of this client might be closed, or about to
 //! probe. So the client follows its calls since the last success, as if the rejected ones failed.
 
@@ -87,7 +87,7 @@ mod tests {
         let mut open = status(StateName::Open, 2, 2);
         (open.policy, open.expires_at) = (policy, Some(TIME.plus_ms(55_000)));
         circuit.on_status(&open);
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         let call = |circuit: &mut Test| {
             let call = circuit.decide().unwrap().ok();
             let is_admitted = call.map(|call| circuit.end(call, Outcome::Failure)).is_some();
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn an_opening_by_its_own_failures_keeps_the_whole_period() {
         let mut circuit = closed(1, 1);
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         (0..5).for_each(|_| circuit.call(Outcome::Failure));
         circuit.pass(60_000);
         let probe = circuit.admit();
@@ -133,7 +133,7 @@ mod tests {
     fn the_first_call_after_the_open_period_of_the_view_is_a_probe() {
         let mut circuit = closed(1, 1);
         circuit.on_status(&status(StateName::Open, 2, 2));
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         circuit.pass(30_000);
         assert!(circuit.admit().is_probe());
     }

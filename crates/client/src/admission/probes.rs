@@ -33,11 +33,11 @@ const MAX_OVERDUE: u8 = 8;
 /// Why a request for a permit has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// It has failed before the cluster could grant the permit.
+    /// The request has failed before the cluster could grant the permit.
     NotApplied,
-    /// It has failed, and the cluster may have granted the permit.
+    /// The request has failed, and the cluster may have granted the permit.
     MayBeApplied,
-    /// Its call was dropped.
+    /// The call that has asked was dropped.
     Cancelled,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Probes {
     siblings: Siblings,
     /// The overdue siblings that have passed beside the newest probe.
     passed: u8,
-    lends: bool,
+    shares_permit: bool,
 }
 
 impl Probes {
@@ -88,9 +88,9 @@ impl Probes {
         self.requests < max && self.paused_until.is_none_or(|until| until <= now)
     }
 
-    /// A request has ended without an answer. `patience`: the client's `unreachable_after`.
-    pub(super) fn on_no_answer(&mut self, why: NoAnswer, patience: Duration, now: Instant) {
-        let offline_at = self.asked_at.and_then(|at| at.checked_add(patience));
+    /// A request has ended without an answer.
+    pub(super) fn on_no_answer(&mut self, why: NoAnswer, unreachable_after: Duration, now: Instant) {
+        let offline_at = self.asked_at.and_then(|at| at.checked_add(unreachable_after));
         // One dropped call says nothing about the cluster, but a timeout outside can drop them all.
         self.offline_at = self
             .offline_at
@@ -183,7 +183,7 @@ impl Probes {
 
     pub(super) fn end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
         self.siblings.on_probe_end(end, admitted_at, now);
-        self.lends |= end == ProbeEnd::Rejected && self.has_rejected;
+        self.shares_permit |= end == ProbeEnd::Rejected && self.has_rejected;
         self.running = self.running.saturating_sub(1);
         if self.running == 0 {
             self.has_rejected = false;
@@ -209,12 +209,12 @@ impl Probes {
     /// The circuit has another state.
     pub(super) fn on_transition(&mut self, is_closed: bool) {
         self.siblings.on_transition(is_closed);
-        self.lends = false;
+        self.shares_permit = false;
     }
 
     /// Whether all calls count as inside a probe.
-    pub(super) fn lends_permit(&self) -> bool {
-        self.lends && self.running > 0
+    pub(super) fn shares_permit(&self) -> bool {
+        self.shares_permit && self.running > 0
     }
 
     /// Whether a call that began at this time waits for the answer to the report of a probe.

@@ -15,14 +15,14 @@ use brama_core::report::{Outcome, Summary};
 use brama_proto::view::calls_per_pick;
 
 use super::failure_rule::{FailureRule, Kind};
-use super::gate::{CircuitLogic, OnUnreachable, Phase, reported};
+use super::gate::{Gate, OnUnreachable, Phase, reported};
 use super::offline_breaker::Transition;
 use super::outcomes::STALE_GENERATION;
 use super::outcomes::recorded::Outcomes;
 use super::own_breaker::OwnBreaker;
 use super::recorder::rate_sample::ReportKind;
 use super::schedule::Urgency;
-use super::ticket::{Call, HeldPermit};
+use super::ticket::{HeldPermit, Ticket};
 use crate::outcome::secrets::Reason;
 
 /// Outcomes of the current generation that are in no item yet.
@@ -31,13 +31,13 @@ pub(super) struct Counted {
     successes: u64,
     ignored: u64,
     pub(super) rejected: u64,
-    /// The number of the next success, for the picker.
+    /// The number of the next success, for the sampler.
     number: u64,
     /// The calls since the last regular report, while the view has `every_calls`.
     calls: u32,
 }
 
-impl CircuitLogic {
+impl Gate {
     /// Passes the waiting items to `take`, in order, as long as it says that it has room for
     /// another one. Returns false if some are left: the caller must come back for them.
     pub fn take_items(
@@ -89,7 +89,7 @@ impl CircuitLogic {
         }
     }
 
-    /// Adds successes that the owner has counted on the [fast path](CircuitLogic::fast_path) of
+    /// Adds successes that the owner has counted on the [fast path](Gate::fast_path) of
     /// this generation.
     pub(crate) fn add_successes(&mut self, successes: u64, generation: u64, now: Instant) {
         if successes > 0 {
@@ -102,11 +102,11 @@ impl CircuitLogic {
         }
     }
 
-    /// Reports a success early that is counted already, because the picker has chosen it.
-    pub(crate) fn pick_success(&mut self, generation: u64, now: Instant) {
+    /// Reports a success early that is counted already, because the sampler has chosen it.
+    pub(crate) fn sample_success(&mut self, generation: u64, now: Instant) {
         self.collect(now);
         self.pending
-            .pick(reported(generation), &Summary::of(Outcome::Success));
+            .mark_sampled(reported(generation), &Summary::of(Outcome::Success));
         self.announce(Urgency::Early);
     }
 
@@ -132,12 +132,12 @@ impl CircuitLogic {
 
     /// Tells the cluster that a permit is not in use.
     pub(super) fn return_permit(&mut self, permit: PermitId, generation: u64, now: Instant) {
-        let call = Call::new(generation, HeldPermit::Cluster(permit), None);
+        let call = Ticket::new(generation, HeldPermit::Cluster(permit), None);
         self.record(call, Outcome::Ignored.into(), now);
     }
 
     /// Records the outcome of a call behind all that ended before it.
-    pub(super) fn record(&mut self, call: Call, outcomes: Outcomes, now: Instant) {
+    pub(super) fn record(&mut self, call: Ticket, outcomes: Outcomes, now: Instant) {
         if outcomes.summary.successes > 0 {
             self.own = OwnBreaker::default();
         }
@@ -167,12 +167,12 @@ impl CircuitLogic {
                 self.append(Some(STALE_GENERATION), outcomes, rule, now);
             }
             HeldPermit::None => self.record_plain(call, outcomes, rule, now),
-            HeldPermit::LocalBreaker { .. } => self.record_local(call, outcomes, rule, now),
+            HeldPermit::OfflineBreaker { .. } => self.record_offline(call, outcomes, rule, now),
         }
     }
 
-    /// Only counts an outcome if its place in the order does not matter. Returns whether it did.
-    fn count(&mut self, call: Call, outcomes: &Outcomes, now: Instant) -> bool {
+    /// Only counts an outcome if its position in the order does not matter. Returns whether it did.
+    fn count(&mut self, call: Ticket, outcomes: &Outcomes, now: Instant) -> bool {
         let is_plain = call.permit == HeldPermit::None;
         if outcomes.summary.ignored > 0 && (is_plain || call.permit.counts_only_in_totals()) {
             self.counted.ignored += 1;
@@ -185,8 +185,8 @@ impl CircuitLogic {
         }
         self.counted.successes += 1;
         self.counted.number += 1;
-        if self.picker.picks_nth(self.counted.number) {
-            self.pick_success(call.generation, now);
+        if self.sampler.samples_nth(self.counted.number) {
+            self.sample_success(call.generation, now);
         }
         self.count_in_window();
         true
@@ -205,17 +205,19 @@ impl CircuitLogic {
     }
 
     /// Records the outcome of a call without a permit.
-    fn record_plain(&mut self, call: Call, outcomes: Outcomes, rule: Option<FailureRule>, now: Instant) {
+    fn record_plain(&mut self, call: Ticket, outcomes: Outcomes, rule: Option<FailureRule>, now: Instant) {
         let (kind, generation) = (
             Kind::of(&outcomes.summary, rule.as_ref()),
             reported(call.generation),
         );
         let is_closed = self.phase == Phase::Closed;
-        let is_sampled = is_closed && self.reporting.share.is_some();
-        let is_picked = is_sampled
+        let has_share = is_closed && self.reporting.share.is_some();
+        let is_sampled = has_share
             && match kind {
-                Kind::Success => self.picker.picks(1.0, &mut self.random),
-                Kind::Failure => self.picker.picks(self.reporting.failure_factor, &mut self.random),
+                Kind::Success => self.sampler.samples(1.0, &mut self.random),
+                Kind::Failure => self
+                    .sampler
+                    .samples(self.reporting.failure_factor, &mut self.random),
                 Kind::Slow | Kind::Ignored => false,
             };
         let is_current = is_closed && self.generation == call.generation && self.view.counts_outcomes();
@@ -224,12 +226,12 @@ impl CircuitLogic {
             self.announce(Urgency::AtOnce);
         }
         let outcomes = Outcomes {
-            is_unpicked: is_sampled,
+            is_unsampled: has_share,
             ..outcomes
         };
         self.append(generation, outcomes.clone(), rule, now);
-        if is_picked {
-            self.pending.pick(generation, &outcomes.summary);
+        if is_sampled {
+            self.pending.mark_sampled(generation, &outcomes.summary);
             self.announce(Urgency::Early);
         }
         self.count_in_window();
@@ -238,13 +240,13 @@ impl CircuitLogic {
         }
         self.follow_run(call, kind);
         if is_current && kind == Kind::Failure {
-            self.count_own_failure(outcomes, is_sampled && !is_picked, now);
+            self.count_own_failure(outcomes, has_share && !is_sampled, now);
         }
     }
 
-    /// Records the outcome of a call that the local breaker has admitted.
-    fn record_local(&mut self, call: Call, outcomes: Outcomes, rule: Option<FailureRule>, now: Instant) {
-        let HeldPermit::LocalBreaker {
+    /// Records the outcome of a call that the offline breaker has admitted.
+    fn record_offline(&mut self, call: Ticket, outcomes: Outcomes, rule: Option<FailureRule>, now: Instant) {
+        let HeldPermit::OfflineBreaker {
             number,
             generation,
             permit,
@@ -308,7 +310,7 @@ impl CircuitLogic {
     }
 
     /// Updates whether the next success matters, and reports at once what can change a decision.
-    fn follow_run(&mut self, call: Call, kind: Kind) {
+    fn follow_run(&mut self, call: Ticket, kind: Kind) {
         // Calls from before a mode count for the circuit underneath.
         let is_closed = self.phase == Phase::Closed || (self.phase == Phase::Open && self.view.has_mode);
         let is_counted = is_closed && self.view.counts_outcomes() && self.generation == call.generation;
@@ -335,21 +337,21 @@ impl CircuitLogic {
 
     /// Counts a failure of the current generation that is in an item, and may begin a
     /// [hold](super::hold).
-    fn count_own_failure(&mut self, failure: Outcomes, is_unpicked: bool, now: Instant) {
+    fn count_own_failure(&mut self, failure: Outcomes, is_unsampled: bool, now: Instant) {
         let (rules, class) = (&self.view.rules, failure.class.as_ref());
         let limit = rules
             .class(class)
             .map_or(rules.hold_after, |rule| rule.hold_after);
         let Some(run) = self
             .holds
-            .count_failure(rules.rule_name(class), is_unpicked, limit, now)
+            .count_failure(rules.rule_name(class), is_unsampled, limit, now)
         else {
             return;
         };
         let burst_ms = u128::from(self.reporting.burst_ms) * u128::from(limit);
-        if run.unpicked > 0 && now.saturating_duration_since(run.began).as_millis() <= burst_ms {
+        if run.unsampled > 0 && now.saturating_duration_since(run.began).as_millis() <= burst_ms {
             self.pending
-                .pick(Some(self.view.generation), &Summary::of_failures(run.unpicked));
+                .mark_sampled(Some(self.view.generation), &Summary::of_failures(run.unsampled));
         }
         self.announce(Urgency::AtOnce);
         if self.settings.on_unreachable != OnUnreachable::Allow {
@@ -372,7 +374,7 @@ impl CircuitLogic {
 
     fn append_unordered(&mut self, generation: Option<u64>, summary: Summary, now: Instant) {
         let outcomes = Outcomes {
-            is_unpicked: self.reporting.share.is_some(),
+            is_unsampled: self.reporting.share.is_some(),
             ..summary.into()
         };
         self.append(generation, outcomes, None, now);

@@ -1,7 +1,7 @@
 //! Remembers how this program registers a circuit, and whether the cluster has answered.
 //!
 //! The program can start while the cluster is unreachable. So the client keeps a registration that
-//! has no answer yet, and sends it later. Until then, the local breaker
+//! has no answer yet, and sends it later. Until then, the offline breaker
 //! uses its policy.
 
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub(crate) struct Registration {
 /// What the program says about the policy of a circuit that exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Declared {
-    /// It has no policy for the circuit.
+    /// The program has no policy for the circuit.
     #[default]
     Nothing,
     /// The circuit keeps its own, and the node compares them.
@@ -56,12 +56,12 @@ enum Declared {
 /// Whether the program waits for the answer to its registration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Answer {
-    /// It has the answer, or needs none.
+    /// The client has the answer, or needs none.
     #[default]
     Known,
-    /// It is waiting.
+    /// The client waits for the answer.
     Awaited,
-    /// It got none: the client sends the registration again.
+    /// The client got no answer, and sends the registration again.
     Missing,
 }
 
@@ -104,7 +104,7 @@ impl Registration {
         }
     }
 
-    /// The policy for the local breaker. `None`: that of the cluster applies.
+    /// The policy for the offline breaker. `None`: that of the cluster applies.
     ///
     /// `is_known`: the cluster has sent the circuit.
     pub(super) fn local_policy(&self, is_known: bool) -> Option<&Policy> {

@@ -82,7 +82,7 @@ impl ReportSchedule {
 
     /// The next batch and its time. Ask again after each batch, and when an argument changes.
     ///
-    /// `short`: the shortest [interval of a circuit](super::CircuitLogic::report_interval).
+    /// `short`: the shortest [interval of a circuit](super::Gate::report_interval).
     /// `has_early`: a circuit has asked for an early report.
     pub fn next(
         &mut self,

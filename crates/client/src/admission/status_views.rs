@@ -16,11 +16,11 @@ use brama_core::policy::relevance;
 use brama_core::status::mode::{Mode, ModeStatus, UnderlyingState};
 use brama_proto::{convert, v1, view};
 
-use super::gate::{CircuitLogic, Phase};
+use super::gate::{Gate, Phase};
 use super::view::{View, underlying_reason};
 use crate::base::wire::from_proto;
 
-impl CircuitLogic {
+impl Gate {
     /// The view after an event. `None`: the event changes nothing. `time`: the cluster time now.
     pub(crate) fn view_after_event(&self, event: &Event, time: ClusterTime) -> Option<View> {
         let cached = &self.view;

@@ -26,7 +26,7 @@ pub(super) fn start() -> Instant {
 }
 
 pub(super) struct Test {
-    pub(super) logic: CircuitLogic,
+    pub(super) gate: Gate,
     pub(super) now: Instant,
     /// What the next calls learn when they end.
     pub(super) stalled: Stalled,
@@ -38,9 +38,9 @@ impl Test {
             on_unreachable,
             ..Settings::default()
         };
-        let logic = CircuitLogic::new(CircuitName::new(None, "payment_api").unwrap(), settings, 1);
+        let gate = Gate::new(CircuitName::new(None, "payment_api").unwrap(), settings, 1);
         Self {
-            logic,
+            gate,
             now: start(),
             stalled: Stalled::default(),
         }
@@ -49,17 +49,17 @@ impl Test {
     /// Lets time pass, with the deadlines in it.
     pub(super) fn pass(&mut self, ms: u64) {
         let end = self.now + Duration::from_millis(ms);
-        while let Some(at) = self.logic.deadline().filter(|at| *at <= end) {
-            self.logic.on_deadline(|_| self.stalled.total, at);
+        while let Some(at) = self.gate.deadline().filter(|at| *at <= end) {
+            self.gate.on_deadline(|_| self.stalled.total, at);
         }
         self.now = end;
     }
 
     pub(super) fn update(&mut self, view: View, source: Source) {
-        self.logic.on_view(view, source, [SESSION, 0], self.now);
+        self.gate.on_view(view, source, [SESSION, 0], self.now);
     }
 
-    /// As from a node without holds.
+    /// Applies a view as it comes from a node without holds.
     fn adapt(&mut self, view: Option<View>) {
         if let Some(mut view) = view {
             status_views::remove_holds(&mut view.message);
@@ -72,11 +72,11 @@ impl Test {
     }
 
     pub(super) fn on_event(&mut self, event: &Event) {
-        self.adapt(self.logic.view_after_event(event, TIME));
+        self.adapt(self.gate.view_after_event(event, TIME));
     }
 
     pub(super) fn on_reply(&mut self, reply: &ItemReply, reason: Option<&Arc<str>>) {
-        self.adapt(self.logic.view_after_reply(reply, reason, TIME));
+        self.adapt(self.gate.view_after_reply(reply, reason, TIME));
     }
 
     pub(super) fn on_missing(&mut self, revision: u64) {
@@ -84,11 +84,11 @@ impl Test {
     }
 
     pub(super) fn decide(&mut self) -> Option<Verdict> {
-        self.logic.decide(Inside::Nothing, self.now)
+        self.gate.try_decide(Inside::Nothing, self.now)
     }
 
     #[track_caller]
-    pub(super) fn admit(&mut self) -> Call {
+    pub(super) fn admit(&mut self) -> Ticket {
         self.decide().unwrap().unwrap()
     }
 
@@ -102,12 +102,12 @@ impl Test {
     }
 
     pub(super) fn poll(&mut self, wait: &mut Wait) -> Next {
-        self.logic.poll(wait, false, self.now)
+        self.gate.poll(wait, false, self.now)
     }
 
     /// The cluster grants or refuses a permit.
     pub(super) fn answer(&mut self, wait: &mut Wait, permit: Option<PermitId>) -> Next {
-        self.logic
+        self.gate
             .on_permit(self.admission(permit), Duration::ZERO, wait, self.now)
     }
 
@@ -115,7 +115,7 @@ impl Test {
         Admission {
             admitted: permit.is_some(),
             state: StateName::HalfOpen,
-            generation: self.logic.generation,
+            generation: self.gate.generation,
             permit: permit.map(|permit| (permit, TIME)),
             retry_after_ms: Some(30_000),
             reason: None,
@@ -123,15 +123,15 @@ impl Test {
         }
     }
 
-    pub(super) fn finish(&mut self, call: Call, ending: Ending<Outcomes>) -> CallOutcome {
-        self.logic.end(call, ending, || self.stalled, self.now)
+    pub(super) fn finish(&mut self, call: Ticket, ending: Ending<Outcomes>) -> CallOutcome {
+        self.gate.end(call, ending, || self.stalled, self.now)
     }
 
-    pub(super) fn fail(&mut self, call: Call, failure: Outcomes) -> CallOutcome {
+    pub(super) fn fail(&mut self, call: Ticket, failure: Outcomes) -> CallOutcome {
         self.finish(call, Ending::Failure(failure))
     }
 
-    pub(super) fn end(&mut self, call: Call, outcome: Outcome) {
+    pub(super) fn end(&mut self, call: Ticket, outcome: Outcome) {
         self.finish(
             call,
             match outcome {
@@ -150,7 +150,7 @@ impl Test {
 
     /// Whether an early report has become due since the last question.
     pub(super) fn take_urgent(&mut self) -> bool {
-        self.logic.take_effects().report.is_some()
+        self.gate.take_effects().report.is_some()
     }
 
     pub(super) fn report(&mut self, kind: ReportKind) -> Vec<ReportItem> {
@@ -159,7 +159,7 @@ impl Test {
             items.push(item);
             true
         };
-        assert!(self.logic.take_items(kind, take, self.now));
+        assert!(self.gate.take_items(kind, take, self.now));
         items
     }
 
@@ -168,11 +168,11 @@ impl Test {
     }
 
     pub(super) fn state(&self) -> (Phase, u64) {
-        (self.logic.phase, self.logic.generation)
+        (self.gate.phase, self.gate.generation)
     }
 
     pub(super) fn is_fast(&self) -> bool {
-        self.logic.fast_path().is_some()
+        self.gate.fast_path().is_some()
     }
 }
 
@@ -284,7 +284,7 @@ fn outcomes_belong_to_the_generation_of_their_admission() {
     circuit.call(Outcome::Success);
     circuit.end(late[0], Outcome::Success);
     circuit.end(late[1], Outcome::Failure);
-    assert!(!circuit.logic.success_matters, "a late failure does not count");
+    assert!(!circuit.gate.success_matters, "a late failure does not count");
     let reported: Vec<_> = circuit
         .take_items()
         .iter()
@@ -333,7 +333,7 @@ fn older_messages_of_another_node_are_ignored() {
 #[test]
 fn messages_of_another_cluster_replace_the_cached_state() {
     let mut circuit = closed(9, 90);
-    circuit.logic.accept_any_revision();
+    circuit.gate.accept_any_revision();
     assert!(circuit.is_fast(), "until the first message");
     circuit.on_status(&status(StateName::Open, 2, 3));
     assert_eq!(circuit.state(), (Phase::Open, 2));
@@ -368,7 +368,7 @@ fn waiting_outcomes_are_limited_and_dropped_ones_are_counted() {
         circuit.on_status(&status(StateName::Closed, generation, generation));
     }
     let kept = circuit.take_items().len() as u64;
-    let dropped = circuit.logic.take_effects().dropped;
+    let dropped = circuit.gate.take_effects().dropped;
     assert_eq!((kept, kept + dropped), (128, 300));
 }
 
@@ -381,9 +381,9 @@ fn the_view_decides_and_not_the_policy_in_its_status() {
     // The response to a request has the same policy, with 5 attempts.
     circuit.on_status(&status(StateName::Closed, 1, 2));
     circuit.call(Outcome::Failure);
-    assert!(!circuit.take_urgent() && circuit.logic.holds.current().is_none());
+    assert!(!circuit.take_urgent() && circuit.gate.holds.current().is_none());
     circuit.call(Outcome::Failure);
-    assert!(circuit.take_urgent() && circuit.logic.holds.current().is_some());
+    assert!(circuit.take_urgent() && circuit.gate.holds.current().is_some());
 }
 
 #[test]
@@ -394,7 +394,7 @@ fn the_stream_says_how_to_report_while_it_watches() {
         view.message.report.as_mut().unwrap().every_ms = every_ms;
         circuit.update(view, source);
         circuit
-            .logic
+            .gate
             .report_interval()
             .map(|interval| interval.as_millis())
     };
@@ -402,5 +402,5 @@ fn the_stream_says_how_to_report_while_it_watches() {
     assert_eq!(send(2, 200, Source::Stream), Some(200));
     assert_eq!(send(9, 300, Source::Sync), Some(200));
     assert_eq!(send(3, 0, Source::Stream), None, "also with an older view");
-    assert_eq!(circuit.logic.view.revision, 9);
+    assert_eq!(circuit.gate.view.revision, 9);
 }

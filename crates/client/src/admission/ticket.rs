@@ -13,7 +13,7 @@ use brama_core::command::reply::Admission;
 use brama_core::report::Outcome;
 
 use super::decide::Inside;
-use super::gate::CircuitLogic;
+use super::gate::Gate;
 use super::outcomes::recorded::Outcomes;
 use super::siblings::ProbeEnd;
 use crate::base::lost_time::{MIN_LOST, MIN_PAUSE, Stalled};
@@ -22,25 +22,25 @@ use crate::outcome::ending::{CallOutcome, Ending};
 
 /// What is needed to count the outcome of an admitted call.
 #[derive(Clone, Copy, Debug)]
-pub struct Call {
+pub struct Ticket {
     pub(super) generation: u64,
     pub(super) permit: HeldPermit,
     /// `None`: nobody has read the clock.
     pub(super) admitted_at: Option<Instant>,
-    /// For the client, before the admission.
+    /// How long the call has waited for the client before its admission.
     waited: Duration,
     /// The call's number among the [`WatchedCalls`].
     number: Option<u64>,
     /// Set if it is measured for the [load](super::load).
-    place: Option<Place>,
+    slot: Option<Slot>,
 }
 
-/// The place of a call among the running calls.
+/// The slot of a call among the running calls.
 #[derive(Clone, Copy, Debug)]
-enum Place {
-    /// It counts as running, in this turn.
+enum Slot {
+    /// The call counts as running, in this period.
     Own(u32),
-    /// It has that of the call inside which it has begun.
+    /// The call shares the slot of the call inside which it has begun.
     Shared,
 }
 
@@ -57,9 +57,9 @@ pub(super) enum HeldPermit {
     /// The call has passed beside a probe, and counts like a call inside it. The rejection of a
     /// call inside this one would cancel the probe.
     OverdueSibling,
-    /// The local breaker admitted the call.
-    LocalBreaker {
-        /// Which local breaker, see [`Offline::number`](super::offline_breaker::Offline::number).
+    /// The offline breaker admitted the call.
+    OfflineBreaker {
+        /// Which offline breaker, see [`Offline::number`](super::offline_breaker::Offline::number).
         number: u64,
         /// The generation of that breaker.
         generation: u64,
@@ -75,7 +75,7 @@ pub(super) struct WatchedCalls {
     /// The `slow_call_duration` in effect.
     pub(super) limit: Option<Duration>,
     /// A call leaves when it ends or becomes slow.
-    calls: BTreeMap<u64, Call>,
+    calls: BTreeMap<u64, Ticket>,
     next_number: u64,
     /// When the first call may have passed the limit.
     pub(super) check_at: Option<Instant>,
@@ -93,7 +93,7 @@ impl HeldPermit {
     }
 }
 
-impl Call {
+impl Ticket {
     /// A call of a closed circuit that its owner has admitted without reading the clock.
     pub(crate) fn untimed(generation: u64) -> Self {
         Self::new(generation, HeldPermit::None, None)
@@ -115,7 +115,7 @@ impl Call {
             admitted_at,
             waited: Duration::ZERO,
             number: None,
-            place: None,
+            slot: None,
         }
     }
 
@@ -128,22 +128,22 @@ impl Call {
         self.generation
     }
 
-    /// Whether the call is a probe of the cluster or of the local breaker.
+    /// Whether the call is a probe of the cluster or of the offline breaker.
     pub fn is_probe(&self) -> bool {
         match self.permit {
             HeldPermit::None | HeldPermit::TotalsOnly | HeldPermit::OverdueSibling => false,
             HeldPermit::Cluster(_) => true,
-            HeldPermit::LocalBreaker { permit, .. } => permit.is_some(),
+            HeldPermit::OfflineBreaker { permit, .. } => permit.is_some(),
         }
     }
 
-    /// What the calls inside this one are inside of. A shared place is not passed on, so that it
+    /// What the calls inside this one are inside of. A shared slot is not passed on, so that it
     /// ends with the call that owns it.
-    pub(crate) fn lends(&self) -> Inside {
-        match self.place {
+    pub(crate) fn shares(&self) -> Inside {
+        match self.slot {
             _ if self.is_probe() || self.permit == HeldPermit::OverdueSibling => Inside::Probe,
-            Some(Place::Own(_)) => Inside::Call,
-            Some(Place::Shared) | None => Inside::Nothing,
+            Some(Slot::Own(_)) => Inside::Call,
+            Some(Slot::Shared) | None => Inside::Nothing,
         }
     }
 
@@ -170,14 +170,14 @@ impl WatchedCalls {
     }
 }
 
-impl CircuitLogic {
+impl Gate {
     /// Remembers the time limit of a call, for the load in reports.
     pub fn on_time_limit(&mut self, limit: Option<Duration>) {
         self.load.on_time_limit(limit);
     }
 
-    pub(super) fn admit(&mut self, generation: u64, permit: HeldPermit, now: Instant) -> Call {
-        let mut call = Call::new(generation, permit, Some(now));
+    pub(super) fn admit(&mut self, generation: u64, permit: HeldPermit, now: Instant) -> Ticket {
+        let mut call = Ticket::new(generation, permit, Some(now));
         if call.is_probe() {
             self.probes.begin(now);
         }
@@ -192,13 +192,13 @@ impl CircuitLogic {
     }
 
     /// The last step of each admission.
-    pub(super) fn give_place(&mut self, call: Call, inside: Inside, now: Instant) -> Call {
+    pub(super) fn give_slot(&mut self, call: Ticket, inside: Inside, now: Instant) -> Ticket {
         let is_measured = self.reporting.load && !call.permit.counts_only_in_totals();
-        let place = is_measured.then(|| match inside {
-            Inside::Nothing => Place::Own(self.load.begin(now)),
-            Inside::Call | Inside::Probe => Place::Shared,
+        let slot = is_measured.then(|| match inside {
+            Inside::Nothing => Slot::Own(self.load.begin(now)),
+            Inside::Call | Inside::Probe => Slot::Shared,
         });
-        Call { place, ..call }
+        Ticket { slot, ..call }
     }
 
     /// Counts the calls that have become slow, and returns a spare permit whose time is over.
@@ -225,7 +225,7 @@ impl CircuitLogic {
     /// Records the end of a call, and returns what it counts as. Each call ends once.
     pub fn end(
         &mut self,
-        mut call: Call,
+        mut call: Ticket,
         mut ending: Ending<Outcomes>,
         stalled: impl Fn() -> Stalled,
         now: Instant,
@@ -240,9 +240,9 @@ impl CircuitLogic {
             let reason = format!("dropped after more than {limit:?} without a result");
             ending = Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None));
         }
-        if let Some((place, took)) = call.place.and_then(|place| Some((place, call.age(now)?))) {
-            if let Place::Own(turn) = place {
-                self.load.end(turn, took, &mut self.random);
+        if let Some((slot, took)) = call.slot.and_then(|slot| Some((slot, call.age(now)?))) {
+            if let Slot::Own(period) = slot {
+                self.load.end(period, took, &mut self.random);
             }
             match &mut ending {
                 Ending::Success => self.load.on_success(took),
@@ -302,7 +302,7 @@ impl CircuitLogic {
         outcome
     }
 
-    fn ignore(&mut self, call: Call, was_slow: bool, now: Instant) -> CallOutcome {
+    fn ignore(&mut self, call: Ticket, was_slow: bool, now: Instant) -> CallOutcome {
         // The totals have a slow call already.
         if !was_slow {
             self.record(call, Outcome::Ignored.into(), now);
@@ -311,7 +311,7 @@ impl CircuitLogic {
     }
 
     /// Returns whether the call counts as slow.
-    fn end_watch(&mut self, call: Call, stalled: impl Fn() -> Stalled, now: Instant) -> bool {
+    fn end_watch(&mut self, call: Ticket, stalled: impl Fn() -> Stalled, now: Instant) -> bool {
         let Some(number) = call.number else { return false };
         if self.watched_calls.calls.remove(&number).is_none() {
             return true;

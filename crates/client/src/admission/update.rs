@@ -1,6 +1,6 @@
-//! Applies the views that the cluster sends, and changes over to the local breaker and back.
+//! Applies the views that the cluster sends, and changes over to the offline breaker and back.
 //!
-//! The local breaker decides while the client is offline, and during a suspension. A suspension
+//! The offline breaker decides while the client is offline, and during a suspension. A suspension
 //! stops this client alone, because the cluster has found that only its calls fail.
 
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use brama_core::policy::Policy;
 use brama_proto::v1;
 use rand::Rng;
 
-use super::gate::{CircuitLogic, Phase};
-use super::offline_breaker::LocalBreaker;
+use super::gate::{Gate, Phase};
+use super::offline_breaker::OfflineBreaker;
 use super::offline_breaker::policy::as_declared;
 use super::own_breaker::OwnBreaker;
 use super::registration::Registration;
@@ -32,14 +32,14 @@ pub enum Source {
     Adapter,
 }
 
-impl CircuitLogic {
+impl Gate {
     /// Replaces the cached view, unless that is newer: nodes can be behind each other.
     /// `sessions`: the client's current session and the one before it, or 0.
     pub fn on_view(&mut self, view: View, source: Source, sessions: [u128; 2], now: Instant) {
         let (mut new, view) = (CachedView::of(&view, now), view.message);
         let cached = &self.view;
         if source == Source::Sync && self.phase == Phase::Offline && new.generation <= cached.generation {
-            // No stream keeps this view up to date, and the local breaker knows as much.
+            // No stream keeps this view up to date, and the offline breaker knows as much.
             return;
         }
         let is_missing = new.state.is_none();
@@ -64,7 +64,7 @@ impl CircuitLogic {
         } else if source == Source::Adapter && follows_stream && new.has_rules_of(cached) {
             new.rules = cached.rules.clone();
         }
-        // Only the views of nodes have it.
+        // Only the views of nodes have this part of a shedding.
         if source == Source::Adapter && new.shedding.is_some() && new.generation == cached.generation {
             new.shedding_rejection.clone_from(&cached.shedding_rejection);
         }
@@ -93,10 +93,10 @@ impl CircuitLogic {
         }
     }
 
-    /// Limits the share of picked calls, as the `max_share` of the node's pace says.
+    /// Limits the share of sampled calls, as the `max_share` of the node's pace says.
     pub fn set_max_share(&mut self, max_share: f64) {
         self.max_share = max_share;
-        self.picker
+        self.sampler
             .set_share(self.reporting.share.unwrap_or(0.0).min(max_share));
     }
 
@@ -142,7 +142,7 @@ impl CircuitLogic {
     pub(crate) fn accept_any_revision(&mut self) {
         self.registration.on_removed();
         self.defaults = None;
-        (self.newest_mode, self.offline_calls) = Default::default();
+        (self.heard_mode, self.offline_calls) = Default::default();
         (
             self.view.revision,
             self.view.generation,
@@ -150,7 +150,7 @@ impl CircuitLogic {
         ) = (0, 0, 0);
     }
 
-    /// Changes how the program registers the circuit. The local breaker follows its policy.
+    /// Changes how the program registers the circuit. The offline breaker follows its policy.
     pub(crate) fn change_registration<T>(
         &mut self,
         change: impl FnOnce(&mut Registration) -> T,
@@ -168,35 +168,39 @@ impl CircuitLogic {
         result
     }
 
-    /// The policy for the local breaker. `None`: that of the cluster applies.
+    /// The policy for the offline breaker. `None`: that of the cluster applies.
     fn declared_policy(&self) -> Option<Policy> {
         let own = self.registration.local_policy(self.view.state.is_some())?;
         Some(match self.settings.is_standalone {
-            // It ignores `adaptive`.
+            // The offline breaker ignores `adaptive`.
             true => own.clone(),
             false => as_declared(own, self.defaults.as_deref()),
         })
     }
 
-    /// The status of the circuit in the local breaker, for a client without a cluster.
+    /// The status of the circuit in the offline breaker, for a client without a cluster.
     pub(crate) fn local_status(&mut self, now: Instant) -> Option<CircuitStatus> {
         if self.offline.breaker(now).is_none() {
-            self.start_local_breaker(None, now);
+            self.start_offline_breaker(None, now);
         }
         self.offline.breaker(now)?.status()
     }
 
     /// Fails if a cluster with the built-in defaults refuses this policy.
     pub(crate) fn check_local_policy(&self, policy: &Policy, now: Instant) -> Result<(), Refusal> {
-        LocalBreaker::new(&self.name, &CachedView::default(), None, None, 0, now).check(policy)
+        OfflineBreaker::new(&self.name, &CachedView::default(), None, None, 0, now).check(policy)
     }
 
-    /// Creates the local breaker with the last known state. `opening`: its end and its reason, if
+    /// Creates the offline breaker with the last known state. `opening`: its end and its reason, if
     /// the breaker begins open.
-    pub(super) fn start_local_breaker(&mut self, opening: Option<(Option<Instant>, Arc<str>)>, now: Instant) {
+    pub(super) fn start_offline_breaker(
+        &mut self,
+        opening: Option<(Option<Instant>, Arc<str>)>,
+        now: Instant,
+    ) {
         let own = self.declared_policy();
         let (defaults, seed) = (self.defaults.as_deref(), self.random.random());
-        let mut breaker = LocalBreaker::new(&self.name, &self.view, own.as_ref(), defaults, seed, now);
+        let mut breaker = OfflineBreaker::new(&self.name, &self.view, own.as_ref(), defaults, seed, now);
         if let Some((ends_at, reason)) = opening {
             breaker.suspend(ends_at, reason);
             self.advice.reset();
@@ -206,7 +210,7 @@ impl CircuitLogic {
         self.follow_mode(now);
     }
 
-    /// Lets an open period of the local breaker end when a breaker of this client would probe.
+    /// Lets an open period of the offline breaker end when a breaker of this client would probe.
     /// `began`: from when the period counts.
     pub(super) fn follow_own_breaker(&mut self, began: Instant, now: Instant) {
         if let Some((breaker, rules)) = self.offline.breaker(now).zip(self.view.rules.offline) {
@@ -229,7 +233,7 @@ impl CircuitLogic {
             text.push_str(reason);
         }
         let ends_at = after_ms(suspension.remaining_ms, now);
-        self.start_local_breaker(Some((ends_at, fitting_reason(&text))), now);
+        self.start_offline_breaker(Some((ends_at, fitting_reason(&text))), now);
         self.obeyed_state = Some(StateName::Open);
     }
 

@@ -26,7 +26,7 @@ pub(super) type ModeId = (Mode, ClusterTime, Option<ClusterTime>);
 /// A view that has arrived now, or that the client has made for an older node.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Without its status.
+    /// The message of the view, without its status.
     pub(crate) message: v1::CircuitView,
     /// `None`: the circuit is not registered.
     pub(super) status: Option<Arc<CircuitStatus>>,
@@ -34,7 +34,8 @@ pub struct View {
     pub(super) time: ClusterTime,
 }
 
-/// The status that came with a view. It is for the local breaker, and for what programs are shown.
+/// The status that came with a view. It is for the offline breaker, and for what programs are
+/// shown.
 #[derive(Clone, Debug)]
 pub(super) struct KnownStatus {
     pub(super) circuit: Arc<CircuitStatus>,
@@ -68,12 +69,12 @@ pub(super) struct CachedView {
     /// When the circuit becomes half-open or the mode ends that keeps it open. `None` if it is not
     /// open, or stays open until somebody closes it.
     pub(super) retry_at: Option<Instant>,
-    /// With the time at which the view arrived.
+    /// The ramp, and the time at which its view arrived.
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
     /// Why the cluster sheds calls. `ramp` then has the share.
     pub(super) shedding: Option<Arc<str>>,
     pub(super) shedding_rejection: Option<SheddingRejection>,
-    /// It takes the place of the share of the shedding.
+    /// The limit replaces the share of the shedding.
     pub(super) limit: Option<v1::RunningLimit>,
     /// Whether an operator decides about the calls.
     pub(super) has_mode: bool,
@@ -121,7 +122,7 @@ impl View {
     /// A view with its status in the form of the core.
     pub fn new(message: v1::CircuitView, status: Option<CircuitStatus>, time: ClusterTime) -> Self {
         let status = status.map(|mut status| {
-            // It can be large, and nothing here reads it.
+            // The metadata can be large, and nothing here reads it.
             status.metadata = Default::default();
             Arc::new(status)
         });
@@ -207,7 +208,7 @@ impl Rules {
 }
 
 impl CachedView {
-    /// Of a view that arrives now.
+    /// Reads a view that arrives now.
     pub(super) fn of(
         View {
             message: view,

@@ -10,7 +10,7 @@ pub(crate) const MIN_PAUSE: Duration = Duration::from_secs(3);
 /// The stalls of the process during a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stalled {
-    /// Their sum.
+    /// The sum of the stalls.
     pub total: Duration,
     /// The longest one.
     pub longest: Duration,

@@ -1,4 +1,5 @@
-//! What the client takes from its process: time, randomness, its name, and the program's hooks.
+//! The clock, the stalls, the randomness and the name of the process, and the messages of the
+//! protocol. This room keeps no state of circuits.
 
 pub(crate) mod age;
 pub(crate) mod caller;

@@ -158,7 +158,7 @@ struct RuntimeTicks {
     id: runtime::Id,
     log: StallLog,
     /// The client that ticks holds this. When it ends, the next one continues.
-    turn: tokio::sync::Mutex<()>,
+    ticker: tokio::sync::Mutex<()>,
     /// Changes after a pause of the process.
     pauses: watch::Sender<()>,
 }
@@ -170,13 +170,13 @@ impl RuntimeTicks {
         all.retain(|ticks| ticks.strong_count() > 0);
         let mut running = all.iter().filter_map(Weak::upgrade);
         // A closed client keeps its ticks, but the time since is no stall.
-        if let Some(ticks) = running.find(|ticks| ticks.id == id && ticks.turn.try_lock().is_err()) {
+        if let Some(ticks) = running.find(|ticks| ticks.id == id && ticks.ticker.try_lock().is_err()) {
             return ticks;
         }
         let ticks = Arc::new(Self {
             id,
             log: StallLog::new(Duration::from_millis(200)),
-            turn: tokio::sync::Mutex::new(()),
+            ticker: tokio::sync::Mutex::new(()),
             pauses: watch::Sender::new(()),
         });
         ticks.log.tick(Instant::now());
@@ -215,7 +215,7 @@ impl Stalls {
     }
 
     async fn tick(&self, ticks: &RuntimeTicks) {
-        let _turn = ticks.turn.lock().await;
+        let _ticker = ticks.ticker.lock().await;
         loop {
             let before = Instant::now();
             ticks.log.tick(before);

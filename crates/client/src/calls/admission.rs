@@ -1,7 +1,7 @@
 //! Asks whether a call is allowed.
 //!
 //! A call tries three ways in turn. It reads the state of a closed circuit with one atomic read.
-//! Then [`decide`] asks the [logic](crate::admission) of the circuit. Only if that is not enough,
+//! Then [`decide`] asks the [gate](crate::admission) of the circuit. Only if that is not enough,
 //! [`ask_cluster`] sends requests and waits.
 
 use std::pin::Pin;
@@ -198,7 +198,7 @@ impl Circuit {
     pub(crate) fn acquire_without_cluster(&self) -> Result<OwnedPermit, NotMade> {
         let cached = self.cached().map_err(CallError::Cluster)?;
         let inside = inside(cached);
-        let verdict = cached.decide(|logic, now| logic.decide_at_once(inside, now).ok_or(()));
+        let verdict = cached.decide(|gate, now| gate.decide_at_once(inside, now).ok_or(()));
         let verdict =
             verdict.map_err(|()| CallError::Cluster(crate::types::error::not_registered(cached.name())))?;
         Ok(OwnedPermit::new(cached.clone(), verdict?))
@@ -258,9 +258,9 @@ impl Client {
 fn decide(cached: &CachedCircuit, limit: Option<Duration>) -> Option<Result<CallKey, Rejection>> {
     let inside = inside(cached);
     cached
-        .decide(|logic, now| {
-            logic.on_time_limit(limit);
-            logic.decide(inside, now).ok_or(())
+        .decide(|gate, now| {
+            gate.on_time_limit(limit);
+            gate.try_decide(inside, now).ok_or(())
         })
         .ok()
 }

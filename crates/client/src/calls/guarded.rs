@@ -37,7 +37,7 @@ impl Circuit {
     ///   [`Client::report_stats`](crate::Client::report_stats) counts outcomes that were dropped
     ///   because too many waited.
     /// - A call that panics or is dropped before it has a result counts as ignored. If it was a
-    ///   probe, the next caller can get its place at once, and need not wait for the policy's
+    ///   probe, the next caller can get its slot at once, and need not wait for the policy's
     ///   `probe_timeout`.
     /// - So a timeout belongs inside of the call: see [`Circuit::call_within`]. For timeouts
     ///   outside there is [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
@@ -45,7 +45,7 @@ impl Circuit {
     ///   the cluster, or over half of it by that and by stalls of the process or of its runtime.
     /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its
     ///   outcome counts in the totals only. Inside any other call of an adaptive circuit, it shares
-    ///   the place of that call, until the fleet stops or three such calls have failed.
+    ///   the slot of that call, until the fleet stops or three such calls have failed.
     /// - The outcome belongs to the generation in which the call was admitted, so a late result
     ///   does not change a circuit that has changed its state since.
     ///
@@ -89,8 +89,7 @@ impl Circuit {
     /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the program
     /// has handles of too many circuits.
     pub fn set_drop_limit(&self, limit: Option<Duration>) -> Result<(), Error> {
-        self.cached()?
-            .change(|logic, _| logic.settings.drop_limit = limit);
+        self.cached()?.change(|gate, _| gate.settings.drop_limit = limit);
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ use crate::session::cache::fast_path::CallKey;
 /// [`ignore`](Permit::ignore). A permit that is dropped without it, because of a panic or a
 /// cancelled future, counts as ignored, or as a failure after the
 /// [`drop_limit`](crate::ClientBuilder::drop_limit). If it was a probe, the next caller can get its
-/// place at once.
+/// slot at once.
 ///
 /// The outcome belongs to the generation in which the call was admitted, so a late result does not
 /// change a circuit that has changed its state since.

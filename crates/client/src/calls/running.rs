@@ -1,4 +1,4 @@
-//! Runs the work of an admitted call: lends its place, and the permit of a probe, to the calls
+//! Runs the work of an admitted call: shares its slot, and the permit of a probe, to the calls
 //! inside it, and measures the stalls of the runtime.
 
 use std::cell::RefCell;
@@ -11,7 +11,7 @@ use crate::outcome::ending::{CallOutcome, Ending};
 use crate::session::cache::CachedCircuit;
 use crate::session::cache::fast_path::CallKey;
 
-/// A call that lends its place or its permit.
+/// A call that shares its slot or its permit.
 struct OuterCall {
     /// The address of its circuit.
     circuit: usize,
@@ -27,14 +27,14 @@ thread_local! {
 
 /// Inside what the current code runs, for a call of this circuit. The caller holds no lock.
 pub(crate) fn inside(cached: &CachedCircuit) -> Inside {
-    let lends = |call: &&OuterCall| {
+    let shares = |call: &&OuterCall| {
         let generation = cached.generation_of(call.key);
-        call.key.lends() == Inside::Probe || cached.read(|logic| logic.lends_place(generation, call.failures))
+        call.key.shares() == Inside::Probe || cached.read(|gate| gate.shares_slot(generation, call.failures))
     };
     let most = OUTER_CALLS.try_with(|calls| {
         let calls = calls.borrow();
         let own = calls.iter().filter(|call| call.circuit == address(cached));
-        own.filter(lends).map(|call| call.key.lends()).max()
+        own.filter(shares).map(|call| call.key.shares()).max()
     });
     most.ok().flatten().unwrap_or(Inside::Nothing)
 }
@@ -99,7 +99,7 @@ impl<P: Admitted> Admitted for &mut P {
 /// A call whose work has begun. Work that is ready at its first poll reads no clock.
 pub(crate) struct Running<P: Admitted> {
     pub(crate) permit: P,
-    lends: Inside,
+    shares: Inside,
     inner_failures: u8,
     pending_since: Option<Instant>,
 }
@@ -107,10 +107,10 @@ pub(crate) struct Running<P: Admitted> {
 impl<P: Admitted> Running<P> {
     #[inline]
     pub(crate) fn new(mut permit: P) -> Self {
-        let lends = permit.call().map_or(Inside::Nothing, |(_, key)| key.lends());
+        let shares = permit.call().map_or(Inside::Nothing, |(_, key)| key.shares());
         Self {
             permit,
-            lends,
+            shares,
             inner_failures: 0,
             pending_since: None,
         }
@@ -119,7 +119,7 @@ impl<P: Admitted> Running<P> {
     /// Runs code of the call.
     #[inline]
     pub(crate) fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        let outer = self.permit.call().filter(|_| self.lends != Inside::Nothing);
+        let outer = self.permit.call().filter(|_| self.shares != Inside::Nothing);
         let _scope = outer.and_then(|(cached, key)| Scope::enter(cached, *key, &mut self.inner_failures));
         work()
     }

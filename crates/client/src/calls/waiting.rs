@@ -1,4 +1,4 @@
-//! Does what the logic of a circuit asks of a call that needs an answer of the cluster.
+//! Does what the gate of a circuit asks of a call that needs an answer of the cluster.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,14 +33,14 @@ pub(super) async fn ask_cluster(
     let mut answered = None;
     loop {
         let (changed, is_down) = (cached.changed.notified(), client.pool().is_down());
-        let poll = || cached.decide(|logic, now| decided(logic.poll(&mut wait, is_down, now)));
+        let poll = || cached.decide(|gate, now| decided(gate.poll(&mut wait, is_down, now)));
         // A change can have come before `changed` existed, so an earlier wait is not used.
         let step = answered.take().filter(|step| !matches!(step, Err(Next::Wait(_))));
         match step.unwrap_or_else(poll) {
             Ok(verdict) => return Ok(verdict?),
             Err(Next::Decided(_)) => unreachable!("`decided` makes it a verdict"),
             Err(Next::NotRegistered) => return Err(CallError::Cluster(not_registered(cached.name()))),
-            // The call waits for a probe of the local breaker.
+            // The call waits for a probe of the offline breaker.
             Err(Next::Wait(until)) if is_down => _ = tokio::time::timeout_at(until.into(), changed).await,
             Err(Next::Wait(until)) => _ = unless_down(client, Some(until), changed).await,
             Err(Next::Acquire {
@@ -70,7 +70,7 @@ pub(super) async fn ask_cluster(
                 let registered = register_again(client.pool(), cached, &register, deadline.into());
                 if let Some(Err(error)) = unless_down(client, Some(until), registered).await
                     && !error.is_temporary()
-                    && cached.change(|logic, now| logic.registration.on_refused(now))
+                    && cached.change(|gate, now| gate.registration.on_refused(now))
                 {
                     tracing::warn!(
                         %error,
@@ -91,7 +91,7 @@ fn decided(next: Next) -> Result<Verdict, Next> {
 }
 
 fn give_up(cached: &CachedCircuit) -> Step {
-    cached.decide(|logic, now| Ok(Err(logic.give_up(now))))
+    cached.decide(|gate, now| Ok(Err(gate.give_up(now))))
 }
 
 /// Waits for `answer`. `None`: it is `until`, or no node can be reached.
@@ -108,7 +108,7 @@ async fn unless_down<T>(
     }
 }
 
-/// A request for a permit in progress. The logic learns of its end, also if it is dropped.
+/// A request for a permit in progress. The gate learns of its end, also if it is dropped.
 struct PermitRequest {
     cached: Arc<CachedCircuit>,
     /// `None` once it has ended.
@@ -139,12 +139,12 @@ impl PermitRequest {
         let cached = &*self.cached;
         Ok(match answer.map_err(|failed| failed.error) {
             Ok((admission, pause)) => {
-                cached.decide(|logic, now| decided(logic.on_permit(admission, pause, wait, now)))
+                cached.decide(|gate, now| decided(gate.on_permit(admission, pause, wait, now)))
             }
             // The cluster was replaced, or somebody has unregistered the circuit. The client will
             // know soon.
-            Err(Error::NotFound { .. }) if cached.read(|logic| logic.registration.get().is_some()) => {
-                cached.decide(|logic, now| Ok(logic.decide_offline(wait, now)))
+            Err(Error::NotFound { .. }) if cached.read(|gate| gate.registration.get().is_some()) => {
+                cached.decide(|gate, now| Ok(gate.decide_offline(wait, now)))
             }
             Err(error @ Error::NotFound { .. }) => return Err(CallError::Cluster(error)),
             Err(_) => give_up(cached),
@@ -156,14 +156,14 @@ impl PermitRequest {
         self.permit = None;
         if let Ok((admission, pause)) = answer {
             self.cached
-                .change(|logic, now| logic.on_late_permit(&admission, pause, now));
+                .change(|gate, now| gate.on_late_permit(&admission, pause, now));
         }
     }
 
     fn end_without_answer(&mut self, why: NoAnswer) {
         if let Some(permit) = self.permit.take() {
             self.cached
-                .change(|logic, now| logic.on_no_answer(permit, why, now));
+                .change(|gate, now| gate.on_no_answer(permit, why, now));
         }
     }
 }

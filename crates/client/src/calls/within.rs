@@ -46,7 +46,7 @@ impl<E> WithinError<E> {
     }
 }
 
-/// For [`CallError::flatten`].
+/// [`CallError::flatten`] needs this conversion.
 impl<E: From<NotMade>> From<NotMade> for WithinError<E> {
     fn from(not_made: NotMade) -> Self {
         Self::Inner(not_made.into())

@@ -48,8 +48,8 @@ pub struct ClientBuilder {
     pub(crate) reasons: Option<Reasons>,
     pub(crate) warn_unseen: Option<bool>,
     hooks: Hooks,
-    /// See `ClientState::is_patient`.
-    pub(crate) is_patient: bool,
+    /// See `ClientState::ignores_deadlines`.
+    pub(crate) ignores_deadlines: bool,
 }
 
 impl ClientBuilder {
@@ -71,7 +71,7 @@ impl ClientBuilder {
             reasons: None,
             warn_unseen: None,
             hooks: Hooks::default(),
-            is_patient: false,
+            ignores_deadlines: false,
         }
     }
 
@@ -316,12 +316,12 @@ impl ClientBuilder {
             on_unreachable: self.on_unreachable,
             acquire_timeout,
             view_timeout: match self.acquire_timeout {
-                None if !self.is_patient => DEFAULT_VIEW_TIMEOUT,
+                None if !self.ignores_deadlines => DEFAULT_VIEW_TIMEOUT,
                 _ => acquire_timeout,
             },
             unreachable_after: self.unreachable_after,
             drop_limit: self.drop_limit,
-            is_patient: self.is_patient,
+            ignores_deadlines: self.ignores_deadlines,
             is_standalone: self.is_standalone(),
         };
         state.caller = caller::this_program();

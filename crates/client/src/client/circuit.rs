@@ -100,7 +100,7 @@ impl Circuit {
         let cached = self.cached().ok()?;
         match self.client.pool().is_standalone() {
             true => Some(standalone::status(cached).ok()?.state),
-            false => cached.read(|logic| logic.known_state()),
+            false => cached.read(|gate| gate.known_state()),
         }
     }
 
@@ -220,7 +220,7 @@ impl Circuit {
         if let Err(error @ Error::InvalidArgument { .. }) = &result
             && let Ok(cached) = self.cached()
         {
-            cached.change(|logic, _| logic.registration.has_invalid_policy = true);
+            cached.change(|gate, _| gate.registration.has_invalid_policy = true);
             self.client.pool().set_last_error(&error.to_string());
             tracing::warn!(%error, circuit = escaped(&self.name), "a registration is refused");
         }
@@ -250,7 +250,7 @@ impl Circuit {
             Err(Error::AlreadyRegistered {
                 circuit: Some(circuit),
                 ..
-            }) if cached.read(|logic| logic.registration.was_created()) => Registered {
+            }) if cached.read(|gate| gate.registration.was_created()) => Registered {
                 circuit: *circuit,
                 created: true,
                 look_alikes: Vec::new(),
@@ -274,7 +274,7 @@ impl Circuit {
     pub async fn unregister(&self, reason: Option<&str>) -> Result<bool, Error> {
         if let Some(cached) = self.client.registry().get(&self.name) {
             // The client must not register it again.
-            cached.change(|logic, _| logic.registration.forget());
+            cached.change(|gate, _| gate.registration.forget());
         }
         let (actor, origin) = self.client.caller();
         let request = v1::UnregisterRequest {

@@ -285,7 +285,7 @@ impl Client {
     pub async fn close(self) -> bool {
         self.parts
             .registry
-            .change_all(|logic, now| logic.return_spare_permit(now));
+            .change_all(|gate, now| gate.return_spare_permit(now));
         let is_flushed = tokio::select! {
             biased;
             flushed = self.flush() => flushed.is_ok(),
@@ -332,7 +332,7 @@ impl Client {
         if let Ok(runtime) = tokio::runtime::Handle::try_current()
             && let Some(cache_sync) = self.parts.unstarted_sync.lock().take()
         {
-            if !self.parts.state.settings.is_patient {
+            if !self.parts.state.settings.ignores_deadlines {
                 self.parts.state.stalls.start(&runtime);
             }
             runtime.spawn(cache_sync.run(self.parts.stop.clone()));
@@ -362,7 +362,7 @@ impl Client {
                 && self.parts.state.cluster_time() >= time
                 && circuits
                     .iter()
-                    .all(|circuit| circuit.read(|logic| logic.is_known(self.pool().has_fleet_protocol()))))
+                    .all(|circuit| circuit.read(|gate| gate.is_known(self.pool().has_fleet_protocol()))))
     }
 
     /// Who sends the requests: the fields `actor` and `origin`.

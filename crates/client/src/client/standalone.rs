@@ -1,4 +1,4 @@
-//! Requests of a client without a cluster. Its local breaker answers them.
+//! Requests of a client without a cluster. Its offline breaker answers them.
 
 use brama_core::command::query::CircuitStatus;
 use brama_core::policy::Policy;
@@ -39,9 +39,9 @@ pub(crate) fn warn_of_ignored(circuit: &CachedCircuit, policy: &Policy) {
 
 /// The newest registration sets the policy.
 pub(crate) fn register(circuit: &CachedCircuit, register: Register) -> Result<Registered, Error> {
-    circuit.change(|logic, now| logic.check_local_policy(&register.policy, now))?;
+    circuit.change(|gate, now| gate.check_local_policy(&register.policy, now))?;
     warn_of_ignored(circuit, &register.policy);
-    let created = circuit.read(|logic| logic.registration.get().is_none());
+    let created = circuit.read(|gate| gate.registration.get().is_none());
     PendingRegistration::begin(circuit, register, false).confirm();
     Ok(Registered {
         circuit: status(circuit)?,
@@ -53,6 +53,6 @@ pub(crate) fn register(circuit: &CachedCircuit, register: Register) -> Result<Re
 
 pub(crate) fn status(circuit: &CachedCircuit) -> Result<CircuitStatus, Error> {
     circuit
-        .change(|logic, now| logic.local_status(now))
+        .change(|gate, now| gate.local_status(now))
         .ok_or_else(|| not_registered(circuit.name()))
 }

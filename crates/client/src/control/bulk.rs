@@ -81,7 +81,7 @@ pub struct Preview {
     pub matched: u64,
     /// The matched circuits that the action would skip: see [`BulkResult::refused`].
     pub refused: u64,
-    /// For the next call of [`Client::preview`]. `None`: this is the last page.
+    /// The page for the next call of [`Client::preview`]. `None`: this is the last page.
     pub next: Option<String>,
 }
 

@@ -76,7 +76,7 @@ impl Client {
 }
 
 fn to_proto(name: &Name, profile: &Profile) -> Result<v1::Profile, Error> {
-    let bindings = profile.bindings.iter().map(selection::standing);
+    let bindings = profile.bindings.iter().map(selection::to_lasting_proto);
     Ok(v1::Profile {
         name: name.to_string(),
         base: profile.base.as_deref().map(str::to_owned),

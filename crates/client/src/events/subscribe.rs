@@ -244,7 +244,7 @@ impl Events {
         subscription: Subscription,
     ) -> Result<Self, Error> {
         if let Some(selector) = &subscription.selector {
-            selection::standing(selector)?;
+            selection::to_lasting_proto(selector)?;
         }
         let node = pool.preferred();
         let from = subscription.from.clone();
@@ -292,11 +292,11 @@ struct EventReader {
     from: From,
     node: usize,
     stream: Option<Streaming<v1::SubscribeResponse>>,
-    /// Of the last event or progress.
+    /// The revision of the last event or progress.
     revision: Option<u64>,
     no_quorum_since: Option<Instant>,
     has_failed: bool,
-    /// With which `stream` was opened.
+    /// The token with which `stream` was opened.
     token: Option<BearerToken>,
 }
 

@@ -133,7 +133,7 @@ impl WatchReader {
     async fn restart(&mut self) -> Result<WatchItem, Error> {
         loop {
             match self.start().await {
-                // It has retried for the timeout.
+                // The request was already retried until the timeout.
                 Err(error) if error.is_temporary() || needs_snapshot(&error) => {
                     tracing::debug!(%error, "could not read the snapshot of a watch; retrying");
                     tokio::time::sleep(RESTART_PAUSE).await;
@@ -151,7 +151,7 @@ impl WatchReader {
             snapshot_only: true,
             changes_only: false,
             vocabulary: VOCABULARY,
-            selector: selector.map(selection::standing).transpose()?,
+            selector: selector.map(selection::to_lasting_proto).transpose()?,
         };
         let deadline = Instant::now() + self.timeout;
         let (circuits, synced, cursor) = retry::call(

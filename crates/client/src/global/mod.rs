@@ -137,7 +137,7 @@ pub fn acquire_blocking(
 
 /// Asks the cluster, and blocks the thread meanwhile.
 fn wait_for_permit(client: Option<&Client>, circuit: &Circuit) -> Result<OwnedPermit, NotMade> {
-    // On this thread, because a call that it runs lends its place or its permit.
+    // On this thread, because a call that it runs shares its slot or its permit.
     match circuit.decide() {
         Decision::Pass(permit) => return Ok(permit.into_owned()),
         Decision::Reject(rejection) => return Err(rejection.into()),
@@ -218,7 +218,7 @@ pub fn complete<T, E, O: ErrorOutcome>(
 
 enum Acquired {
     Permit(OwnedPermit),
-    /// The logic of the circuit must decide.
+    /// The gate of the circuit must decide.
     NotClosed(Circuit),
 }
 
@@ -248,14 +248,14 @@ fn acquire_if_closed(
         return Ok(Acquired::Permit(OwnedPermit::new(cached, key)));
     }
     // A circuit that is not registered will be registered with this policy.
-    let offered = cached.change(|logic, now| {
-        let is_due = must_follow || !(logic.registration.is_set() || logic.allows_all());
+    let offered = cached.change(|gate, now| {
+        let is_due = must_follow || !(gate.registration.is_set() || gate.allows_all());
         let policy = is_due.then(policy)?;
         let offer = |registration: &mut Registration| match must_follow {
             true => registration.offer_to_follow(policy.clone()),
             false => registration.offer(policy.clone()),
         };
-        logic.change_registration(offer, now);
+        gate.change_registration(offer, now);
         policy.map(Box::new)
     });
     if must_follow {

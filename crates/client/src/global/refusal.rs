@@ -62,7 +62,7 @@ impl Fallback {
         if let Some((circuit, began)) = &self.0
             && let Ok(cached) = circuit.cached()
         {
-            cached.change(|logic, _| logic.on_fallback(*began, has_failed));
+            cached.change(|gate, _| gate.on_fallback(*began, has_failed));
         }
     }
 }

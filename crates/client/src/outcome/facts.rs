@@ -192,7 +192,7 @@ fn of_text(reason: &str) -> Facts {
 /// phrases. The last status is that of the innermost error.
 fn read_fields(text: &str, facts: &mut Facts) {
     let (mut key, mut rest) = ("", text);
-    // So many codes belong to the errors around the current one.
+    // This counts the codes that belong to the errors around the current one.
     let mut outer_codes = 0;
     while let Some(start) = rest.bytes().position(is_in_word) {
         let length = rest[start..].bytes().take_while(|byte| is_in_word(*byte)).count();

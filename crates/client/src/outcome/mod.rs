@@ -1,4 +1,5 @@
-//! What the result of a call means: success or failure, with its class and reason.
+//! What the result of a call means: its outcome, class, reason and facts. This room knows
+//! neither circuits nor the network.
 
 pub(crate) mod class;
 pub(crate) mod classified;

@@ -18,7 +18,7 @@ const MAX_BATCH_BYTES: usize = 512 * 1024;
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
-    /// One for each item.
+    /// The origin of each item.
     pub(super) origins: Vec<Origin>,
     pub(super) flushes: Vec<oneshot::Sender<()>>,
     /// Whether the node may delay the batch for a moment.

@@ -54,7 +54,7 @@ impl DeniedScopes {
     }
 }
 
-/// One batch for each scope.
+/// Splits a batch into one for each scope.
 pub(super) fn by_scope(batch: Batch) -> Vec<Batch> {
     split(batch, |_| true)
 }

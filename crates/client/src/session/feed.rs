@@ -72,7 +72,7 @@ impl Drop for StopGuard {
 fn enter_degraded_mode(state: &ClientState, registry: &Registry) {
     state
         .connectivity
-        .enter_degraded(|| registry.change_all(|logic, now| logic.go_offline(now)));
+        .enter_degraded(|| registry.change_all(|gate, now| gate.go_offline(now)));
 }
 
 impl CacheSync {

@@ -35,7 +35,7 @@ impl Item {
         })
     }
 
-    /// One outcome.
+    /// An item with one outcome.
     pub fn of(name: CircuitName, outcome: Outcome) -> Self {
         Self::new(name, Summary::of(outcome))
     }

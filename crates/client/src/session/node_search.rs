@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::feed::CacheSync;
-use crate::admission::CircuitLogic;
+use crate::admission::Gate;
 use crate::base::clock::sleep_until;
 use crate::base::random;
 use crate::session::cache::view_needs::{Needs, SeekingWatch};
@@ -50,11 +50,11 @@ const NEW_CIRCUITS_PAUSE: Duration = Duration::from_millis(10);
 /// One response for each 1,000 circuits.
 type Answer = Result<Vec<v1::SyncResponse>, Status>;
 
-/// It ends when the client has a stream with a quorum.
+/// A search for a node. It ends when the client has a stream with a quorum.
 struct Search<'a> {
     sync: &'a CacheSync,
     nodes: BTreeMap<usize, AskedNode>,
-    /// At most one for each node.
+    /// The requests in flight, at most one for each node.
     requests: FuturesUnordered<BoxFuture<'a, (usize, Answer)>>,
     /// The node that was added last, and when. At first, that of the watch.
     newest: (usize, Instant),
@@ -150,7 +150,10 @@ impl<'a> Search<'a> {
 
     /// The `spread_ms` of the last stream, if its node was crowded.
     fn spread(&self) -> Option<Duration> {
-        self.sync.pool.is_crowded().then(|| self.sync.pool.patience() / 2)
+        self.sync
+            .pool
+            .is_crowded()
+            .then(|| self.sync.pool.extra_time() / 2)
     }
 
     fn silent_at(&self, needs: Needs, watch: SeekingWatch) -> Option<Instant> {
@@ -213,7 +216,7 @@ impl<'a> Search<'a> {
             let wanted = circuits.iter().map(|circuit| v1::WantedCircuit {
                 // Also an unchanged view has a revision to compare.
                 tag: String::new(),
-                ..circuit.read(CircuitLogic::wanted)
+                ..circuit.read(Gate::wanted)
             });
             (node.state, node.additions) = (NodeState::Asked, additions);
             let answer = ask(self.sync, number, wanted.collect());
@@ -258,7 +261,7 @@ impl<'a> Search<'a> {
                 .is_some_and(|node| node.is_done(watch.additions))
         };
         if !watch.is_offline && (0..pool.len()).all(is_done) {
-            registry.change_all(CircuitLogic::on_no_quorum);
+            registry.change_all(Gate::on_no_quorum);
         }
     }
 
@@ -324,7 +327,7 @@ async fn ask(sync: &CacheSync, node: usize, circuits: Vec<v1::WantedCircuit>) ->
             with_status: true,
             ..Default::default()
         };
-        let timeout = sync.open_timeout() + 2 * pool.patience();
+        let timeout = sync.open_timeout() + 2 * pool.extra_time();
         let response = tokio::time::timeout(timeout, client.sync(request)).await;
         let response = response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no views in time")));
         responses.push(response.inspect_err(|_| pool.drop_connection(node))?.into_inner());

@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, SelectAll};
 use tonic::{Code, Status};
 
-use crate::admission::CircuitLogic;
+use crate::admission::Gate;
 use crate::session::cache::CachedCircuit;
 use crate::session::cache::client_state::ClientState;
 use crate::transport::fleet;
@@ -30,7 +30,7 @@ pub(super) struct ViewRequest {
     pub(super) pool: Arc<Pool>,
     pub(super) client: Arc<ClientState>,
     pub(super) node: usize,
-    /// Without circuits.
+    /// The request for each stream, without its circuits.
     pub(super) request: v1::SyncRequest,
     pub(super) circuits: Vec<Arc<CachedCircuit>>,
     /// Views that the node need not send again.
@@ -101,7 +101,7 @@ async fn open(
     // can have left the cache since its last view, and have returned without it.
     let watched = circuits
         .iter()
-        .filter(|circuit| has_stream && circuit.read(CircuitLogic::is_watched));
+        .filter(|circuit| has_stream && circuit.read(Gate::is_watched));
     let tags: Tags = watched
         .filter_map(|circuit| tags.remove_entry(circuit.name()))
         .collect();
@@ -172,7 +172,7 @@ pub(super) async fn fetch_views(views: ViewRequest) -> Option<v1::SyncResponse> 
         circuits: views
             .circuits
             .iter()
-            .map(|circuit| circuit.read(CircuitLogic::wanted))
+            .map(|circuit| circuit.read(Gate::wanted))
             .collect(),
         ..views.request
     };
@@ -188,6 +188,6 @@ fn wanted(circuit: &CachedCircuit, tags: &Tags) -> v1::WantedCircuit {
     v1::WantedCircuit {
         // The view of a `Sync` does not say how a client with a stream reports.
         tag: tags.get(circuit.name()).cloned().unwrap_or_default(),
-        ..circuit.read(CircuitLogic::wanted)
+        ..circuit.read(Gate::wanted)
     }
 }

@@ -15,7 +15,7 @@ use crate::types::requests::Consistency;
 
 /// Whether the log needs a note of this kind.
 fn is_new(circuit: &CachedCircuit, kind: &str) -> bool {
-    circuit.change(|logic, _| logic.registration.take_note(kind))
+    circuit.change(|gate, _| gate.registration.take_note(kind))
 }
 
 pub(crate) fn log(circuit: &CachedCircuit, note: &v1::PolicyNote) {

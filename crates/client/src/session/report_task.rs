@@ -1,10 +1,10 @@
 //! The background task that reports outcomes to the cluster, exactly once.
 //!
 //! Outcomes come from two places. The cached circuits sum up the outcomes of their calls (see
-//! [`crate::session::cache`]), and a bounded queue has the items whose callers wait for the acknowledgement.
-//! The task sends all of them as one batch of its session, and retries until the batch is
-//! acknowledged. Then it sends what has accumulated since. So only one batch is in flight, and
-//! batches grow by themselves when the cluster is slow.
+//! [`crate::session::cache`]), and a bounded queue has the items whose callers wait for the
+//! acknowledgement. The task sends all of them as one batch of its session, and retries until the
+//! batch is acknowledged. Then it sends what has accumulated since. So only one batch is in flight,
+//! and batches grow by themselves when the cluster is slow.
 //!
 //! A batch begins at once if a caller waits, and otherwise as the [`ReportSchedule`] says.
 //! If a batch can change a decision, its response brings the views that have changed.
@@ -23,7 +23,7 @@ use tonic::Code;
 
 use super::batch::{Batch, Origin, ReplySender};
 use super::denied_scopes::{self, DeniedScopes};
-use crate::admission::{CircuitLogic, Due, ReportKind, ReportSchedule, needs_views};
+use crate::admission::{Due, Gate, ReportKind, ReportSchedule, needs_views};
 use crate::base::clock;
 use crate::base::random;
 use crate::session::cache::CachedCircuit;
@@ -46,7 +46,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReportStats {
-    /// Not acknowledged yet.
+    /// The outcomes that are not acknowledged yet.
     pub waiting: u64,
     /// Acknowledged: the cluster counted them exactly once.
     pub acknowledged: u64,
@@ -58,7 +58,7 @@ pub struct ReportStats {
     pub unknown: u64,
     /// Refused by the cluster, because of a bug or because the client is not authorized.
     pub refused: u64,
-    /// Of circuits that are not registered.
+    /// The outcomes of circuits that are not registered.
     pub not_found: u64,
     /// The number of acknowledged batches.
     pub batches: u64,
@@ -161,7 +161,7 @@ impl ReportQueue {
 }
 
 fn stats(client: &ClientState, registry: &Registry) -> ReportStats {
-    registry.change_all(|logic, now| logic.collect(now));
+    registry.change_all(|gate, now| gate.collect(now));
     let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let counters = &client.reports;
     let mut stats = ReportStats {
@@ -238,7 +238,7 @@ impl ReportTask {
             }
             let batch = self.next_batch();
             let flushes = if batch.items.is_empty() || self.client.standalone.is_some() {
-                // The local breakers of a standalone client have counted its outcomes.
+                // The offline breakers of a standalone client have counted its outcomes.
                 add(&self.client.reports.acknowledged, batch.outcomes());
                 batch.flushes
             } else {
@@ -304,7 +304,7 @@ impl ReportTask {
         let regular = self.schedule.interval(pace);
         self.client.short_interval.recompute(|| {
             let intervals = self.registry.all().into_iter().filter_map(|circuit| {
-                let interval = circuit.read(CircuitLogic::report_interval)?;
+                let interval = circuit.read(Gate::report_interval)?;
                 if interval < regular {
                     self.circuits.push_back((circuit, ReportKind::Regular));
                 }
@@ -366,7 +366,7 @@ impl ReportTask {
         let not_found = self.send_items(batch, queue).await;
         circuits
             .iter()
-            .for_each(|circuit| circuit.change(|logic, _| logic.on_batch_done()));
+            .for_each(|circuit| circuit.change(|gate, _| gate.on_batch_done()));
         let (registered, unknown) = self.register(not_found, queue).await;
         let mut not_found = unknown;
         if !registered.items.is_empty() {
@@ -414,7 +414,7 @@ impl ReportTask {
         let circuits = if needs_views { batch.circuits() } else { Vec::new() };
         let wanted = circuits
             .iter()
-            .map(|circuit| circuit.read(CircuitLogic::wanted))
+            .map(|circuit| circuit.read(Gate::wanted))
             .collect();
         let mut result = self
             .reporter
@@ -502,7 +502,7 @@ impl ReportTask {
                 (origin, Some(ItemReply::NotFound)) => not_found.push(item, origin),
                 (Origin::Circuit(circuit), Some(reply)) => {
                     let time = client.cluster_time();
-                    circuit.adapt(|logic| logic.view_after_reply(&reply, item.0.reason.as_ref(), time));
+                    circuit.adapt(|gate| gate.view_after_reply(&reply, item.0.reason.as_ref(), time));
                 }
                 (Origin::Circuit(_), None) => {}
             }
@@ -557,11 +557,11 @@ impl ReportTask {
             let is_registered = match done.get(circuit.name()) {
                 Some(is_registered) => *is_registered,
                 None => {
-                    let registration = || circuit.read(|logic| logic.registration.get().cloned());
+                    let registration = || circuit.read(|gate| gate.registration.get().cloned());
                     let register = if is_replaced {
                         registration()
                     } else {
-                        circuit.read(|logic| logic.registration.if_new())
+                        circuit.read(|gate| gate.registration.if_new())
                     };
                     let is_registered = match register {
                         Some(register) => {

@@ -101,7 +101,7 @@ pub(crate) struct Acknowledgement {
     revision: u64,
     /// Only `Fleet.Sync` refuses single items.
     pub(crate) items: Vec<Result<ItemReply, v1::ReportError>>,
-    /// For its views and its pace.
+    /// The response of the node, which has the views and the pace.
     pub(crate) response: v1::SyncResponse,
 }
 
@@ -230,11 +230,11 @@ impl Reporter {
     pub(crate) async fn send_pending(&mut self) -> Result<Acknowledgement, ReportError> {
         // The reports of cached circuits are retried without an end, so a deadline only cuts an
         // attempt.
-        let patience = self
+        let extra_time = self
             .client
             .as_ref()
-            .map_or(Duration::ZERO, |_| self.pool.patience());
-        let deadline = Instant::now() + self.timeout + patience;
+            .map_or(Duration::ZERO, |_| self.pool.extra_time());
+        let deadline = Instant::now() + self.timeout + extra_time;
         loop {
             let session = v1::Session {
                 id: self.id.to_be_bytes().to_vec(),

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::denied_scopes::DeniedScopes;
 use super::feed::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
 use super::open_views::{Opened, Tags, ViewRequest, ViewStreams, fetch_views, open_views};
-use crate::admission::{CircuitLogic, Source, View};
+use crate::admission::{Gate, Source, View};
 use crate::base::clock::sleep_until;
 use crate::base::random;
 use crate::base::wire::from_proto;
@@ -45,7 +45,7 @@ struct ViewSync<'a> {
     sync: &'a CacheSync,
     plan: &'a mut WatchPlan,
     streams: Option<ViewStreams>,
-    /// With whether it only returns to the first node.
+    /// The streams that are being opened, and whether they only return to the first node.
     opening: Option<(BoxFuture<'static, Option<Opened>>, bool)>,
     /// Circuits were added that no stream has or is about to have.
     has_new_circuits: bool,
@@ -53,7 +53,7 @@ struct ViewSync<'a> {
     keep_until: Instant,
     /// The request for the first views of the circuits that wait for `keep_until`.
     fetching: Option<BoxFuture<'static, Option<v1::SyncResponse>>>,
-    /// Of the last message.
+    /// The pace in the last message.
     pace: v1::Pace,
     has_quorum: bool,
     /// When the node counts as dead, and whether that includes [`SILENCE_GRACE`].
@@ -86,8 +86,8 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
         views.step().await;
     }
     sync.state.pace.set_report_ms(0);
-    sync.pool.set_patience_ms(0);
-    sync.registry.change_all(|logic, _| logic.end_watching());
+    sync.pool.set_extra_time_ms(0);
+    sync.registry.change_all(|gate, _| gate.end_watching());
 }
 
 impl ViewSync<'_> {
@@ -144,7 +144,7 @@ impl ViewSync<'_> {
         };
         self.plan.open_within(wait);
         let mut circuits = self.sync.registry.all();
-        circuits.retain(|circuit| circuit.read(CircuitLogic::awaits_view));
+        circuits.retain(|circuit| circuit.read(Gate::awaits_view));
         if circuits.len() > MAX_REPORT_ITEMS {
             // Too many for one `Sync`.
             self.plan.open_within(REFRESH_DELAY);
@@ -184,7 +184,7 @@ impl ViewSync<'_> {
             circuits: Vec::new(),
             tags: Tags::new(),
             has_stream: self.sync.has_stream,
-            timeout: self.sync.open_timeout() + 2 * pool.patience(),
+            timeout: self.sync.open_timeout() + 2 * pool.extra_time(),
         }
     }
 
@@ -251,14 +251,14 @@ impl ViewSync<'_> {
         self.pace = message.pace.unwrap_or_default();
         self.sync
             .pool
-            .set_patience_ms(self.pace.spread_ms.saturating_mul(2));
+            .set_extra_time_ms(self.pace.spread_ms.saturating_mul(2));
         let silence_ms = 2 * u64::from(self.pace.heartbeat_ms) + u64::from(self.pace.spread_ms);
         self.silence = Some((now + Duration::from_millis(silence_ms), false));
         if !message.has_quorum {
             state.view_needs.on_no_quorum();
             if std::mem::take(&mut self.has_quorum) {
                 self.leave_at =
-                    Some(now + NO_QUORUM_TIMEOUT + self.sync.pool.patience() + self.random_spread());
+                    Some(now + NO_QUORUM_TIMEOUT + self.sync.pool.extra_time() + self.random_spread());
             }
             return;
         }
@@ -322,7 +322,7 @@ impl ViewSync<'_> {
         (self.opening, self.plan.open_at) = (None, None);
         state
             .connectivity
-            .enter_connected(|| registry.change_all(|logic, now| logic.go_online(now)));
+            .enter_connected(|| registry.change_all(|gate, now| gate.go_online(now)));
         true
     }
 
@@ -348,7 +348,7 @@ impl ViewSync<'_> {
         circuit.update(View::received(view, time)?, Source::Stream);
         if admit == v1::Admit::Ask {
             let spread = Duration::from_millis(self.pace.spread_ms.into());
-            circuit.change(|logic, now| logic.spread_permit_requests(spread, now));
+            circuit.change(|gate, now| gate.spread_permit_requests(spread, now));
         }
         if admit != v1::Admit::Missing {
             streams.tags.insert(name, tag);
@@ -372,7 +372,7 @@ impl ViewSync<'_> {
 
     /// The process was paused, so the messages in the streams are out of date.
     fn on_resumed(&mut self) {
-        self.sync.registry.change_all(|logic, now| logic.await_view(now));
+        self.sync.registry.change_all(|gate, now| gate.await_view(now));
         if self.streams.take().is_some() {
             self.sync.on_broken(self.plan, Duration::ZERO);
         }
@@ -391,7 +391,7 @@ impl ViewSync<'_> {
             .is_some_and(|streams| streams.node == self.plan.node)
         {
             self.plan.node = self.sync.pool.advance(self.plan.node);
-            // It waits for the same node.
+            // The streams that are being opened wait for the same node.
             self.opening = None;
         }
         self.plan.open_within(delay);

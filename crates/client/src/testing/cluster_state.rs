@@ -184,7 +184,7 @@ impl State {
     fn view(&self, wanted: &v1::WantedCircuit) -> Option<v1::CircuitView> {
         let name = convert::circuit_name(wanted.name.as_ref()).ok()?;
         // The clock jumps, so countdowns are sent again. So is the status after each event: a test
-        // that cuts the cluster off expects the local breaker to begin with the exact counts.
+        // that cuts the cluster off expects the offline breaker to begin with the exact counts.
         let [own, of_all] =
             [Some(name.clone()), None].map(|name| self.last_events.get(&name).map_or(0, |at| *at));
         let cluster = self.machine.cluster_id().unwrap_or_default();

@@ -189,7 +189,7 @@ impl FakeCluster {
     /// # Errors
     /// As [`ClientBuilder::connect_lazy`].
     pub fn client_with(&self, mut settings: ClientBuilder) -> Result<Client, Error> {
-        settings.is_patient = true;
+        settings.ignores_deadlines = true;
         settings.credentials.fake_cluster = Some(self.in_memory.clone());
         let client = settings
             .standalone(false)
@@ -348,7 +348,7 @@ impl FakeCluster {
         let mut status = found.ok_or_else(|| Error::NotFound {
             message: format!("no circuit is registered as {name}"),
         })?;
-        // As its clients get it.
+        // Clients get the status with its condition.
         status.condition = Some(brama_proto::convert::condition_of(&(&status).into()));
         Ok(status)
     }

@@ -146,10 +146,10 @@ async fn the_response_to_a_report_has_the_suspension() {
         crate::Permit::new(&cached, cached.admit_if_closed().unwrap()).failure("");
     }
     client.reports().flush(Duration::from_secs(10)).await.unwrap();
-    assert!(!cached.read(|logic| logic.is_known(true)));
+    assert!(!cached.read(|gate| gate.is_known(true)));
     assert!(
         cached
-            .change(|logic, now| logic.decide(crate::admission::Inside::Nothing, now))
+            .change(|gate, now| gate.try_decide(crate::admission::Inside::Nothing, now))
             .unwrap()
             .is_err()
     );

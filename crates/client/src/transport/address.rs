@@ -17,7 +17,7 @@ pub(super) fn parse(text: &str, credentials: &Credentials) -> Result<Uri, Error>
     let invalid = || Error::InvalidEndpoint {
         endpoint: text.to_owned(),
     };
-    // From a list such as `a:1, b:1`.
+    // The text can come from a list with spaces, such as `a:1, b:1`.
     let text = text.trim();
     let url = match text.strip_prefix("https://") {
         // The connection itself is encrypted, below HTTP.

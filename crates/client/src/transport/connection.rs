@@ -51,15 +51,15 @@ pub(super) struct Attempt {
     pub(super) nodes: Weak<Nodes>,
     pub(super) node: usize,
     pub(super) credentials: Credentials,
-    /// Of the addresses of a name.
+    /// By how many positions the addresses of a name are rotated.
     pub(super) rotation: usize,
     /// What each timeout gets in addition.
-    pub(super) patience: Duration,
+    pub(super) extra_time: Duration,
     /// The time between pings and the time for their response, if they are not the usual ones.
     pub(super) ping: Option<Duration>,
     /// Whether the connection is for a subscription. A node that refuses it may still serve calls.
     pub(super) is_extra: bool,
-    /// These two get what the node says.
+    /// The attempt stores what the node says in this field and the next.
     pub(super) has_fleet_protocol: Arc<AtomicBool>,
     pub(super) has_holds: Arc<AtomicBool>,
 }
@@ -67,11 +67,11 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) fn begin(mut self, node: &Node) -> Connection {
         if node.has_timed_out.load(Ordering::Relaxed) {
-            self.patience += SECOND_CHANCE;
+            self.extra_time += SECOND_CHANCE;
         }
-        let (uri, place) = (node.uri.clone(), node.place);
+        let (uri, address_index) = (node.uri.clone(), node.address_index);
         let attempt = async move {
-            let result = self.connect(&uri, place).await;
+            let result = self.connect(&uri, address_index).await;
             if let Some(nodes) = self.nodes.upgrade() {
                 nodes.on_attempt(&nodes.get(self.node), result.as_ref(), self.is_extra);
             }
@@ -80,24 +80,25 @@ impl Attempt {
         attempt.boxed().shared()
     }
 
-    async fn connect(&self, uri: &Uri, place: usize) -> Result<NodeChannel, ConnectError> {
+    async fn connect(&self, uri: &Uri, address_index: usize) -> Result<NodeChannel, ConnectError> {
         let [connect_timeout, identify_timeout] =
-            [CONNECT_TIMEOUT, IDENTIFY_TIMEOUT].map(|time| time + self.patience);
-        let (channel, address) = match tokio::time::timeout(connect_timeout, self.dial(uri, place)).await {
-            Ok(Ok(connected)) => connected,
-            Ok(Err(error)) => {
-                return Err(ConnectError::unreachable(format!(
-                    "{uri}: {}",
-                    with_causes(&*error)
-                )));
-            }
-            Err(_) => {
-                return Err(ConnectError::timeout(format!(
-                    "{uri}: connect timeout after {connect_timeout:?}"
-                )));
-            }
-        };
-        match tokio::time::timeout(identify_timeout, identify(channel.clone(), self.patience)).await {
+            [CONNECT_TIMEOUT, IDENTIFY_TIMEOUT].map(|time| time + self.extra_time);
+        let (channel, address) =
+            match tokio::time::timeout(connect_timeout, self.dial(uri, address_index)).await {
+                Ok(Ok(connected)) => connected,
+                Ok(Err(error)) => {
+                    return Err(ConnectError::unreachable(format!(
+                        "{uri}: {}",
+                        with_causes(&*error)
+                    )));
+                }
+                Err(_) => {
+                    return Err(ConnectError::timeout(format!(
+                        "{uri}: connect timeout after {connect_timeout:?}"
+                    )));
+                }
+            };
+        match tokio::time::timeout(identify_timeout, identify(channel.clone(), self.extra_time)).await {
             Ok(Ok(cluster)) => {
                 if let Some(cluster) = &cluster {
                     self.has_holds.store(cluster.has_holds, Ordering::Relaxed);
@@ -132,16 +133,17 @@ impl Attempt {
         }
     }
 
-    /// Connects to the address that the name has at `place` now. Also describes that address.
-    async fn dial(&self, uri: &Uri, place: usize) -> Result<(Channel, String), BoxError> {
+    /// Connects to the address that the name has at `address_index` now. Also describes that
+    /// address.
+    async fn dial(&self, uri: &Uri, address_index: usize) -> Result<(Channel, String), BoxError> {
         let addresses = address::resolve(uri, self.rotation).await?;
         let address = addresses
             .iter()
             .cycle()
-            .nth(place)
+            .nth(address_index)
             .ok_or("the name has no address")?;
         if let Some(nodes) = self.nodes.upgrade() {
-            nodes.add_places(uri, addresses.len());
+            nodes.add_addresses(uri, addresses.len());
         }
         let endpoint = |target: Uri| {
             Endpoint::from(target)

@@ -65,7 +65,7 @@ impl ConnectError {
 /// `None`: it is a node, but it cannot serve requests now.
 pub(super) async fn identify(
     channel: Channel,
-    patience: Duration,
+    extra_time: Duration,
 ) -> Result<Option<ClusterInfo>, ConnectError> {
     let mut request = Request::new(v1::GetConfigRequest {
         name: None,
@@ -73,7 +73,7 @@ pub(super) async fn identify(
             level: Some(v1::consistency::Level::Local(true)),
         }),
     });
-    request.set_timeout(NODE_TIMEOUT + patience);
+    request.set_timeout(NODE_TIMEOUT + extra_time);
     match CircuitsClient::new(channel).get_config(request).await {
         Ok(response) => {
             let has_fleet_protocol = response
@@ -128,7 +128,7 @@ fn is_from_other_server(status: &Status) -> bool {
 
 fn describe(status: &Status) -> String {
     match std::error::Error::source(status) {
-        // So nodes answer that accept only encrypted connections.
+        // A node that accepts only encrypted connections gives this answer.
         Some(_) if needs_encryption(status) => {
             "it accepts only encrypted connections: enable the feature `tls`, and set `ClientBuilder::ca_file`"
                 .to_owned()

@@ -1,4 +1,5 @@
-//! Requests to the nodes of the cluster: connections and retries.
+//! Requests to the nodes of the cluster: connections, TLS, the choice of a node, and retries. This
+//! room knows no circuits.
 
 mod address;
 pub(crate) mod attempt_error;

@@ -28,8 +28,8 @@ pub(super) struct Nodes {
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) uri: Uri,
-    /// Which of the addresses of the name it has.
-    pub(super) place: usize,
+    /// Which of the addresses of the name this node has.
+    pub(super) address_index: usize,
     pub(super) connection: Mutex<Option<Connection>>,
     /// Set while another kind of server answers at the address: since when, and what.
     other_server: Mutex<Option<(Instant, Arc<str>)>>,
@@ -59,14 +59,14 @@ impl Nodes {
     }
 
     /// The name of `uri` has this many addresses.
-    pub(super) fn add_places(&self, uri: &Uri, addresses: usize) {
+    pub(super) fn add_addresses(&self, uri: &Uri, addresses: usize) {
         let mut list = self.list.write();
-        let places = list
+        let counts = list
             .iter()
             .filter(|node| node.uri == *uri)
-            .map(|node| node.place + 1);
-        let known = places.max().unwrap_or(0);
-        list.extend((known..addresses).map(|place| Node::new(uri.clone(), place)));
+            .map(|node| node.address_index + 1);
+        let known = counts.max().unwrap_or(0);
+        list.extend((known..addresses).map(|address_index| Node::new(uri.clone(), address_index)));
     }
 
     pub(super) fn are_down(&self) -> bool {
@@ -117,10 +117,10 @@ impl Nodes {
 }
 
 impl Node {
-    fn new(uri: Uri, place: usize) -> Arc<Self> {
+    fn new(uri: Uri, address_index: usize) -> Arc<Self> {
         Arc::new(Self {
             uri,
-            place,
+            address_index,
             connection: Mutex::new(None),
             other_server: Mutex::new(None),
             is_down: AtomicBool::new(false),

@@ -22,7 +22,7 @@ use crate::types::error::Error;
 pub(crate) struct Pool {
     /// Empty for a standalone client.
     nodes: Arc<Nodes>,
-    /// Of the addresses of each name, so that clients spread over them.
+    /// The addresses of each name are rotated by this number, so that clients spread over them.
     pub(crate) rotation: usize,
     preferred: AtomicUsize,
     /// See [`Pool::move_to`].
@@ -30,8 +30,8 @@ pub(crate) struct Pool {
     /// What the last new connection has found.
     has_fleet_protocol: Arc<AtomicBool>,
     pub(crate) has_holds: Arc<AtomicBool>,
-    /// See [`Pool::patience`].
-    patience_ms: AtomicU32,
+    /// See [`Pool::extra_time`].
+    extra_time_ms: AtomicU32,
     /// After the loss of a node, reports that can wait do so until this time.
     pub(crate) reconnect_at: Mutex<Option<tokio::time::Instant>>,
     /// When a warning of a node was logged last.
@@ -68,7 +68,7 @@ impl Pool {
             moved: Notify::new(),
             has_fleet_protocol: Arc::default(),
             has_holds: Arc::default(),
-            patience_ms: AtomicU32::new(0),
+            extra_time_ms: AtomicU32::new(0),
             reconnect_at: Mutex::new(None),
             warned_at: Mutex::new(None),
             credentials: Credentials::default(),
@@ -185,17 +185,17 @@ impl Pool {
 
     /// What each timeout gets in addition. If a large fleet gives up on a busy node, its new
     /// connections make all nodes busier.
-    pub(crate) fn patience(&self) -> Duration {
-        Duration::from_millis(self.patience_ms.load(Ordering::Relaxed).into())
+    pub(crate) fn extra_time(&self) -> Duration {
+        Duration::from_millis(self.extra_time_ms.load(Ordering::Relaxed).into())
     }
 
     /// Whether the node has a hundred clients or more. What all of them do at once can overload it.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.patience() >= Duration::from_millis(200)
+        self.extra_time() >= Duration::from_millis(200)
     }
 
-    pub(crate) fn set_patience_ms(&self, ms: u32) {
-        self.patience_ms.store(ms, Ordering::Relaxed);
+    pub(crate) fn set_extra_time_ms(&self, ms: u32) {
+        self.extra_time_ms.store(ms, Ordering::Relaxed);
     }
 
     /// Whether the cluster serves `brama.v1.Fleet`. False before the first connection.
@@ -227,7 +227,7 @@ impl Pool {
             node,
             credentials: self.credentials.clone(),
             rotation: self.rotation,
-            patience: self.patience(),
+            extra_time: self.extra_time(),
             ping,
             is_extra: false,
             has_fleet_protocol: self.has_fleet_protocol.clone(),

@@ -37,7 +37,7 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(50);
 /// The error of a request after all attempts.
 #[derive(Debug)]
 pub(crate) struct RequestError {
-    /// For the caller.
+    /// The error that the caller gets.
     pub(crate) error: Error,
     /// Whether any attempt may have been applied, also if the last one was not.
     pub(crate) may_be_applied: bool,
@@ -74,7 +74,7 @@ where
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout = if idempotency.is_repeatable() {
-            left.min(ATTEMPT_TIMEOUT + pool.patience())
+            left.min(ATTEMPT_TIMEOUT + pool.extra_time())
         } else {
             left
         };
@@ -82,7 +82,7 @@ where
         // That a short deadline has passed says nothing against a crowded node. If all its clients
         // left it, they would overload the next one.
         let stays = pool.is_crowded()
-            && left < ATTEMPT_TIMEOUT + pool.patience()
+            && left < ATTEMPT_TIMEOUT + pool.extra_time()
             && deadline.saturating_duration_since(Instant::now()) <= 4 * DEADLINE_MARGIN;
         let last = match result {
             Ok(response) => return Ok(response),

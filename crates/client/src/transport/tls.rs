@@ -46,7 +46,7 @@ impl std::fmt::Debug for TokenSource {
     }
 }
 
-/// For the connections of a client. Cheap to clone.
+/// The token and the TLS settings for the connections of a client. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
     token: Option<TokenSource>,

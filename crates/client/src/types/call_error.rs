@@ -35,7 +35,7 @@ pub enum CallError<E> {
         generation: u64,
         /// What has stopped the call.
         cause: RejectionCause,
-        /// For the text of the error.
+        /// The reason of a shedding, which the text of the error shows.
         #[doc(hidden)]
         shedding_reason: Option<Arc<str>>,
     },

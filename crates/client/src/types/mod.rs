@@ -1,4 +1,4 @@
-//! Errors, requests and items, and their conversions from and to the messages of a node.
+//! The public errors, and the parameters and results of requests.
 
 pub(crate) mod call_error;
 pub(crate) mod cursor;

@@ -18,7 +18,7 @@ pub struct OptionOrigin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LayerValue {
-    /// As on the command line, e.g. `5`, `30s`, `50%` or `off`.
+    /// The value as on the command line, e.g. `5`, `30s`, `50%` or `off`.
     pub value: String,
     /// `hand`, `file`, `code`, `configuration` or `built_in`.
     pub layer: String,

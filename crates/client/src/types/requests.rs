@@ -128,7 +128,7 @@ pub struct List {
 pub struct Page {
     /// The circuits.
     pub circuits: Vec<CircuitStatus>,
-    /// For [`List::page`]. `None`: this is the last page.
+    /// The value for the next [`List::page`]. `None`: this is the last page.
     pub next: Option<String>,
 }
 

@@ -2,7 +2,7 @@ use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 
 use super::*;
-use crate::admission::offline_breaker::LocalBreaker;
+use crate::admission::offline_breaker::OfflineBreaker;
 use crate::admission::tests::{Test, closed, status, view};
 use crate::admission::{Ending, Outcomes, Registration, Source};
 
@@ -29,9 +29,9 @@ fn verdict(next: Next) -> Verdict {
     }
 }
 
-/// A probe, of the cluster or of the local breaker.
-fn probe(circuit: &mut Test) -> Call {
-    if circuit.logic.phase == Phase::Offline {
+/// A probe, of the cluster or of the offline breaker.
+fn probe(circuit: &mut Test) -> Ticket {
+    if circuit.gate.phase == Phase::Offline {
         return circuit.admit();
     }
     let (mut wait, permit) = request(circuit);
@@ -48,7 +48,7 @@ fn other_call(circuit: &mut Test, wait: &mut Wait) -> Next {
 
 fn report(circuit: &mut Test) {
     circuit.take_items();
-    circuit.logic.on_batch_done();
+    circuit.gate.on_batch_done();
     circuit.pass(2000);
 }
 
@@ -76,7 +76,7 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
     let offline = |on_unreachable, state| {
         let mut circuit = Test::new(on_unreachable);
         circuit.on_status(&status(state, 2, 1));
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         circuit
     };
     offline(OnUnreachable::Allow, StateName::Open).call(Outcome::Success);
@@ -88,8 +88,8 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
     }
     assert_eq!(breaker.reject().state, StateName::Open);
     breaker.on_status(&status(StateName::Closed, 2, 1));
-    breaker.end(Call::untimed(2), Outcome::Success);
-    // The local breaker opened and has not closed since, so its failures count in the cluster.
+    breaker.end(Ticket::untimed(2), Outcome::Success);
+    // The offline breaker opened and has not closed since, so its failures count in the cluster.
     let items = breaker.take_items();
     assert_eq!(
         (items[0].generation, items[0].summary.longest_failures),
@@ -102,7 +102,7 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
 fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     let mut circuit = Test::new(OnUnreachable::LocalBreaker);
     let begin = |registration: &mut Registration| registration.begin(Arc::new(Policy::new().into()), false);
-    circuit.logic.change_registration(begin, circuit.now);
+    circuit.gate.change_registration(begin, circuit.now);
     circuit.update(view(&status(StateName::Closed, 2, 9)), Source::Stream);
     for _ in 0..5 {
         circuit.call(Outcome::Failure);
@@ -113,10 +113,10 @@ fn a_held_call_is_decided_when_an_empty_cluster_answers() {
         "the call is held"
     );
 
-    circuit.logic.take_effects();
-    circuit.logic.accept_any_revision();
+    circuit.gate.take_effects();
+    circuit.gate.accept_any_revision();
     circuit.on_missing(1);
-    assert!(circuit.logic.take_effects().wakes);
+    assert!(circuit.gate.take_effects().wakes);
     assert!(matches!(circuit.poll(&mut wait), Next::Register { .. }));
     verdict(circuit.poll(&mut wait)).unwrap();
 }
@@ -127,7 +127,7 @@ fn a_late_permit_goes_to_the_next_call_or_back_to_the_cluster() {
         let mut circuit = half_open();
         let (_, permit) = request(&mut circuit);
         circuit
-            .logic
+            .gate
             .on_late_permit(&circuit.admission(Some(permit)), Duration::ZERO, circuit.now);
         circuit.pass(if is_taken { 999 } else { 1000 });
         assert_eq!(
@@ -144,7 +144,7 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
     for is_offline in [false, true] {
         let mut circuit = half_open();
         if is_offline {
-            circuit.logic.go_offline(circuit.now);
+            circuit.gate.go_offline(circuit.now);
         }
         // Only the second of these rejections is that of a sibling.
         for age_ms in [100, 99] {
@@ -168,7 +168,7 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         for mut overdue in [hasty; 8] {
             let passed = verdict(other_call(&mut circuit, &mut overdue)).unwrap();
             assert_eq!(
-                (passed.is_probe(), passed.generation(), passed.lends()),
+                (passed.is_probe(), passed.generation(), passed.shares()),
                 (false, 0, Inside::Probe)
             );
         }
@@ -206,7 +206,7 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
     for (is_offline, siblings) in [(false, 2), (false, 49), (true, 2), (true, 49)] {
         let mut circuit = half_open();
         if is_offline {
-            circuit.logic.go_offline(circuit.now);
+            circuit.gate.go_offline(circuit.now);
         }
         let waiting =
             [251, 700, 700, 700, 250, 700, 700].map(|ms| round(&mut circuit, siblings, ms, Ending::Dropped));
@@ -218,7 +218,7 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
 fn late_rounds_count_across_openings_but_not_closings() {
     for (between, waiting) in [(StateName::Open, 2), (StateName::Closed, 0)] {
         let mut circuit = half_open();
-        circuit.logic.settings.drop_limit = Some(Duration::from_millis(500));
+        circuit.gate.settings.drop_limit = Some(Duration::from_millis(500));
         for generation in [4, 6, 8] {
             assert_eq!(round(&mut circuit, 2, 700, Ending::Dropped), 0);
             circuit.on_status(&status(between, generation, generation));
@@ -270,8 +270,8 @@ fn offline_an_adaptive_circuit_opens_for_no_404() {
         (Policy::new(), "404", true),
     ] {
         let mut circuit = Test::new(OnUnreachable::LocalBreaker);
-        let mut machine = LocalBreaker::new(
-            &circuit.logic.name,
+        let mut machine = OfflineBreaker::new(
+            &circuit.gate.name,
             &Default::default(),
             Some(&policy),
             None,
@@ -279,7 +279,7 @@ fn offline_an_adaptive_circuit_opens_for_no_404() {
             circuit.now,
         );
         circuit.update(view(&machine.status().unwrap()), Source::Stream);
-        circuit.logic.go_offline(circuit.now);
+        circuit.gate.go_offline(circuit.now);
         for _ in 0..5 {
             let call = circuit.admit();
             circuit.fail(call, Outcomes::failure("", Some(class.into()), None));
@@ -315,7 +315,7 @@ fn miss_answer(circuit: &mut Test, why: NoAnswer) {
         panic!("the call does not ask");
     };
     circuit.pass(1000);
-    circuit.logic.on_no_answer(permit, why, circuit.now);
+    circuit.gate.on_no_answer(permit, why, circuit.now);
 }
 
 #[test]
@@ -324,24 +324,22 @@ fn a_circuit_is_offline_while_its_requests_get_no_answer() {
     circuit.on_status(&half_open);
     (0..3).for_each(|_| miss_answer(&mut circuit, NoAnswer::NotApplied));
     circuit.call(Outcome::Failure);
-    assert!(!circuit.logic.take_effects().wants_permit, "it pauses");
+    assert!(!circuit.gate.take_effects().wants_permit, "it pauses");
     circuit.pass(1000);
     assert!(
-        circuit.logic.request_in_background(circuit.now).is_none(),
+        circuit.gate.request_in_background(circuit.now).is_none(),
         "only calls ask"
     );
     circuit.on_status(&half_open);
     assert_eq!(circuit.reject().cause, RejectionCause::Offline);
-    assert!(circuit.logic.take_effects().wants_permit);
-    let (permit, _) = circuit.logic.request_in_background(circuit.now).unwrap();
+    assert!(circuit.gate.take_effects().wants_permit);
+    let (permit, _) = circuit.gate.request_in_background(circuit.now).unwrap();
     circuit.pass(4000);
     circuit.call(Outcome::Success);
-    assert!(!circuit.logic.take_effects().wants_permit, "one at a time");
+    assert!(!circuit.gate.take_effects().wants_permit, "one at a time");
 
     let granted = circuit.admission(Some(permit));
-    circuit
-        .logic
-        .on_late_permit(&granted, Duration::ZERO, circuit.now);
+    circuit.gate.on_late_permit(&granted, Duration::ZERO, circuit.now);
     assert_eq!(circuit.admit().permit, HeldPermit::Cluster(permit));
     assert!(circuit.decide().is_none(), "the cluster decides again");
 }

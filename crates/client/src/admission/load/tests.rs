@@ -4,7 +4,7 @@ use brama_core::status::shedding::{self, Shedding, SheddingCause};
 
 use super::*;
 use crate::admission::tests::{TIME, Test, closed, status};
-use crate::admission::{Call, Inside, Next};
+use crate::admission::{Inside, Next, Ticket};
 use crate::outcome::ending::Ending;
 
 fn adaptive() -> Test {
@@ -13,7 +13,7 @@ fn adaptive() -> Test {
     circuit
 }
 
-/// `limit`: the running calls, and the calls a second. A call has its place for a second.
+/// `limit`: the running calls, and the calls a second. A call has its slot for a second.
 fn set_limit(circuit: &mut Test, limit: Option<(f64, f64)>) {
     let mut status = status(StateName::Closed, 1, 1);
     status.policy.adaptive = true;
@@ -34,7 +34,7 @@ fn set_limit(circuit: &mut Test, limit: Option<(f64, f64)>) {
 }
 
 /// The calls that pass of a hundred. They do not end.
-fn fill(circuit: &mut Test) -> Vec<Call> {
+fn fill(circuit: &mut Test) -> Vec<Ticket> {
     (0..100).filter_map(|_| circuit.decide()?.ok()).collect()
 }
 
@@ -43,7 +43,7 @@ fn reported(circuit: &mut Test) -> Load {
 }
 
 #[test]
-fn a_limit_counts_the_calls_from_before_it_and_any_end_frees_a_place() {
+fn a_limit_counts_the_calls_from_before_it_and_any_end_frees_a_slot() {
     let mut circuit = adaptive();
     let earlier = circuit.admit();
     set_limit(&mut circuit, Some((3.0, 0.0)));
@@ -56,12 +56,12 @@ fn a_limit_counts_the_calls_from_before_it_and_any_end_frees_a_place() {
     circuit.finish(earlier, Ending::Dropped);
     circuit.end(calls[0], Outcome::Failure);
     assert_eq!(fill(&mut circuit).len(), 2);
-    circuit.logic.go_offline(circuit.now);
+    circuit.gate.go_offline(circuit.now);
     assert_eq!(fill(&mut circuit).len(), 100);
 }
 
 #[test]
-fn a_call_that_never_ends_gives_its_place_back_once() {
+fn a_call_that_never_ends_gives_its_slot_back_once() {
     for pauses in [&[999, 1][..], &[60_000]] {
         let mut circuit = adaptive();
         set_limit(&mut circuit, Some((2.0, 0.0)));
@@ -77,7 +77,7 @@ fn a_call_that_never_ends_gives_its_place_back_once() {
 }
 
 #[test]
-fn an_inner_call_shares_the_place_also_after_a_wait_and_passes_none_on() {
+fn an_inner_call_shares_the_slot_also_after_a_wait_and_passes_none_on() {
     let mut circuit = adaptive();
     let outer = circuit.admit();
     set_limit(&mut circuit, Some((1.0, 0.0)));
@@ -85,7 +85,7 @@ fn an_inner_call_shares_the_place_also_after_a_wait_and_passes_none_on() {
     let Next::Decided(Ok(inner)) = circuit.poll(&mut wait) else {
         panic!("the inner call is not admitted");
     };
-    assert_eq!((outer.lends(), inner.lends()), (Inside::Call, Inside::Nothing));
+    assert_eq!((outer.shares(), inner.shares()), (Inside::Call, Inside::Nothing));
     circuit.end(outer, Outcome::Success);
     assert_eq!(fill(&mut circuit).len(), 1);
     circuit.end(inner, Outcome::Success);
@@ -95,7 +95,7 @@ fn an_inner_call_shares_the_place_also_after_a_wait_and_passes_none_on() {
 #[test]
 fn a_longer_success_refutes_a_guessed_timeout() {
     let mut circuit = adaptive();
-    circuit.logic.load.on_timeout(Duration::from_millis(500));
+    circuit.gate.load.on_timeout(Duration::from_millis(500));
     for (takes_ms, timeout_ms) in [(500, 500), (501, 0), (1, 0)] {
         let call = circuit.admit();
         circuit.pass(takes_ms);

@@ -1,4 +1,4 @@
-//! The policy of the [local breaker](super).
+//! The policy of the [offline breaker](super).
 
 use brama_core::FeatureLevel;
 use brama_core::limits::MAX_EXPIRY_MS;

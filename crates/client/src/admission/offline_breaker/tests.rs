@@ -20,9 +20,9 @@ fn quick() -> EffectivePolicy {
     }
 }
 
-fn local_breaker(status: &CircuitStatus) -> LocalBreaker {
+fn offline_breaker(status: &CircuitStatus) -> OfflineBreaker {
     let now = start();
-    LocalBreaker::new(
+    OfflineBreaker::new(
         &status.name,
         &CachedView::of(&view(status), now),
         None,
@@ -34,7 +34,7 @@ fn local_breaker(status: &CircuitStatus) -> LocalBreaker {
 
 #[test]
 fn a_circuit_without_failures_for_days_still_opens() {
-    let mut breaker = local_breaker(&known(StateName::Closed, quick()));
+    let mut breaker = offline_breaker(&known(StateName::Closed, quick()));
     breaker.start_time = breaker.start_time.plus_ms(3 * 24 * 3600 * 1000);
     for _ in 0..3 {
         let call = breaker.acquire().unwrap();
@@ -49,7 +49,7 @@ fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
         failure_count: 2,
         ..known(StateName::Closed, quick())
     };
-    let mut breaker = local_breaker(&closed);
+    let mut breaker = offline_breaker(&closed);
     let call = breaker.acquire().unwrap();
     assert!(call.admitted);
     let transition = breaker.report(Outcomes::failure("boom", None, None), call.generation, None);
@@ -89,7 +89,7 @@ fn an_opening_keeps_its_remaining_time() {
         last_reason: Some("open for long".into()),
         ..known(StateName::Open, quick())
     };
-    let mut breaker = local_breaker(&open);
+    let mut breaker = offline_breaker(&open);
     let rejected = breaker.acquire().unwrap();
     assert_eq!(rejected.reason.as_deref(), Some("open for long"));
     assert!(rejected.retry_after_ms.unwrap() <= 60);
@@ -100,14 +100,14 @@ fn an_opening_keeps_its_remaining_time() {
         expires_at: None,
         ..known(StateName::Open, quick())
     };
-    let rejected = local_breaker(&without_expiry).acquire().unwrap();
+    let rejected = offline_breaker(&without_expiry).acquire().unwrap();
     assert_eq!((rejected.admitted, rejected.retry_after_ms), (false, None));
 
     let half_open = CircuitStatus {
         openings_in_a_row: 3,
         ..known(StateName::HalfOpen, quick())
     };
-    let probe = local_breaker(&half_open).acquire().unwrap();
+    let probe = offline_breaker(&half_open).acquire().unwrap();
     assert!(probe.admitted && probe.permit.is_some());
 }
 
@@ -118,7 +118,7 @@ fn it_accepts_a_policy_of_feature_level_1() {
         max_expiry_ms: Some(400),
         ..quick()
     };
-    let mut breaker = local_breaker(&known(StateName::Closed, policy));
+    let mut breaker = offline_breaker(&known(StateName::Closed, policy));
     for expected in [StateName::Closed, StateName::Closed, StateName::Open] {
         let call = breaker.acquire().unwrap();
         breaker.report(Outcome::Failure.into(), call.generation, None);
@@ -128,7 +128,7 @@ fn it_accepts_a_policy_of_feature_level_1() {
 
 #[test]
 fn irrelevant_successes_are_skipped_and_an_unknown_circuit_has_the_built_in_policy() {
-    let mut breaker = LocalBreaker::new(
+    let mut breaker = OfflineBreaker::new(
         &CircuitName::new(None, "alone").unwrap(),
         &CachedView::default(),
         None,
@@ -163,7 +163,7 @@ fn the_policy_of_the_program_applies_with_the_defaults_of_the_cluster() {
     };
     let name = CircuitName::new(None, "alone").unwrap();
     let unknown = CachedView::default();
-    let breaker = LocalBreaker::new(&name, &unknown, Some(&own), Some(&defaults), 1, start());
+    let breaker = OfflineBreaker::new(&name, &unknown, Some(&own), Some(&defaults), 1, start());
     let policy = breaker.machine.status(&name).unwrap().policy;
     assert_eq!((policy.max_attempts, policy.expiry), (2, Expiry::Ms(40)));
     assert_eq!(
@@ -172,7 +172,7 @@ fn the_policy_of_the_program_applies_with_the_defaults_of_the_cluster() {
     );
 
     // The program registers the circuit after it has used it: the state stays.
-    let mut breaker = LocalBreaker::new(&name, &unknown, None, Some(&defaults), 1, start());
+    let mut breaker = OfflineBreaker::new(&name, &unknown, None, Some(&defaults), 1, start());
     for _ in 0..2 {
         let call = breaker.acquire().unwrap();
         breaker.report(Outcome::Failure.into(), call.generation, None);
@@ -185,7 +185,7 @@ fn the_policy_of_the_program_applies_with_the_defaults_of_the_cluster() {
 }
 
 /// Reports outcomes one by one, until the breaker opens. Returns how many it took.
-fn calls_until_open(breaker: &mut LocalBreaker, outcomes: impl IntoIterator<Item = Outcomes>) -> usize {
+fn calls_until_open(breaker: &mut OfflineBreaker, outcomes: impl IntoIterator<Item = Outcomes>) -> usize {
     for (n, outcomes) in outcomes.into_iter().enumerate() {
         let call = breaker.acquire().unwrap();
         if !call.admitted {
@@ -207,7 +207,7 @@ fn it_has_all_rules_of_the_cluster() {
         // One process cannot have two reporters.
         policy.min_reporters = 2;
         change(&mut policy);
-        local_breaker(&known(StateName::Closed, policy))
+        offline_breaker(&known(StateName::Closed, policy))
     };
     let every_second_fails = || {
         let outcomes = [Outcome::Success, Outcome::Failure].into_iter().cycle();
@@ -253,7 +253,7 @@ fn failures_before_degraded_mode_count_in_no_window() {
         ..known(StateName::Closed, policy)
     };
     let failures = || std::iter::repeat_with(|| Outcome::Failure.into());
-    assert_eq!(calls_until_open(&mut local_breaker(&closed), failures()), 5);
+    assert_eq!(calls_until_open(&mut offline_breaker(&closed), failures()), 5);
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn half_open_options_and_the_ramp_apply() {
         openings_in_a_row: 1,
         ..known(StateName::HalfOpen, policy)
     };
-    let mut breaker = local_breaker(&half_open);
+    let mut breaker = offline_breaker(&half_open);
     let probe = breaker.acquire().unwrap();
     let permit = probe.permit.map(|(id, _)| id);
     breaker.report(Outcome::Failure.into(), probe.generation, permit);

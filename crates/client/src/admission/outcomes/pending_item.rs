@@ -19,8 +19,8 @@ pub(in crate::admission) struct PendingItem {
     pub(in crate::admission) calls: CallResults,
     /// Each call when it ends. Without slow calls, this equals `calls` and is not sent.
     pub(in crate::admission) results: CallResults,
-    /// The picked calls. `None`: all results count for consecutive failures.
-    pub(in crate::admission) picked: Option<Summary>,
+    /// The sampled calls. `None`: all results count for consecutive failures.
+    pub(in crate::admission) sampled: Option<Summary>,
     reason: Option<Reason>,
     retry_after_ms: Option<u64>,
     facts: Vec<Group<Facts>>,
@@ -44,10 +44,10 @@ impl PendingItem {
     /// Appends outcomes. `keeps_order`: whether the policy has a window of calls.
     pub(in crate::admission) fn add(&mut self, outcomes: Outcomes, keeps_order: bool) {
         let has_failures = self.results.summary.failures > 0;
-        if outcomes.is_unpicked {
-            self.picked.get_or_insert(self.results.summary);
-        } else if let Some(picked) = &mut self.picked {
-            *picked = picked.then(&outcomes.summary);
+        if outcomes.is_unsampled {
+            self.sampled.get_or_insert(self.results.summary);
+        } else if let Some(sampled) = &mut self.sampled {
+            *sampled = sampled.then(&outcomes.summary);
         }
         if !outcomes.ends_slow_call {
             add(&mut self.calls, &outcomes, keeps_order);
@@ -108,7 +108,7 @@ impl PendingItem {
         self.facts.len() >= MAX_FACTS && outcomes.facts.as_deref().is_some_and(is_new)
     }
 
-    /// The place of the failures whose facts differ at most in the lengths of their times.
+    /// The index of the failures whose facts differ at most in the lengths of their times.
     fn group_of(&self, class: Option<&Name>, facts: &Facts) -> Option<usize> {
         let flags = |facts: &Facts| {
             (
@@ -140,7 +140,7 @@ impl PendingItem {
             classes: self.calls.classes,
             order: self.calls.order,
             retry_after_ms: self.retry_after_ms,
-            consecutive: self.picked,
+            consecutive: self.sampled,
             facts: self.facts,
             ..ReportDetails::default()
         };

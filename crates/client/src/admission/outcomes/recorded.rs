@@ -20,8 +20,9 @@ pub struct Outcomes {
     pub(crate) may_be_timeout: bool,
     /// This is the result of a call that was counted as slow before.
     pub(crate) ends_slow_call: bool,
-    /// The calls do not count for consecutive failures, see [`crate::admission::recorder::sampler`].
-    pub(crate) is_unpicked: bool,
+    /// The calls do not count for consecutive failures, see
+    /// [`crate::admission::recorder::sampler`].
+    pub(crate) is_unsampled: bool,
 }
 
 impl From<Summary> for Outcomes {

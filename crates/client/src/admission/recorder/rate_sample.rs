@@ -252,7 +252,7 @@ mod tests {
         for kind in [ReportKind::Early, ReportKind::Regular] {
             // The item of an earlier generation fills the batch.
             circuit
-                .logic
+                .gate
                 .pending
                 .items
                 .push_front(PendingItem::new(Some(7), None, Success.into()));
@@ -261,7 +261,7 @@ mod tests {
                 taken += 1;
                 false
             };
-            assert!(!circuit.logic.take_items(kind, take, circuit.now));
+            assert!(!circuit.gate.take_items(kind, take, circuit.now));
         }
         assert_eq!(taken, 2);
         make_calls(&mut circuit, &[Success]);
@@ -304,7 +304,7 @@ mod tests {
     fn the_interval_is_a_tenth_of_the_window() {
         let interval = |window, rate| {
             with_policy(|policy| (policy.window, policy.failure_rate_threshold) = (window, rate))
-                .logic
+                .gate
                 .report_interval()
         };
         assert_eq!(interval(Window::Ms(1000), 0.5), Some(Duration::from_millis(100)));

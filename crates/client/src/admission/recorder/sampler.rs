@@ -1,8 +1,8 @@
-//! Picks the calls that count for consecutive failures in a large fleet.
+//! Samples the calls that count for consecutive failures in a large fleet.
 //!
 //! A large fleet cannot report every call at once. If it reported only its failures at once, stray
-//! ones would look consecutive. So the client picks a random share of its calls, and reports picked
-//! successes as fast as picked failures.
+//! ones would look consecutive. So the client samples a random share of its calls, and reports
+//! sampled successes as fast as sampled failures.
 
 use rand::Rng;
 
@@ -10,15 +10,15 @@ use rand::Rng;
 const STEP: u32 = 0x9e37_79b9;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Picker {
-    /// The share of picked calls, times 2^32.
+pub(crate) struct Sampler {
+    /// The share of sampled calls, times 2^32.
     pub(crate) threshold: u32,
-    /// Replicas that make the same calls pick different ones.
+    /// Replicas that make the same calls sample different ones.
     pub(crate) phase: u32,
 }
 
-impl Picker {
-    /// Picks no call.
+impl Sampler {
+    /// Samples no call.
     pub(in crate::admission) fn new(phase: u32) -> Self {
         Self { threshold: 0, phase }
     }
@@ -27,14 +27,14 @@ impl Picker {
         self.threshold = (share * f64::from(u32::MAX)) as u32;
     }
 
-    /// Whether the success with this number is picked. Much faster than a random number.
+    /// Whether the success with this number is sampled. Much faster than a random number.
     #[inline]
-    pub(crate) fn picks_nth(self, number: u64) -> bool {
+    pub(crate) fn samples_nth(self, number: u64) -> bool {
         (number as u32).wrapping_mul(STEP).wrapping_add(self.phase) < self.threshold
     }
 
-    /// Picks a call with `factor` times the share.
-    pub(in crate::admission) fn picks(self, factor: f64, random: &mut impl Rng) -> bool {
+    /// Samples a call with `factor` times the share.
+    pub(in crate::admission) fn samples(self, factor: f64, random: &mut impl Rng) -> bool {
         f64::from(random.random::<u32>()) < f64::from(self.threshold) * factor
     }
 }
@@ -48,11 +48,11 @@ mod tests {
 
     #[test]
     fn numbered_and_random_calls_have_the_same_share() {
-        let (mut picker, mut random) = (Picker::new(7), SmallRng::seed_from_u64(1));
-        assert!(!(0..1000).any(|number| picker.picks_nth(number)));
-        picker.set_share(0.05);
-        let numbered = (0..100_000).filter(|number| picker.picks_nth(*number)).count();
-        let random = (0..100_000).filter(|_| picker.picks(1.0, &mut random)).count();
+        let (mut sampler, mut random) = (Sampler::new(7), SmallRng::seed_from_u64(1));
+        assert!(!(0..1000).any(|number| sampler.samples_nth(number)));
+        sampler.set_share(0.05);
+        let numbered = (0..100_000).filter(|number| sampler.samples_nth(*number)).count();
+        let random = (0..100_000).filter(|_| sampler.samples(1.0, &mut random)).count();
         assert!(
             numbered.abs_diff(5000) < 50 && random.abs_diff(5000) < 500,
             "{numbered}, {random}"

@@ -52,8 +52,8 @@ fn event(kind: EventKind, state: StateName, generation: u64, revision: u64) -> E
 }
 
 fn shown(circuit: &Test) -> (Phase, u64, Option<Arc<str>>) {
-    let logic = &circuit.logic;
-    (logic.phase, logic.generation, logic.view.reason.clone())
+    let gate = &circuit.gate;
+    (gate.phase, gate.generation, gate.view.reason.clone())
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn the_reply_to_a_report_can_arrive_before_the_mode() {
     circuit.on_reply(&reply(StateName::Closed, 5), None);
     circuit.on_event(&set_mode(Mode::ForcedClosed, StateName::Closed, 4, 11));
     assert_eq!(
-        circuit.logic.view.status.as_ref().unwrap().circuit.mode(),
+        circuit.gate.view.status.as_ref().unwrap().circuit.mode(),
         Mode::ForcedClosed
     );
     assert_eq!(circuit.state().1, 5);
@@ -143,7 +143,7 @@ fn the_reply_to_a_report_can_arrive_before_the_mode() {
     // The mode has ended, and the event is on its way.
     circuit.on_reply(&reply(StateName::Open, 7), Some(&"boom".into()));
     assert_eq!(shown(&circuit), (Phase::Open, 7, Some("boom".into())));
-    assert!(!circuit.logic.view.has_mode);
+    assert!(!circuit.gate.view.has_mode);
 }
 
 /// A circuit that is open underneath for 50 s, with a mode for 1,000 s. The cluster is away.
@@ -169,7 +169,7 @@ fn offline(mode: Mode) -> Test {
         replaced: Vec::new(),
     }));
     circuit.on_status(&status);
-    circuit.logic.go_offline(circuit.now);
+    circuit.gate.go_offline(circuit.now);
     circuit
 }
 

@@ -44,7 +44,7 @@ fn a_call_is_slow_once_when_it_exceeds_the_limit() {
     circuit.finish(hanging, Ending::Dropped);
     circuit.pass(5000);
     assert_eq!(counted(&mut circuit), (0, 0, 0));
-    assert!(circuit.logic.watched_calls.calls.is_empty() && circuit.logic.deadline().is_none());
+    assert!(circuit.gate.watched_calls.calls.is_empty() && circuit.gate.deadline().is_none());
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_call_that_ends_before_the_timer_fires_is_slow_unless_the_process_has_stalle
 #[test]
 fn a_dropped_call_fails_after_the_drop_limit() {
     let mut circuit = closed(1, 1);
-    circuit.logic.settings.drop_limit = Some(Duration::from_secs(5));
+    circuit.gate.settings.drop_limit = Some(Duration::from_secs(5));
     assert!(!circuit.is_fast());
     let outcomes = [circuit.admit(), circuit.admit()].map(|call| {
         circuit.pass(3000);

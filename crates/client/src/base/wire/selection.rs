@@ -33,7 +33,7 @@ pub(crate) fn matches(selector: &Selector, circuit: &CircuitStatus) -> bool {
 }
 
 /// As [`to_proto`], for a subscription or a profile.
-pub(crate) fn standing(selector: &Selector) -> Result<v1::Selector, Error> {
+pub(crate) fn to_lasting_proto(selector: &Selector) -> Result<v1::Selector, Error> {
     (selector.validate_standing()).map_err(|refusal| refusal.within("selector"))?;
     to_proto(selector)
 }

@@ -1,8 +1,8 @@
-//! Runs the logic of one circuit for all threads of a process.
+//! Runs the gate of one circuit for all threads of a process.
 //!
 //! Reading a clock takes longer than deciding about a call of a closed circuit. So such a call only
 //! reads the [fast path](super::fast_path), and its success only increments a
-//! [counter](super::counters). Everything else locks the logic. Before the lock is released, the
+//! [counter](super::counters). Everything else locks the gate. Before the lock is released, the
 //! fast path is updated and the [effects](Effects) are passed on.
 //!
 //! # Order of outcomes
@@ -26,11 +26,11 @@ use tokio::sync::Notify;
 
 use super::client_state::ClientState;
 use super::counters::ThreadCounters;
-use super::fast_path::{CallKey, FastPath, Place};
+use super::fast_path::{CallKey, FastPath, Location};
 use super::rejection_log::Rejections;
 use super::shown_state::ShownState;
 use crate::admission::{
-    Call, CircuitLogic, Effects, Picker, ReportKind, Source, Stalled, Verdict, View, status_views,
+    Effects, Gate, ReportKind, Sampler, Source, Stalled, Ticket, Verdict, View, status_views,
 };
 use crate::base::clock;
 use crate::base::lost_time::MIN_LOST;
@@ -45,10 +45,10 @@ pub(crate) struct CachedCircuit {
     name: CircuitName,
     this: Weak<Self>,
     client: Arc<ClientState>,
-    /// A [`FastPath`]. Only the holder of the lock writes it, and the threshold of the [`Picker`].
+    /// A [`FastPath`]. Only the holder of the lock writes it, and the threshold of the [`Sampler`].
     fast_path: CachePadded<AtomicU64>,
-    pick_threshold: AtomicU32,
-    pick_phase: u32,
+    sample_threshold: AtomicU32,
+    sample_phase: u32,
     successes: ThreadCounters,
     state: Mutex<State>,
     /// Notified when waiting calls must be polled again.
@@ -66,10 +66,10 @@ pub(crate) struct CachedCircuit {
 
 #[derive(Debug)]
 struct State {
-    logic: CircuitLogic,
+    gate: Gate,
     /// The running calls that do not fit into their keys.
     calls: Slab<StoredCall>,
-    /// The successes of the fast path that the logic has, and the generation of further ones.
+    /// The successes of the fast path that the gate has, and the generation of further ones.
     successes: u64,
     generation: u64,
     /// Whether the report task knows that this circuit has something to report.
@@ -82,7 +82,7 @@ struct State {
 
 #[derive(Clone, Copy, Debug)]
 struct StoredCall {
-    call: Call,
+    call: Ticket,
     /// The last tick before the admission.
     tick: Tick,
     /// How long the runtime has stalled while the call was pending.
@@ -91,20 +91,20 @@ struct StoredCall {
 
 impl State {
     fn store(&mut self, call: StoredCall) -> CallKey {
-        CallKey::of_stored(self.calls.insert(call), call.call.lends(), call.call.is_probe())
+        CallKey::of_stored(self.calls.insert(call), call.call.shares(), call.call.is_probe())
     }
 
     fn take(&mut self, key: CallKey) -> StoredCall {
-        match key.place() {
-            Place::Key(generation, tick) => StoredCall::new(Call::untimed(generation), tick),
+        match key.location() {
+            Location::Key(generation, tick) => StoredCall::new(Ticket::untimed(generation), tick),
             // Only its permit has the key, and removes the call once, when it ends.
-            Place::Stored(index) => self.calls.remove(index),
+            Location::Stored(index) => self.calls.remove(index),
         }
     }
 }
 
 impl StoredCall {
-    fn new(call: Call, tick: Tick) -> Self {
+    fn new(call: Ticket, tick: Tick) -> Self {
         Self {
             call,
             tick,
@@ -115,17 +115,17 @@ impl StoredCall {
 
 impl CachedCircuit {
     pub(super) fn new(name: CircuitName, client: Arc<ClientState>) -> Arc<Self> {
-        let logic = CircuitLogic::new(name.clone(), client.settings, random::random());
+        let gate = Gate::new(name.clone(), client.settings, random::random());
         Arc::new_cyclic(|this| Self {
             shown: ShownState::new(name.clone()),
             name,
             this: this.clone(),
             fast_path: CachePadded::new(AtomicU64::new(FastPath::OFF.0)),
-            pick_threshold: AtomicU32::new(0),
-            pick_phase: logic.picker().phase,
+            sample_threshold: AtomicU32::new(0),
+            sample_phase: gate.sampler().phase,
             successes: ThreadCounters::new(),
             state: Mutex::new(State {
-                logic,
+                gate,
                 calls: Slab::new(),
                 successes: 0,
                 generation: 0,
@@ -161,13 +161,13 @@ impl CachedCircuit {
         this.unwrap_or_else(|| unreachable!("`new` is the only constructor, and gives an `Arc`"))
     }
 
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&CircuitLogic) -> T) -> T {
-        read(&self.state.lock().logic)
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Gate) -> T) -> T {
+        read(&self.state.lock().gate)
     }
 
-    /// Calls the logic with the current time.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut CircuitLogic, Instant) -> T) -> T {
-        self.locked(true, |state, now| change(&mut state.logic, now))
+    /// Calls the gate with the current time.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Gate, Instant) -> T) -> T {
+        self.locked(true, |state, now| change(&mut state.gate, now))
     }
 
     /// Admits a call if it needs no lock. Wait-free and without allocation.
@@ -177,37 +177,37 @@ impl CachedCircuit {
     }
 
     /// Counts a success if it cannot change a decision, and returns whether it did. Wait-free and
-    /// without allocation, unless the success is picked.
+    /// without allocation, unless the success is sampled.
     #[inline]
     pub(crate) fn count_success(&self, key: CallKey) -> bool {
         let only_counts = FastPath(self.fast_path.load(Ordering::Acquire)).only_counts(key);
         if only_counts {
             let number = self.successes.increment();
-            let picker = Picker {
-                threshold: self.pick_threshold.load(Ordering::Relaxed),
-                phase: self.pick_phase,
+            let sampler = Sampler {
+                threshold: self.sample_threshold.load(Ordering::Relaxed),
+                phase: self.sample_phase,
             };
-            if picker.picks_nth(number) {
-                self.pick_success(key);
+            if sampler.samples_nth(number) {
+                self.sample_success(key);
             }
         }
         only_counts
     }
 
     #[cold]
-    fn pick_success(&self, key: CallKey) {
-        self.change(|logic, now| logic.pick_success(self.generation_of(key), now));
+    fn sample_success(&self, key: CallKey) {
+        self.change(|gate, now| gate.sample_success(self.generation_of(key), now));
     }
 
     /// Stores the call that `decide` admits, or tells the program's hook of its rejection.
     /// `Err`: what `decide` returns without a verdict.
     pub(crate) fn decide<E>(
         &self,
-        decide: impl FnOnce(&mut CircuitLogic, Instant) -> Result<Verdict, E>,
+        decide: impl FnOnce(&mut Gate, Instant) -> Result<Verdict, E>,
     ) -> Result<Result<CallKey, Rejection>, E> {
         let verdict = self.locked(false, |state, now| {
             let verdict =
-                decide(&mut state.logic, now)?.inspect_err(|rejection| state.rejections.add(rejection));
+                decide(&mut state.gate, now)?.inspect_err(|rejection| state.rejections.add(rejection));
             Ok(verdict.map(|call| state.store(StoredCall::new(call, Tick::last()))))
         })?;
         if verdict.is_err() {
@@ -220,9 +220,9 @@ impl CachedCircuit {
 
     /// The circuit's generation when this running call was admitted.
     pub(crate) fn generation_of(&self, key: CallKey) -> u64 {
-        match key.place() {
-            Place::Key(generation, _) => generation,
-            Place::Stored(index) => self.state.lock().calls[index].call.generation(),
+        match key.location() {
+            Location::Key(generation, _) => generation,
+            Location::Stored(index) => self.state.lock().calls[index].call.generation(),
         }
     }
 
@@ -245,7 +245,7 @@ impl CachedCircuit {
     #[cold]
     pub(crate) fn end(&self, key: CallKey, ending: Ending) -> CallOutcome {
         let ending = match ending {
-            Ending::Failure(failure) if failure.only_if_adaptive && !self.read(CircuitLogic::has_places) => {
+            Ending::Failure(failure) if failure.only_if_adaptive && !self.read(Gate::has_slots) => {
                 Ending::Success
             }
             Ending::Dropped if std::thread::panicking() => Ending::Ignored,
@@ -259,7 +259,7 @@ impl CachedCircuit {
                 runtime_stalled,
             } = state.take(key);
             let stalled = || {
-                // Not the clock of the logic, which a test can pause.
+                // Stalls use the real clock. A test can pause the clock of the gate.
                 let now = Instant::now();
                 let stalled = self.client.stalls.of_process(tick.instant(now), now);
                 // A stall of the process is one of the runtime, too.
@@ -268,7 +268,7 @@ impl CachedCircuit {
                     ..stalled
                 }
             };
-            (state.logic.end(call, ending, stalled, now), call.age(now))
+            (state.gate.end(call, ending, stalled, now), call.age(now))
         });
         self.client
             .hooks
@@ -287,41 +287,41 @@ impl CachedCircuit {
         self.locked(true, |state, now| {
             // Otherwise an earlier timer has replaced this one.
             if state.timer_at.take_if(|own| *own == at).is_some() {
-                state.logic.on_deadline(stalled, now);
+                state.gate.on_deadline(stalled, now);
             }
         });
     }
 
-    /// As [`CircuitLogic::take_items`].
+    /// As [`Gate::take_items`].
     pub(crate) fn take_items(&self, kind: ReportKind, take: impl FnMut(ReportItem) -> bool) -> bool {
         self.locked(true, |state, now| {
-            state.is_queued = !state.logic.take_items(kind, take, now);
+            state.is_queued = !state.gate.take_items(kind, take, now);
             !state.is_queued
         })
     }
 
     /// Applies a view of a node.
     pub(crate) fn update(&self, view: View, source: Source) {
-        self.change(|logic, now| self.apply_view(logic, view, source, now));
+        self.change(|gate, now| self.apply_view(gate, view, source, now));
     }
 
     /// Only a stream ends the offline state. Without one, nothing would follow a view that says
-    /// `none`, so the local breaker continues from it.
-    fn apply_view(&self, logic: &mut CircuitLogic, view: View, source: Source, now: Instant) {
-        logic.on_view(view, source, self.client.sessions.get(), now);
+    /// `none`, so the offline breaker continues from it.
+    fn apply_view(&self, gate: &mut Gate, view: View, source: Source, now: Instant) {
+        gate.on_view(view, source, self.client.sessions.get(), now);
         if source != Source::Stream && self.client.connectivity.is_degraded() {
-            logic.go_offline(now);
+            gate.go_offline(now);
         }
     }
 
     /// Applies the view that `make` derives from a message without one.
-    pub(crate) fn adapt(&self, make: impl FnOnce(&CircuitLogic) -> Option<View>) {
-        self.change(|logic, now| {
-            let Some(mut view) = make(logic) else { return };
+    pub(crate) fn adapt(&self, make: impl FnOnce(&Gate) -> Option<View>) {
+        self.change(|gate, now| {
+            let Some(mut view) = make(gate) else { return };
             if !self.client.has_holds.load(Ordering::Relaxed) {
                 status_views::remove_holds(&mut view.message);
             }
-            self.apply_view(logic, view, Source::Adapter, now);
+            self.apply_view(gate, view, Source::Adapter, now);
         });
     }
 
@@ -340,19 +340,19 @@ impl CachedCircuit {
         self.adapt(|_| Some(status_views::view_of(status.clone(), time)));
     }
 
-    /// `collects`: whether the logic first gets the successes of the fast path.
+    /// `collects`: whether the gate first gets the successes of the fast path.
     fn locked<T>(&self, collects: bool, change: impl FnOnce(&mut State, Instant) -> T) -> T {
         let mut guard = self.state.lock();
         let (state, now) = (&mut *guard, clock::now());
         if collects {
             let successes = self.successes.take(&mut state.successes);
-            state.logic.add_successes(successes, state.generation, now);
+            state.gate.add_successes(successes, state.generation, now);
         }
         let result = change(state, now);
         let log = &self.client.rejection_log;
-        let has_lines = state.rejections.follow(&self.name, &mut state.logic, log, now);
+        let has_lines = state.rejections.follow(&self.name, &mut state.gate, log, now);
         let effects = self.publish(state, now);
-        let obeyed = state.logic.obeyed_state();
+        let obeyed = state.gate.obeyed_state();
         let is_new_state = std::mem::replace(&mut state.shown, obeyed) != obeyed;
         if is_new_state {
             self.shown.set(obeyed);
@@ -375,31 +375,31 @@ impl CachedCircuit {
         result
     }
 
-    /// Updates the fast path, and tells the tasks of the client what the logic needs.
+    /// Updates the fast path, and tells the tasks of the client what the gate needs.
     fn publish(&self, state: &mut State, now: Instant) -> Effects {
-        let (client, logic, is_evicted) = (&*self.client, &mut state.logic, self.is_evicted());
+        let (client, gate, is_evicted) = (&*self.client, &mut state.gate, self.is_evicted());
         // A hook needs the duration of each call, and no regular report has an evicted circuit.
-        let fast_path = logic
+        let fast_path = gate
             .fast_path()
             .filter(|_| client.hooks.on_call.is_none() && !is_evicted);
         state.generation = fast_path.map_or(state.generation, |(generation, _)| generation);
-        let fast_path = fast_path
-            .and_then(|(generation, matters)| FastPath::new(generation, matters, logic.has_places()));
-        let (fast_path, threshold) = (fast_path.unwrap_or(FastPath::OFF), logic.picker().threshold);
+        let fast_path =
+            fast_path.and_then(|(generation, matters)| FastPath::new(generation, matters, gate.has_slots()));
+        let (fast_path, threshold) = (fast_path.unwrap_or(FastPath::OFF), gate.sampler().threshold);
         // A write would take them from the caches of all processors.
         if self.fast_path.load(Ordering::Relaxed) != fast_path.0 {
             self.fast_path.store(fast_path.0, Ordering::Release);
         }
-        if self.pick_threshold.load(Ordering::Relaxed) != threshold {
-            self.pick_threshold.store(threshold, Ordering::Relaxed);
+        if self.sample_threshold.load(Ordering::Relaxed) != threshold {
+            self.sample_threshold.store(threshold, Ordering::Relaxed);
         }
 
-        let mut must_report = is_evicted && logic.collect(now);
+        let mut must_report = is_evicted && gate.collect(now);
         if must_report && !state.is_queued && !client.has_room_for_evicted() {
-            logic.drop_items();
+            gate.drop_items();
             must_report = false;
         }
-        let effects = logic.take_effects();
+        let effects = gate.take_effects();
         if effects.outcomes + effects.dropped > 0 {
             let counted = client
                 .reports
@@ -422,11 +422,7 @@ impl CachedCircuit {
         if must_report && !std::mem::replace(&mut state.is_queued, true) {
             client.add_urgent(self.to_arc());
         }
-        let deadline = logic
-            .deadline()
-            .into_iter()
-            .chain(state.rejections.check_at)
-            .min();
+        let deadline = gate.deadline().into_iter().chain(state.rejections.check_at).min();
         if let Some(at) = deadline.filter(|at| state.timer_at.is_none_or(|set| *at < set)) {
             state.timer_at = Some(at);
             client.timers.add(at, self.this.clone());
@@ -442,7 +438,7 @@ impl CachedCircuit {
         }
         if effects.has_view {
             client.decides_alone.store(false, Ordering::Relaxed);
-            if let Some(interval) = logic.report_interval() {
+            if let Some(interval) = gate.report_interval() {
                 client.short_interval.shorten(interval);
             }
         }

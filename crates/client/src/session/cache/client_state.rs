@@ -32,7 +32,7 @@ const LOG_TARGET: &str = "brama_client::cache::client_state";
 
 #[derive(Debug, Default)]
 pub(crate) struct ClientState {
-    /// For new circuits.
+    /// The settings that new circuits get.
     pub(crate) settings: Settings,
     /// Who sends the requests, for events.
     pub(crate) caller: Caller,
@@ -62,9 +62,9 @@ pub(crate) struct ClientState {
     pub(crate) permit_wanted: Notify,
     pub(crate) view_needs: ViewNeeds,
     pub(crate) reports: ReportCounters,
-    /// For circuits that need regular reports more often than the others.
+    /// The interval for circuits that need regular reports more often than the others.
     pub(crate) short_interval: ShortInterval,
-    /// Of the reports of all circuits.
+    /// The sessions in which all circuits report.
     pub(crate) sessions: Arc<SessionIds>,
     pub(crate) timers: Timers,
     pub(crate) rejection_log: RejectionLog,
@@ -100,7 +100,7 @@ pub(crate) struct ReportCounters {
 }
 
 impl ClientState {
-    /// The client has no cluster: the local breakers decide from the start.
+    /// The client has no cluster: the offline breakers decide from the start.
     pub(crate) fn set_standalone(&mut self) {
         self.settings.on_unreachable = OnUnreachable::LocalBreaker;
         self.standalone = Some(Mutex::default());

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 pub(crate) struct ThreadCounters {
     /// One slot for each thread.
     own: Box<[CachePadded<AtomicU64>]>,
-    /// For all other threads.
+    /// The slots of the threads that have none of their own.
     shared: Box<[CachePadded<AtomicU64>]>,
 }
 

@@ -3,9 +3,9 @@
 //! ```text
 //!  63  44 43         3        2                1           0
 //! ┌──────┬────────────┬───────────────┬─────────────────┬─────┐
-//! │      │ generation │ lends a place │ success matters │  1  │  FastPath
-//! │ tick │ generation │ lends a place │        0        │  1  │  CallKey of such a call
-//! │      │ index      │ lends a place │ lends a permit  │  0  │  CallKey of a stored call
+//! │      │ generation │ shares a slot │ success matters │  1  │  FastPath
+//! │ tick │ generation │ shares a slot │        0        │  1  │  CallKey of such a call
+//! │      │ index      │ shares a slot │ shares a permit │  0  │  CallKey of a stored call
 //! └──────┴────────────┴───────────────┴─────────────────┴─────┘
 //! ```
 //! A call reads the state when it begins and again when it ends. If it has not changed, a success
@@ -16,22 +16,22 @@ use crate::base::stalls::Tick;
 
 const IS_FAST: u64 = 1;
 const FLAG: u64 = 2;
-const LENDS: u64 = 4;
+const SHARES: u64 = 4;
 const SHIFT: u32 = 3;
 const STATE_BITS: u32 = u64::BITS - Tick::BITS;
 const STATE: u64 = (1 << STATE_BITS) - 1;
 
-/// See [`CircuitLogic::fast_path`](crate::admission::CircuitLogic::fast_path).
+/// See [`Gate::fast_path`](crate::admission::Gate::fast_path).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FastPath(pub(super) u64);
 
-/// What a permit has of its call.
+/// The key by which a permit finds its call. A call on the fast path is all in its key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallKey(u64);
 
-/// Where a call is.
-pub(super) enum Place {
-    /// Only in its key: it has this generation, and began after this tick.
+/// Where the ticket of a call is kept.
+pub(super) enum Location {
+    /// The key is all there is: the call has this generation, and began after this tick.
     Key(u64, Tick),
     Stored(usize),
 }
@@ -41,8 +41,8 @@ impl FastPath {
     pub(super) const OFF: Self = Self(!IS_FAST);
 
     /// `None`: a key has no room for the generation.
-    pub(super) fn new(generation: u64, success_matters: bool, has_places: bool) -> Option<Self> {
-        let flags = if success_matters { FLAG } else { 0 } | if has_places { LENDS } else { 0 };
+    pub(super) fn new(generation: u64, success_matters: bool, has_slots: bool) -> Option<Self> {
+        let flags = if success_matters { FLAG } else { 0 } | if has_slots { SHARES } else { 0 };
         (generation <= STATE >> SHIFT).then_some(Self(generation << SHIFT | flags | IS_FAST))
     }
 
@@ -64,36 +64,36 @@ impl FastPath {
 
 impl CallKey {
     /// An index in memory fits into a key.
-    pub(super) fn of_stored(index: usize, lends: Inside, is_probe: bool) -> Self {
-        let flags = match lends {
+    pub(super) fn of_stored(index: usize, shares: Inside, is_probe: bool) -> Self {
+        let flags = match shares {
             Inside::Nothing => 0,
-            Inside::Call => LENDS,
-            Inside::Probe if is_probe => LENDS | FLAG,
+            Inside::Call => SHARES,
+            Inside::Probe if is_probe => SHARES | FLAG,
             Inside::Probe => FLAG,
         };
         Self((index as u64) << SHIFT | flags)
     }
 
-    /// See [`Call::lends`](crate::admission::Call::lends).
+    /// See [`Ticket::shares`](crate::admission::Ticket::shares).
     #[inline]
-    pub(crate) fn lends(self) -> Inside {
-        match self.0 & (LENDS | FLAG) {
+    pub(crate) fn shares(self) -> Inside {
+        match self.0 & (SHARES | FLAG) {
             0 => Inside::Nothing,
-            LENDS => Inside::Call,
+            SHARES => Inside::Call,
             _ => Inside::Probe,
         }
     }
 
     #[inline]
     pub(crate) fn is_probe(self) -> bool {
-        self.0 & (LENDS | FLAG) == LENDS | FLAG
+        self.0 & (SHARES | FLAG) == SHARES | FLAG
     }
 
-    pub(super) fn place(self) -> Place {
+    pub(super) fn location(self) -> Location {
         let number = (self.0 & STATE) >> SHIFT;
         match self.0 & IS_FAST {
-            0 => Place::Stored(number as usize),
-            _ => Place::Key(number, Tick((self.0 >> STATE_BITS) as u32)),
+            0 => Location::Stored(number as usize),
+            _ => Location::Key(number, Tick((self.0 >> STATE_BITS) as u32)),
         }
     }
 }
@@ -108,8 +108,8 @@ mod tests {
             let [quiet, failing] =
                 [false, true].map(|matters| FastPath::new(generation, matters, true).unwrap());
             for key in [quiet, failing].map(|state| state.admit().unwrap()) {
-                assert!(matches!(key.place(), Place::Key(own, _) if own == generation));
-                assert!(quiet.only_counts(key) && key.lends() == Inside::Call);
+                assert!(matches!(key.location(), Location::Key(own, _) if own == generation));
+                assert!(quiet.only_counts(key) && key.shares() == Inside::Call);
                 let others = [
                     failing,
                     FastPath::OFF,
@@ -117,10 +117,10 @@ mod tests {
                 ];
                 assert!(!others.iter().any(|state| state.only_counts(key)));
             }
-            for lends in [Inside::Nothing, Inside::Call, Inside::Probe] {
-                let key = CallKey::of_stored(generation as usize, lends, lends == Inside::Probe);
-                assert!(matches!(key.place(), Place::Stored(index) if index == generation as usize));
-                assert_eq!((key.lends(), key.is_probe()), (lends, lends == Inside::Probe));
+            for shares in [Inside::Nothing, Inside::Call, Inside::Probe] {
+                let key = CallKey::of_stored(generation as usize, shares, shares == Inside::Probe);
+                assert!(matches!(key.location(), Location::Stored(index) if index == generation as usize));
+                assert_eq!((key.shares(), key.is_probe()), (shares, shares == Inside::Probe));
                 assert!(
                     ![quiet, failing, FastPath::OFF]
                         .iter()

@@ -1,5 +1,5 @@
-//! The circuits that this process uses. Each runs its [logic](crate::admission) with the clock of the
-//! process, and lets the calls of a closed circuit bypass it.
+//! The circuits that this process uses. Each runs its [gate](crate::admission) with the clock of
+//! the process, and lets the calls of a closed circuit bypass it.
 
 mod circuit;
 pub(crate) mod client_state;

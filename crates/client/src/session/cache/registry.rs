@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use super::CachedCircuit;
 use super::client_state::ClientState;
 use super::declared::Declared;
-use crate::admission::{CircuitLogic, Source, View};
+use crate::admission::{Gate, Source, View};
 use crate::types::error::Error;
 
 /// Programs filter their logs by this released name.
@@ -156,11 +156,11 @@ impl Registry {
         let evicted = self.make_room(&mut current.map)?;
         let circuit = CachedCircuit::new(name.clone(), self.client.clone());
         // With the lock, so that a change for all circuits cannot miss this one.
-        circuit.change(|logic, now| {
-            logic.defaults = self.client.defaults();
-            logic.set_max_share(self.client.pace.max_share.lock().unwrap_or(1.0));
+        circuit.change(|gate, now| {
+            gate.defaults = self.client.defaults();
+            gate.set_max_share(self.client.pace.max_share.lock().unwrap_or(1.0));
             if self.client.connectivity.is_degraded() {
-                logic.go_offline(now);
+                gate.go_offline(now);
             }
         });
         current.map.insert(name.clone(), circuit.clone());
@@ -259,7 +259,7 @@ impl Registry {
             .iter()
             .filter_map(|view| self.read_view(view.clone(), time))
         {
-            circuit.change(|logic, now| logic.on_mode(&view, now));
+            circuit.change(|gate, now| gate.on_mode(&view, now));
         }
     }
 
@@ -270,17 +270,17 @@ impl Registry {
         Some((circuit, View::received(view, time).ok()?))
     }
 
-    /// Limits the share of picked calls of all circuits.
+    /// Limits the share of sampled calls of all circuits.
     pub(crate) fn set_max_share(&self, share: f64) {
         if self.client.pace.max_share.lock().replace(share) != Some(share) {
-            self.change_all(|logic, _| logic.set_max_share(share));
+            self.change_all(|gate, _| gate.set_max_share(share));
         }
     }
 
     pub(crate) fn set_defaults(&self, defaults: Arc<EffectivePolicy>) {
         if self.client.defaults().as_ref() != Some(&defaults) {
             self.client.set_defaults(defaults.clone());
-            self.change_all(|logic, _| logic.defaults = Some(defaults.clone()));
+            self.change_all(|gate, _| gate.defaults = Some(defaults.clone()));
         }
     }
 
@@ -292,13 +292,13 @@ impl Registry {
         }
         if !before.is_empty() {
             tracing::warn!(target: LOG_TARGET, %before, now = %id, "another cluster runs at these addresses");
-            self.change_all(|logic, _| logic.accept_any_revision());
+            self.change_all(|gate, _| gate.accept_any_revision());
         }
         // Last: a report that sees the new id must find the circuits ready to be registered again.
         self.client.set_cluster(id.to_owned());
     }
 
-    pub(crate) fn change_all<T>(&self, change: impl Fn(&mut CircuitLogic, std::time::Instant) -> T) {
+    pub(crate) fn change_all<T>(&self, change: impl Fn(&mut Gate, std::time::Instant) -> T) {
         for circuit in self.all() {
             circuit.change(&change);
         }

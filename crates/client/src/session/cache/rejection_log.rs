@@ -11,7 +11,7 @@ use brama_core::CircuitName;
 use brama_proto::convert::escaped;
 use parking_lot::Mutex;
 
-use crate::admission::CircuitLogic;
+use crate::admission::Gate;
 use crate::types::call_error::{Rejection, RejectionCause};
 
 /// Programs filter their logs by this released name.
@@ -70,12 +70,11 @@ impl Rejections {
     pub(super) fn follow(
         &mut self,
         name: &CircuitName,
-        logic: &mut CircuitLogic,
+        gate: &mut Gate,
         log: &RejectionLog,
         now: Instant,
     ) -> bool {
-        self.cause
-            .take_if(|_| logic.is_missing() || logic.admits_all(now));
+        self.cause.take_if(|_| gate.is_missing() || gate.admits_all(now));
         let is_due = self.check_at.take_if(|at| *at <= now).is_some();
         let is_quiet = self.cause.is_some() && Some(now) < self.quiet_until;
         let has_news = self.cause.is_some() != self.is_logged && !is_quiet;
@@ -83,7 +82,7 @@ impl Rejections {
             let mut lines = log.lines.lock();
             lines.begin_period(now);
             if has_news {
-                self.tell(name, logic.is_missing(), &mut lines, now);
+                self.tell(name, gate.is_missing(), &mut lines, now);
             }
         }
         // A ramp ends without a message, a line can be delayed, and counts need their line.

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 /// The shortest `every_ms` in the views of all circuits.
 #[derive(Debug)]
 pub(crate) struct ShortInterval {
-    /// In milliseconds; [`NEVER`].
+    /// The interval in milliseconds, or [`NEVER`].
     interval: AtomicU64,
     shortened: Notify,
 }

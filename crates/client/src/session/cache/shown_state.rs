@@ -1,7 +1,7 @@
 //! The state by which this client decides about a circuit, as a metric.
 //!
 //! That is usually the state in the cluster. While the client is offline, it is the state of the
-//! local breaker.
+//! offline breaker.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 

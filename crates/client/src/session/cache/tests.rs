@@ -57,13 +57,13 @@ fn an_opening_in_the_response_to_an_offline_client_ends_without_a_stream() {
     let client = Arc::new(ClientState::default());
     let registry = Registry::new(client.clone());
     let circuit = closed(&registry, "payment_api");
-    let go_offline = || registry.change_all(|logic, now| logic.go_offline(now));
+    let go_offline = || registry.change_all(|gate, now| gate.go_offline(now));
     client.connectivity.enter_degraded(go_offline);
     let mut open = status(StateName::Open, 4, 2);
     open.expires_at = Some(TIME.plus_ms(1));
     circuit.update(view(&open), Source::Sync);
     std::thread::sleep(std::time::Duration::from_millis(5));
-    let verdict = circuit.change(|logic, now| logic.decide(crate::admission::Inside::Nothing, now));
+    let verdict = circuit.change(|gate, now| gate.try_decide(crate::admission::Inside::Nothing, now));
     assert!(matches!(verdict, Some(Ok(_))));
 }
 
@@ -126,7 +126,7 @@ proptest! {
                         revision += 1;
                         let failures = u32::from(revision % 2 == 0);
                         let failure = event(EventKind::Failure, StateName::Closed, 3, revision, failures);
-                        circuit.adapt(|logic| logic.view_after_event(&failure, TIME));
+                        circuit.adapt(|gate| gate.view_after_event(&failure, TIME));
                     }
                     std::thread::yield_now();
                 }

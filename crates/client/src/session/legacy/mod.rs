@@ -5,7 +5,7 @@
 //! watch for all of them, and drops the old one when the new one has sent its snapshot. If a watch
 //! breaks, the task opens one on the next node. Each watch begins with a snapshot. Messages of two
 //! nodes may overlap; the cache ignores what is older than what it has
-//! (`CircuitLogic::on_view`). The position in the event log is only needed for
+//! (`Gate::on_view`). The position in the event log is only needed for
 //! circuits that are gone ([`removals`]).
 
 mod open_watch;
@@ -222,7 +222,7 @@ impl SyncLoop<'_> {
         let Some(circuit) = self.sync.registry.get(name) else {
             return;
         };
-        circuit.adapt(|logic| logic.view_after_event(&event, time));
+        circuit.adapt(|gate| gate.view_after_event(&event, time));
         if status_views::changes_policy(&event) {
             self.policy_refresh.request(false);
         }

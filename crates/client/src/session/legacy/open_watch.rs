@@ -203,7 +203,7 @@ fn removed_circuits(
     let present: hashbrown::HashSet<&CircuitName, rustc_hash::FxBuildHasher> =
         snapshot.iter().map(|status| &status.name).collect();
     let removed = requested.iter().filter(|circuit| {
-        !present.contains(circuit.name()) && circuit.read(|logic| logic.is_missing_at(revision))
+        !present.contains(circuit.name()) && circuit.read(|gate| gate.is_missing_at(revision))
     });
     removed.cloned().collect()
 }

@@ -9,7 +9,7 @@ use brama_core::command::reply::Admission;
 use brama_proto::rpc::Rpc as _;
 use brama_proto::v1;
 
-use crate::admission::{CircuitLogic, NoAnswer};
+use crate::admission::{Gate, NoAnswer};
 use crate::base::wire::from_proto;
 use crate::base::wire::to_proto;
 use crate::session::cache::CachedCircuit;
@@ -32,13 +32,13 @@ pub(in crate::session) async fn ask_in_background(
     loop {
         state.permit_wanted.notified().await;
         let wanted = registry.all().into_iter().filter_map(|circuit| {
-            let (permit, deadline) = circuit.change(CircuitLogic::request_in_background)?;
+            let (permit, deadline) = circuit.change(Gate::request_in_background)?;
             Some(async move {
                 let answer =
                     send_acquire(pool, registry, Some(&circuit), circuit.name(), permit, deadline).await;
-                circuit.change(|logic, now| match answer {
-                    Ok((admission, pause)) => logic.on_late_permit(&admission, pause, now),
-                    Err(failed) => logic.on_no_answer(permit, why_unanswered(&failed), now),
+                circuit.change(|gate, now| match answer {
+                    Ok((admission, pause)) => gate.on_late_permit(&admission, pause, now),
+                    Err(failed) => gate.on_no_answer(permit, why_unanswered(&failed), now),
                 });
             })
         });
@@ -72,7 +72,7 @@ pub(crate) async fn send_acquire(
     let request = v1::SyncRequest {
         client: cached.map(|cached| cached.client().info.clone()),
         circuits: cached
-            .map(|cached| cached.read(CircuitLogic::wanted))
+            .map(|cached| cached.read(Gate::wanted))
             .into_iter()
             .collect(),
         session: cached.and_then(|cached| cached.client().sessions.current()),

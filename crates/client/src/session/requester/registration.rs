@@ -47,7 +47,7 @@ impl<'a> PendingRegistration<'a> {
     pub(crate) fn begin(circuit: &'a CachedCircuit, register: Register, follows: bool) -> Self {
         let register = Arc::new(register);
         let begin = |registration: &mut Registration| registration.begin(register.clone(), follows);
-        let before = Some(circuit.change(|logic, now| logic.change_registration(begin, now)));
+        let before = Some(circuit.change(|gate, now| gate.change_registration(begin, now)));
         Self {
             circuit,
             register,
@@ -59,7 +59,7 @@ impl<'a> PendingRegistration<'a> {
     pub(crate) fn confirm(mut self) -> bool {
         self.before = None;
         self.circuit
-            .change(|logic, _| logic.registration.confirm(&self.register))
+            .change(|gate, _| gate.registration.confirm(&self.register))
     }
 
     /// As [`Registration::refuse`].
@@ -71,7 +71,7 @@ impl<'a> PendingRegistration<'a> {
 
     fn change(&self, change: impl FnOnce(&mut Registration)) {
         self.circuit
-            .change(|logic, now| logic.change_registration(change, now));
+            .change(|gate, now| gate.change_registration(change, now));
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn send_register(
     };
     let (actor, origin) = caller::fields(&circuit.client().caller);
     let keeps = register.if_exists == IfExists::Keep;
-    let follows = keeps && circuit.read(|logic| logic.registration.must_follow());
+    let follows = keeps && circuit.read(|gate| gate.registration.must_follow());
     let declares = follows || !keeps || register.policy != Policy::default();
     let request = v1::RegisterRequest {
         name: Some(name.into()),
@@ -117,7 +117,7 @@ pub(crate) async fn send_register(
     let send = |node, request| attempt(node, request, circuit);
     let result = retry::call(pool, request.idempotency(), deadline, request, send).await;
     if !result.as_ref().is_err_and(|failed| failed.error.is_temporary()) {
-        circuit.change(|logic, _| logic.registration.on_declared(follows));
+        circuit.change(|gate, _| gate.registration.on_declared(follows));
     }
     let response = result.inspect_err(|failed| {
         if !failed.error.is_temporary() && !matches!(failed.error, Error::AlreadyRegistered { .. }) {
@@ -190,7 +190,7 @@ pub(crate) async fn register_again(
     };
     let registered = send_register(pool, circuit, &register, deadline).await?;
     if registered.created {
-        circuit.change(|logic, _| logic.registration.created_for_call());
+        circuit.change(|gate, _| gate.registration.created_for_call());
     }
     circuit.update_from_response(&registered.circuit);
     Ok(())
@@ -228,7 +228,7 @@ pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, st
         let mut pauses = pauses();
         for circuit in registry.all() {
             // The program may register or unregister the circuit meanwhile.
-            while let Some(register) = circuit.read(|logic| logic.registration.unanswered()) {
+            while let Some(register) = circuit.read(|gate| gate.registration.unanswered()) {
                 let deadline = Instant::now() + TIMEOUT;
                 let result = send_register(&pool, &circuit, &register, deadline).await;
                 if let Err(error) = &result
@@ -240,7 +240,7 @@ pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, st
                     continue;
                 }
                 let created = result.as_ref().is_ok_and(|registered| registered.created);
-                let is_created = circuit.change(|logic, _| logic.registration.answered_later(created));
+                let is_created = circuit.change(|gate, _| gate.registration.answered_later(created));
                 match result {
                     Ok(registered) => circuit.update_from_response(&registered.circuit),
                     // This client did it, for a call.
