@@ -6,13 +6,13 @@ final class Backlog {
 
   /** Returns the advice for one more rejected call. {@code rejection} is that of the view. */
   long retryAt(Json rejection, long now) {
-    long wait = Clock.millis(rejection, "retry_after_ms", Decider.RETRY_SOON);
+    long wait = Clock.millis(rejection, "retry_after_ms", Decide.RETRY_SOON);
     long spacing = Clock.millis(rejection, "spacing_ms", 0);
     if (spacing <= 0) {
       return now + wait;
     }
-    long turn = end > now && end - now <= Clock.millis(rejection, "max_backlog_ms", 0) ? end : now;
-    end = turn + spacing;
-    return turn + Clock.between(0.5, 1.5, wait);
+    long start = end > now && end - now <= Clock.millis(rejection, "max_backlog_ms", 0) ? end : now;
+    end = start + spacing;
+    return start + Clock.between(0.5, 1.5, wait);
   }
 }

@@ -35,7 +35,6 @@ record Cause(
 
   String reason() {
     String separator = type.isEmpty() || text.isEmpty() ? "" : ": ";
-    return Reasons.clean(
-        type + separator + DatabaseErrors.withoutRedisArguments(Reasons.firstLine(text)));
+    return Reason.clean(type + separator + Databases.withoutRedisArguments(Reason.firstLine(text)));
   }
 }

@@ -45,10 +45,10 @@ final class ChainLink {
     this.outer = outer;
     Answer answer = Shapes.isBare(error) ? null : new Answer(error);
     status = answer == null ? 0 : answer.status();
-    sqlstate = answer == null ? "" : DatabaseErrors.sqlstateOf(answer);
-    numbers = answer == null ? List.of() : DatabaseErrors.numbersOf(answer);
+    sqlstate = answer == null ? "" : Databases.sqlstateOf(answer);
+    numbers = answer == null ? List.of() : Databases.numbersOf(answer);
     retryAfter = answer == null ? null : answer.retryAfter();
-    addNew(codes, DatabaseErrors.codesOf(error), MAX_CODES);
+    addNew(codes, Databases.codesOf(error), MAX_CODES);
     addNew(codes, answer == null ? List.of() : answer.codes(), MAX_CODES);
   }
 
@@ -67,7 +67,7 @@ final class ChainLink {
             answer.sqlstate,
             withTypes ? types() : List.of(),
             0,
-            find(link -> Blame.isTimeout(link.error)) != null,
+            find(link -> FailureKind.isTimeout(link.error)) != null,
             find(ChainLink::isOfNetwork) != null,
             answer.retryAfterWithWrappers());
     ChainLink numbered = withTypes ? find(link -> !link.numbers.isEmpty()) : null;
@@ -81,7 +81,10 @@ final class ChainLink {
   }
 
   private boolean isOfNetwork() {
-    return status == 0 && sqlstate.isEmpty() && Blame.isOfNetwork(error) && !Blame.isTimeout(error);
+    return status == 0
+        && sqlstate.isEmpty()
+        && FailureKind.isOfNetwork(error)
+        && !FailureKind.isTimeout(error);
   }
 
   private boolean sharesAnswerWith(ChainLink link) {

@@ -64,9 +64,9 @@ final class Client implements BramaClient {
               || !options.metadata.isEmpty()) {
             gate.change(() -> gate.registration.declare(options, Clock.read()));
           }
-          var judge = new Judge(context, options);
-          judge.use = use;
-          return new Guard(gate, judge, options.timeout);
+          var classifier = new Classifier(context, options);
+          classifier.use = use;
+          return new Guard(gate, classifier, options.timeout);
         });
   }
 
@@ -119,12 +119,12 @@ final class Client implements BramaClient {
     return flush(Checks.nanos(timeout), true);
   }
 
-  private boolean flush(long timeout, boolean patient) {
+  private boolean flush(long timeout, boolean untilDeadline) {
     long deadline = Clock.read() + timeout;
-    if (!patient) {
+    if (!untilDeadline) {
       context.changeAll(gate -> gate.decider.returnOldPermit(NEVER));
     }
-    boolean done = context.isAlone() || context.reporter.flush(deadline, patient);
+    boolean done = context.isAlone() || context.reporter.flush(deadline, untilDeadline);
     context.threads.awaitListeners(deadline);
     return done;
   }

@@ -154,7 +154,7 @@ final class Cluster {
       if (streamed || !context.settings.stream) {
         long spread = Clock.millis(pace, "spread_ms", 0);
         context.pace = Clock.millis(pace, "report_ms", 0);
-        context.patience = spread >= CROWDED ? 2 * spread : 0;
+        context.extraTime = spread >= CROWDED ? 2 * spread : 0;
       }
       for (Json view : response.objects("views")) {
         if (view.has("error")) {

@@ -173,7 +173,7 @@ final class Commands {
 
   /** Tries one node after the other. Without patience, it ends when all of them refuse. */
   private Json attempt(
-      long deadline, boolean repeatable, boolean patient, Function<Long, Json> request) {
+      long deadline, boolean repeatable, boolean untilDeadline, Function<Long, Json> request) {
     long began = Clock.read();
     for (int refusals = 0; ; ) {
       try {
@@ -187,7 +187,7 @@ final class Commands {
         connection.failOver(error, deadline);
         if (Clock.read() >= deadline
             || context.closed
-            || (!patient && context.nodes.allFailedSince(began))) {
+            || (!untilDeadline && context.nodes.allFailedSince(began))) {
           throw error;
         }
       }

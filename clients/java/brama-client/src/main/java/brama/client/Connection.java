@@ -77,7 +77,7 @@ final class Connection {
     context.explain(error);
     // If all clients of a crowded node left it during an election, they would overload the next.
     boolean stays =
-        context.patience > 0 && error.reason().equals("NO_LEADER") && node.equals(nodes.streaming);
+        context.extraTime > 0 && error.reason().equals("NO_LEADER") && node.equals(nodes.streaming);
     use(stays ? node : nodes.after(node));
     int round = stays ? 1 : nodes.all().size();
     int count = failures + 1;
@@ -282,14 +282,15 @@ final class Connection {
   }
 
   private boolean isSilence(Exception error) {
-    return Blame.find(error, SocketTimeoutException.class::isInstance) != null
+    return FailureKind.find(error, SocketTimeoutException.class::isInstance) != null
         || (Clock.read() >= expiresAt && !(error instanceof UnknownHostException));
   }
 
   private ClusterException broken(Exception error, String reason) {
     disconnect();
     boolean silent = isSilence(error);
-    String text = node.endpoint() + ": " + (silent ? "no answer in time" : Blame.textOf(error));
+    String text =
+        node.endpoint() + ": " + (silent ? "no answer in time" : FailureKind.textOf(error));
     return new ClusterException(text, reason, 0, silent ? null : error);
   }
 
@@ -301,7 +302,7 @@ final class Connection {
       // The errors of proxies are no JSON. Their pages of HTML explain nothing.
       boolean explains = !text.isBlank() && !text.strip().startsWith("<");
       problem =
-          Json.of("detail", explains ? "HTTP status " + status + ": " + Reasons.clean(text) : null);
+          Json.of("detail", explains ? "HTTP status " + status + ": " + Reason.clean(text) : null);
     }
     String message = node.endpoint() + ": " + problem.text("detail", "HTTP status " + status);
     return new ClusterException(

@@ -31,7 +31,7 @@ final class Context {
   final Set<Connection> connections = ConcurrentHashMap.newKeySet();
   final AtomicLong dropped = new AtomicLong();
   final WarmUp warmUp = new WarmUp();
-  final UnseenWork unseen;
+  final Unseen unseen;
   final Nodes nodes;
   final Cluster cluster;
   final Reporter reporter;
@@ -50,7 +50,7 @@ final class Context {
   volatile double maxShare = 1;
 
   /** What each timeout gets in addition. 0 unless the node is crowded. */
-  volatile long patience;
+  volatile long extraTime;
 
   /** After the loss of a crowded node, reports that can wait do so until this time. */
   volatile long reconnectAt;
@@ -61,7 +61,7 @@ final class Context {
   Context(Settings settings) {
     this.settings = settings;
     standalone = settings.endpoints.isEmpty();
-    unseen = new UnseenWork(log, settings.warnUnseen);
+    unseen = new Unseen(log, settings.warnUnseen);
     nodes = new Nodes(settings.endpoints, this::onUnreachable);
     cluster = new Cluster(this);
     reporter = new Reporter(this);
@@ -74,11 +74,11 @@ final class Context {
   }
 
   boolean lacksQuorum(long now) {
-    return now < noQuorumAt + NO_QUORUM_MEMORY + patience;
+    return now < noQuorumAt + NO_QUORUM_MEMORY + extraTime;
   }
 
   long attemptTimeout() {
-    return ATTEMPT_TIMEOUT + patience;
+    return ATTEMPT_TIMEOUT + extraTime;
   }
 
   long reportInterval() {
@@ -98,7 +98,7 @@ final class Context {
             } catch (RuntimeException | VirtualMachineError error) {
               log.warn(
                   "the task " + name + " has failed, and continues in a second",
-                  Blame.textOf(error));
+                  FailureKind.textOf(error));
               LockSupport.parkNanos(SECOND);
             }
           }

@@ -16,11 +16,11 @@ final class Deadline {
   private boolean ended;
   private @Nullable Outcome counted;
 
-  Deadline(Ticket ticket, Judge judge, long timeout) {
+  Deadline(Ticket ticket, Classifier classifier, long timeout) {
     this.ticket = ticket;
     cancel =
-        judge.context.threads.after(
-            timeout, () -> expire(judge.timeout("timed out after ", timeout)));
+        classifier.context.threads.after(
+            timeout, () -> expire(classifier.timeout("timed out after ", timeout)));
   }
 
   private void expire(Cause failure) {

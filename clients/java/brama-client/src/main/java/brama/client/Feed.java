@@ -21,7 +21,7 @@ abstract class Feed {
   final AtomicLong changes = new AtomicLong();
 
   final Signal work = new Signal();
-  final Search search;
+  final NodeSearch search;
 
   /** When the circuits begin to decide offline. Never while a node answers. */
   volatile long offlineAt;
@@ -33,7 +33,7 @@ abstract class Feed {
 
   Feed(Context context) {
     this.context = context;
-    search = new Search(context, this);
+    search = new NodeSearch(context, this);
     offlineAt = Clock.read() + context.settings.unreachableAfter;
   }
 
@@ -115,14 +115,14 @@ abstract class Feed {
       context.noQuorumAt = -NEVER;
       context.connections.forEach(Connection::onMove);
       // A view whose tag is unchanged does not come again.
-      gates.forEach(gate -> gate.change(gate.recovery::onOnline));
+      gates.forEach(gate -> gate.change(gate.offlineCalls::onOnline));
     }
   }
 
   /** {@code since} is when the node was last expected to answer. */
   final void onLost(long since) {
     if (offlineAt == NEVER) {
-      offlineAt = since + context.settings.unreachableAfter + context.patience;
+      offlineAt = since + context.settings.unreachableAfter + context.extraTime;
       forgetStream();
       search.wake();
     }

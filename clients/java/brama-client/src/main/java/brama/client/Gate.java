@@ -43,11 +43,11 @@ final class Gate {
   final RunningCalls running = new RunningCalls();
   final Load load = new Load();
   final Registration registration = new Registration(this);
-  final Decider decider = new Decider(this);
+  final Decide decider = new Decide(this);
   final Probes probes = new Probes(this);
   final Recorder recorder = new Recorder(this);
   final HeardMode heard = new HeardMode(this);
-  final Recovery recovery = new Recovery(this);
+  final OfflineCalls offlineCalls = new OfflineCalls(this);
   final OwnBreaker own = new OwnBreaker();
   final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
@@ -189,7 +189,7 @@ final class Gate {
         local == null ? view.mode : Mode.NORMAL,
         Math.max(view.generation, 0),
         local == null ? view.reason : local.reason,
-        Decider.timeUntil(retryAt, now),
+        Decide.timeUntil(retryAt, now),
         recorder.failureCount(),
         local == null ? view.admittedShare(now) : 1,
         local == null && !context.isAlone());
@@ -209,7 +209,7 @@ final class Gate {
       heard.onView();
       // A view does not show that permits get answers again.
       if (now < unansweredAt) {
-        recovery.onOnline();
+        offlineCalls.onOnline();
       }
       registration.onView(revision, message.is("unregistered"));
       Json suspension = message.object("suspension");
@@ -240,7 +240,7 @@ final class Gate {
       suspended = false;
       unansweredAt = NEVER;
       // Otherwise all clients of a large fleet would ask for a permit at once.
-      decider.askAt = next.admit == Admit.ASK ? now + Clock.between(0, 1, context.patience) : 0;
+      decider.askAt = next.admit == Admit.ASK ? now + Clock.between(0, 1, context.extraTime) : 0;
     }
     if (isNew && next.admit == Admit.ALL) {
       own.close();
@@ -295,7 +295,7 @@ final class Gate {
     lastSuspension = 0;
     recorder.outcomes.expire(NEVER);
     heard.forget();
-    recovery.forget();
+    offlineCalls.forget();
     registration.onNewCluster();
   }
 

@@ -132,7 +132,7 @@ final class Gates {
     for (String part : List.of(name.scope(), name.identifier())) {
       Checks.require(
           !name.identifier().isEmpty()
-              && Reasons.isPlain(part)
+              && Reason.isPlain(part)
               && part.getBytes(UTF_8).length <= MAX_NAME,
           "the name of a circuit has 1 to 255 bytes, its scope at most 255, and neither has control characters");
     }

@@ -25,8 +25,9 @@ final class Groups {
 
   /** Returns whether a member is a cancellation or a rejection. A nested group is neither. */
   static boolean isLeftOut(Throwable member) {
-    return Blame.find(member, Groups::isGroup) == null
-        && (Blame.of(member) == Blame.CANCELLED || Blame.find(member, Groups::isRejection) != null);
+    return FailureKind.find(member, Groups::isGroup) == null
+        && (FailureKind.of(member) == FailureKind.CANCELLED
+            || FailureKind.find(member, Groups::isRejection) != null);
   }
 
   /** Reactor, RxJava and Mutiny use this name. */
@@ -37,12 +38,13 @@ final class Groups {
   /** The adapter rejects with the exception of Resilience4j. */
   private static boolean isRejection(Throwable error) {
     return error instanceof RejectedException
-        || Blame.typeOf(error).equals("CallNotPermittedException");
+        || FailureKind.typeOf(error).equals("CallNotPermittedException");
   }
 
   /** Reactor marks the places of {@code checkpoint()} and {@code block()} with such entries. */
   private static boolean isDiagnostic(Throwable entry) {
-    return Blame.typeOf(entry).endsWith("OnAssemblyException")
-        || (entry.getClass() == Exception.class && Blame.messageOf(entry).startsWith("#block"));
+    return FailureKind.typeOf(entry).endsWith("OnAssemblyException")
+        || (entry.getClass() == Exception.class
+            && FailureKind.messageOf(entry).startsWith("#block"));
   }
 }

@@ -38,19 +38,19 @@ final class Grpc {
     if (!error.getClass().getName().startsWith("io.grpc.Status")) {
       return null;
     }
-    Matcher code = CODE.matcher(Blame.messageOf(error));
+    Matcher code = CODE.matcher(FailureKind.messageOf(error));
     return code.find() ? code.group() : null;
   }
 
   /** Servers and proxies send the same code, and both they and the caller can choose any text. */
   static boolean isCancelledByCaller(Throwable error) {
-    String message = Blame.messageOf(error);
+    String message = FailureKind.messageOf(error);
     return BY_THE_CALLER.matcher(message).lookingAt()
         || (message.startsWith("CANCELLED: ")
             && !BY_THE_LIBRARY.matcher(message).find()
             && isMadeInThisProcess(error)
-            && Blame.frames(error).limit(5).noneMatch(BLOCKING_STUBS.asPredicate())
-            && !Blame.lacksAnswer(error));
+            && FailureKind.frames(error).limit(5).noneMatch(BLOCKING_STUBS.asPredicate())
+            && !FailureKind.lacksAnswer(error));
   }
 
   /**

@@ -3,7 +3,7 @@ package brama.client;
 import static brama.client.Clock.NEVER;
 import static java.util.Objects.requireNonNull;
 
-import brama.client.Decider.Ask;
+import brama.client.Decide.Caller;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -14,13 +14,13 @@ import org.jspecify.annotations.Nullable;
 final class Guard implements Circuit {
   private final Gate gate;
   private final Context context;
-  private final Judge judge;
+  private final Classifier classifier;
   private final long timeout;
 
-  Guard(Gate gate, Judge judge, @Nullable Duration timeout) {
+  Guard(Gate gate, Classifier classifier, @Nullable Duration timeout) {
     this.gate = gate;
     this.context = gate.context;
-    this.judge = judge;
+    this.classifier = classifier;
     this.timeout = timeout == null ? NEVER : Checks.nanos(timeout);
   }
 
@@ -31,14 +31,14 @@ final class Guard implements Circuit {
 
   @Override
   public Circuit withTimeout(Duration limit) {
-    return new Guard(gate, judge, Checks.positive("timeout", limit));
+    return new Guard(gate, classifier, Checks.positive("timeout", limit));
   }
 
   @Override
   public <T extends @Nullable Object, E extends Throwable> T call(Work<T, E> work) throws E {
     requireNonNull(work);
     var ticket = (Ticket) acquire();
-    Deadline deadline = timeout == NEVER ? null : new Deadline(ticket, judge, timeout);
+    Deadline deadline = timeout == NEVER ? null : new Deadline(ticket, classifier, timeout);
     T result;
     try {
       result = ticket.inside(work);
@@ -54,10 +54,10 @@ final class Guard implements Circuit {
       endLater(ticket, (CompletionStage<?>) result, deadline);
     } else if (deadline == null || !deadline.end()) {
       if (kind == Results.PENDING) {
-        judge.noteIfUnseen(result, kind);
+        classifier.noteIfUnseen(result, kind);
         ticket.ignore();
       } else {
-        judge.endWithResult(ticket, result, kind);
+        classifier.endWithResult(ticket, result, kind);
       }
     }
     return result;
@@ -81,8 +81,8 @@ final class Guard implements Circuit {
       Work<? extends CompletionStage<T>, ?> work) {
     requireNonNull(work);
     var result = new CompletableFuture<T>();
-    var ask = ask(context.clock.now(), timeout);
-    CompletableFuture<Admission> admitted = admitAsync(ask);
+    var caller = newCaller(context.clock.now(), timeout);
+    CompletableFuture<Admission> admitted = admitAsync(caller);
     if (!admitted.isDone()) {
       whenDone(result, (value, error) -> admitted.cancel(false));
     }
@@ -90,7 +90,7 @@ final class Guard implements Circuit {
         admitted,
         (admission, error) -> {
           if (admission instanceof Rejection rejection) {
-            result.completeExceptionally(ask.exception(rejection));
+            result.completeExceptionally(caller.exception(rejection));
           } else if (admission instanceof Ticket ticket) {
             start(ticket, work, result);
           }
@@ -124,7 +124,7 @@ final class Guard implements Circuit {
           if (error == null) {
             result.complete(value);
           } else {
-            result.completeExceptionally(Blame.unwrap(error));
+            result.completeExceptionally(FailureKind.unwrap(error));
           }
         });
     // The caller can end the result, by `cancel` or `orTimeout`.
@@ -133,7 +133,7 @@ final class Guard implements Circuit {
         (value, error) -> {
           if (error != null) {
             // Of the caller's errors, only a timeout is about the dependency.
-            if (ticket.isRunning() && Blame.of(error) == Blame.TIMEOUT) {
+            if (ticket.isRunning() && FailureKind.of(error) == FailureKind.TIMEOUT) {
               ticket.endWith(error);
             }
             ticket.cancel();
@@ -145,7 +145,8 @@ final class Guard implements Circuit {
   }
 
   private void expire(Ticket ticket, CompletableFuture<?> result) {
-    Outcome outcome = ticket.count(Outcome.FAILURE, judge.timeout("timed out after ", timeout));
+    Outcome outcome =
+        ticket.count(Outcome.FAILURE, classifier.timeout("timed out after ", timeout));
     if (outcome != null) {
       context.threads.callers.execute(
           () -> {
@@ -157,7 +158,7 @@ final class Guard implements Circuit {
 
   private void end(Ticket ticket, @Nullable Object value, @Nullable Throwable error) {
     if (error == null) {
-      judge.endWithResult(ticket, value, Results.of(value));
+      classifier.endWithResult(ticket, value, Results.of(value));
     } else {
       ticket.endWith(error);
     }
@@ -181,13 +182,13 @@ final class Guard implements Circuit {
     if (ticket != null) {
       return ticket;
     }
-    var ask = ask(now, timeout);
-    Admission admission = await(ask);
+    var caller = newCaller(now, timeout);
+    Admission admission = await(caller);
     if (admission instanceof Rejection rejection) {
       if (rejection.state() == State.HALF_OPEN) {
         gate.change(gate.probes::onThrown);
       }
-      throw ask.exception(rejection);
+      throw caller.exception(rejection);
     }
     ticket = (Ticket) admission;
     if (ticket.probe) {
@@ -209,11 +210,11 @@ final class Guard implements Circuit {
   private Admission admit(long deadline) {
     long now = context.clock.now();
     Ticket ticket = takeLane(now);
-    return ticket != null ? ticket : await(ask(now, deadline));
+    return ticket != null ? ticket : await(newCaller(now, deadline));
   }
 
-  private Ask ask(long now, long deadline) {
-    return new Ask(judge, now, deadline, timeout, outer());
+  private Caller newCaller(long now, long deadline) {
+    return new Caller(classifier, now, deadline, timeout, outer());
   }
 
   private @Nullable Ticket outer() {
@@ -225,7 +226,7 @@ final class Guard implements Circuit {
     if (lane == null || now >= lane.until()) {
       return null;
     }
-    var ticket = new Ticket(gate, judge, lane.origin(), now, lane.view().slow);
+    var ticket = new Ticket(gate, classifier, lane.origin(), now, lane.view().slow);
     gate.load.begin(ticket, timeout, outer());
     if (ticket.slow > 0) {
       gate.running.add(ticket);
@@ -233,60 +234,60 @@ final class Guard implements Circuit {
     return ticket;
   }
 
-  private Admission await(Ask ask) {
-    for (long now = ask.askedAt; ; now = context.clock.now()) {
-      Admission answer = decide(ask, now);
+  private Admission await(Caller caller) {
+    for (long now = caller.askedAt; ; now = context.clock.now()) {
+      Admission answer = decide(caller, now);
       if (answer != null) {
         return answer;
       }
       var woken = new Signal();
-      whenDone(requireNonNull(ask.change), (changed, error) -> woken.raise());
-      if (!woken.await(ask.until)) {
-        ask.deadline = 0;
-        ask.interrupted = true;
+      whenDone(requireNonNull(caller.change), (changed, error) -> woken.raise());
+      if (!woken.await(caller.until)) {
+        caller.deadline = 0;
+        caller.interrupted = true;
       }
     }
   }
 
   @Override
   public CompletableFuture<Admission> admitAsync() {
-    return admitAsync(ask(context.clock.now(), timeout));
+    return admitAsync(newCaller(context.clock.now(), timeout));
   }
 
-  private CompletableFuture<Admission> admitAsync(Ask ask) {
-    Ticket ticket = takeLane(ask.askedAt);
+  private CompletableFuture<Admission> admitAsync(Caller caller) {
+    Ticket ticket = takeLane(caller.askedAt);
     if (ticket != null) {
       return CompletableFuture.completedFuture(ticket);
     }
     var result = new CompletableFuture<Admission>();
-    decideAsync(ask, ask.askedAt, result);
+    decideAsync(caller, caller.askedAt, result);
     return result;
   }
 
-  private void decideAsync(Ask ask, long now, CompletableFuture<Admission> result) {
+  private void decideAsync(Caller caller, long now, CompletableFuture<Admission> result) {
     if (result.isDone()) {
       return;
     }
-    Admission answer = decide(ask, now);
+    Admission answer = decide(caller, now);
     if (answer == null) {
       var woken = new CompletableFuture<Boolean>();
-      Runnable cancel = context.threads.after(ask.until - now, () -> woken.complete(true));
-      whenDone(requireNonNull(ask.change), (changed, error) -> woken.complete(true));
+      Runnable cancel = context.threads.after(caller.until - now, () -> woken.complete(true));
+      whenDone(requireNonNull(caller.change), (changed, error) -> woken.complete(true));
       whenDone(
           woken,
           (value, error) -> {
             cancel.run();
-            context.threads.callers.execute(() -> decideAsync(ask, context.clock.now(), result));
+            context.threads.callers.execute(() -> decideAsync(caller, context.clock.now(), result));
           });
     } else if (!result.complete(answer) && answer instanceof Call call) {
       call.forget();
     }
   }
 
-  private @Nullable Admission decide(Ask ask, long now) {
-    Admission answer = gate.<@Nullable Admission>get(now, () -> gate.decider.decide(ask, now));
+  private @Nullable Admission decide(Caller caller, long now) {
+    Admission answer = gate.<@Nullable Admission>get(now, () -> gate.decider.decide(caller, now));
     if (answer instanceof Rejection) {
-      judge.tell(Outcome.REJECTED, 0);
+      classifier.tell(Outcome.REJECTED, 0);
     }
     return answer;
   }
@@ -294,10 +295,10 @@ final class Guard implements Circuit {
   @Override
   public Call pastCall(Duration duration) {
     long began = context.clock.now() - Checks.nanos(duration);
-    var ticket = new Ticket(gate, judge, gate.originAt(began), began, gate.view.slow);
+    var ticket = new Ticket(gate, classifier, gate.originAt(began), began, gate.view.slow);
     if (gate.report.load()) {
       ticket.isStray = !Scope.isInsideCall(gate);
-      ticket.lender = Scope.outerCall(gate);
+      ticket.slotOwner = Scope.outerCall(gate);
       Scope.onPastCall(gate);
     }
     return gate.load.resume(ticket).took(duration);
@@ -319,7 +320,7 @@ final class Guard implements Circuit {
   @Override
   public void countRejected() {
     gate.change(gate.decider::countOutsideRejection);
-    judge.tell(Outcome.REJECTED, 0);
+    classifier.tell(Outcome.REJECTED, 0);
   }
 
   @Override

@@ -9,7 +9,7 @@ import org.jspecify.annotations.Nullable;
 
 /** "Limit" in protocol.md. The methods that take the time need the gate's lock. */
 final class Load {
-  private static final long TURN_WITHOUT_LIMIT = 600 * Clock.SECOND;
+  private static final long PERIOD_WITHOUT_LIMIT = 600 * Clock.SECOND;
 
   /** So many successes of a report pay for reading the clock, and then one in so many. */
   private static final int TIMED = 256;
@@ -30,7 +30,7 @@ final class Load {
   }
 
   /** The cohort of a call inside another one. Such a call is timed, but not counted as running. */
-  private static final Cohort SHARED_PLACE = new Cohort(Clock.NEVER);
+  private static final Cohort SHARED_SLOT = new Cohort(Clock.NEVER);
 
   private volatile Cohort young = new Cohort(-Clock.NEVER);
   private volatile Cohort old = new Cohort(-Clock.NEVER);
@@ -40,8 +40,8 @@ final class Load {
   private volatile long timedOut;
   private int timed; // A lost update only times one more call.
   private Json limit = Json.EMPTY;
-  private long turn = TURN_WITHOUT_LIMIT;
-  private long turnedAt;
+  private long period = PERIOD_WITHOUT_LIMIT;
+  private long rotatedAt;
   private double tokens = 1;
   private long filledAt;
 
@@ -49,14 +49,14 @@ final class Load {
     advance(now);
     limit = next;
     long longest = Clock.millis(next, "max_call_ms", 0);
-    turn = longest > 0 ? longest : TURN_WITHOUT_LIMIT;
-    turnedAt = Math.max(turnedAt, now - turn); // A shorter turn must not forget young calls.
+    period = longest > 0 ? longest : PERIOD_WITHOUT_LIMIT;
+    rotatedAt = Math.max(rotatedAt, now - period); // A shorter turn must not forget young calls.
   }
 
   /** Takes a token if the call passes. */
   boolean admits(long now) {
-    boolean hasPlace = advance(now) < Math.max(1, (long) (limit.number("running", 0) + rounding));
-    boolean passes = current().nextDouble() < limit.number("share", 0) && hasPlace && tokens >= 1;
+    boolean hasSlot = advance(now) < Math.max(1, (long) (limit.number("running", 0) + rounding));
+    boolean passes = current().nextDouble() < limit.number("share", 0) && hasSlot && tokens >= 1;
     tokens -= passes ? 1 : 0;
     return passes;
   }
@@ -74,19 +74,19 @@ final class Load {
     double gained = rate * (double) Math.max(now - filledAt, 0) / Clock.SECOND;
     tokens = rate > 0 ? Math.min(2 + rate / 2, tokens + gained) : 1;
     filledAt = Math.max(now, filledAt);
-    if (now - turnedAt >= turn) {
-      old = now - turnedAt < 2 * turn ? young : new Cohort(now - turn);
+    if (now - rotatedAt >= period) {
+      old = now - rotatedAt < 2 * period ? young : new Cohort(now - period);
       young = new Cohort(now);
-      turnedAt = now - (now - turnedAt) % turn;
+      rotatedAt = now - (now - rotatedAt) % period;
     }
     return Math.max(young.running.sum() + old.running.sum(), 0);
   }
 
   void begin(Ticket ticket, long limitOfCall, @Nullable Ticket outer) {
     if (ticket.gate.report.load()) {
-      boolean isInner = outer != null && outer.lendsPlace();
-      ticket.lender = isInner ? outer : null;
-      ticket.cohort = isInner ? SHARED_PLACE : young;
+      boolean isInner = outer != null && outer.sharesSlot();
+      ticket.slotOwner = isInner ? outer : null;
+      ticket.cohort = isInner ? SHARED_SLOT : young;
       if (!isInner) {
         ticket.cohort.running.increment();
       }

@@ -78,7 +78,7 @@ final class Log {
     try {
       return code.get();
     } catch (Throwable error) {
-      warn(name + " has failed", Blame.textOf(error));
+      warn(name + " has failed", FailureKind.textOf(error));
       return null;
     }
   }

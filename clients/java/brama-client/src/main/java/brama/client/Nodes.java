@@ -42,7 +42,7 @@ final class Nodes {
   private final Runnable onUnreachable;
 
   /** Spreads the clients over the addresses of a name. */
-  private final int lot = ThreadLocalRandom.current().nextInt(1 << 20);
+  private final int rotation = ThreadLocalRandom.current().nextInt(1 << 20);
 
   Nodes(List<Endpoint> given, Runnable onUnreachable) {
     this.onUnreachable = onUnreachable;
@@ -77,7 +77,7 @@ final class Nodes {
     int first =
         (int)
             found.stream().filter(address -> address.getClass() == found.get(0).getClass()).count();
-    Collections.rotate(found.subList(0, first), lot);
+    Collections.rotate(found.subList(0, first), rotation);
     addresses.put(node.endpoint, found.size());
     return found.get(node.position % found.size());
   }

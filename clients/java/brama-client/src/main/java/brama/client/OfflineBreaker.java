@@ -42,13 +42,13 @@ final class OfflineBreaker {
 
   void advance(long now) {
     if (now >= retryAt && state == State.HALF_OPEN) {
-      freePlace();
+      freeSlot();
     } else if (now >= retryAt) {
       enter(State.HALF_OPEN, reason, NEVER);
     }
   }
 
-  void freePlace() {
+  void freeSlot() {
     probe = null;
     retryAt = NEVER;
   }

@@ -28,7 +28,7 @@ final class Outcomes {
     /** All calls that have ended, slow or not. */
     final Tally results = new Tally();
 
-    final Tally picked = new Tally();
+    final Tally sampled = new Tally();
     final FactCounts facts = new FactCounts();
     final long generation;
     final String permit;
@@ -79,8 +79,8 @@ final class Outcomes {
       if (hasSlow || (period != null && period.hasSlow)) {
         json.put("results", results.encode(period == null ? null : period.results, report.order()));
       }
-      if (generation != 0 && (report.picks() || picked.calls() != results.calls())) {
-        json.put("consecutive", picked.summary());
+      if (generation != 0 && (report.samples() || sampled.calls() != results.calls())) {
+        json.put("consecutive", sampled.summary());
       }
       if (failure != null) {
         Duration wait = failure.retryAfter();
@@ -166,22 +166,22 @@ final class Outcomes {
     }
     all.addAll(items);
     items.clear();
-    Item sampled = null;
+    Item carrier = null;
     Item sample = period;
     if (regular && period.began < NEVER) {
       period = new Item();
       for (Item item : all) {
-        sampled = item.generation == generation && item.permit.isEmpty() ? item : sampled;
+        carrier = item.generation == generation && item.permit.isEmpty() ? item : carrier;
       }
-      if (sampled == null && report.rates()) {
-        sampled = new Item(generation, sample.began, "");
-        all.add(sampled);
+      if (carrier == null && report.rates()) {
+        carrier = new Item(generation, sample.began, "");
+        all.add(carrier);
       }
     }
     var taken = new ArrayList<Taken>();
     for (Item item : all) {
       Item calls =
-          !report.rates() || item.generation <= 0 ? null : item == sampled ? sample : new Item();
+          !report.rates() || item.generation <= 0 ? null : item == carrier ? sample : new Item();
       taken.add(new Taken(item.encode(report, calls), item.began, item.summary.size()));
     }
     return taken;

@@ -3,8 +3,8 @@ package brama.client;
 import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 
-import brama.client.Decider.Ask;
-import brama.client.internal.SiblingRule;
+import brama.client.Decide.Caller;
+import brama.client.internal.Siblings;
 import java.util.ArrayList;
 import java.util.List;
 
@@ -18,19 +18,19 @@ final class Probes {
 
   private static final class Probe {
     final Ticket ticket;
-    final SiblingRule.Siblings siblings;
+    final Siblings.OfProbe siblings;
     long keptUntil;
     boolean ended;
     boolean sent;
 
-    Probe(Ticket ticket, SiblingRule.Siblings siblings) {
+    Probe(Ticket ticket, Siblings.OfProbe siblings) {
       this.ticket = ticket;
       this.siblings = siblings;
       keptUntil = ticket.began + TIMEOUT;
     }
 
     boolean isSibling(long askedAt) {
-      return askedAt < ticket.began + SiblingRule.SIBLING_AGE;
+      return askedAt < ticket.began + Siblings.SIBLING_AGE;
     }
   }
 
@@ -39,7 +39,7 @@ final class Probes {
   /** The probes of the current period that run, or whose report has no answer yet. */
   private final List<Probe> current = new ArrayList<>();
 
-  private final SiblingRule rule = new SiblingRule();
+  private final Siblings rule = new Siblings();
   private long rejectedAt = -NEVER;
   private volatile boolean wide;
 
@@ -47,10 +47,10 @@ final class Probes {
     this.gate = gate;
   }
 
-  void add(Ticket ticket, Ask ask) {
-    var probe = new Probe(ticket, rule.onProbe(outage(), ask.hasWaitedForProbe));
-    probe.siblings.onPermit(ticket.began - ask.askedAt);
-    if (rejectedAt >= ask.askedAt) {
+  void add(Ticket ticket, Caller caller) {
+    var probe = new Probe(ticket, rule.onProbe(outage(), caller.hasWaitedForProbe));
+    probe.siblings.onPermit(ticket.began - caller.askedAt);
+    if (rejectedAt >= caller.askedAt) {
       probe.siblings.onRejected(rejectedAt);
     }
     ticket.probe = true;
@@ -112,14 +112,14 @@ final class Probes {
     return false;
   }
 
-  void onRejected(Ask ask, long now) {
+  void onRejected(Caller caller, long now) {
     // The time limit that ends such a call ends the probes beside it too, so it is no cause.
-    if (ask.interrupted || ask.hasWaitedForProbe) {
+    if (caller.interrupted || caller.hasWaitedForProbe) {
       return;
     }
     rejectedAt = now;
     for (Probe probe : current) {
-      if (probe.isSibling(ask.askedAt)) {
+      if (probe.isSibling(caller.askedAt)) {
         probe.siblings.onRejected(now);
       }
     }

@@ -22,7 +22,7 @@ final class Recorder {
   static final class Run {
     long began;
     long failures;
-    long unpicked;
+    long unsampled;
   }
 
   /** Calls that count alike. */
@@ -76,7 +76,7 @@ final class Recorder {
       // They are from after the last tick, and so perhaps from before a standstill.
       long time = Math.max(Math.min(gate.context.clock.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
-      gate.recovery.addSuccesses(count);
+      gate.offlineCalls.addSuccesses(count);
       countResult(new Calls(gate.lane.origin, "", false, count), null, 1, time);
     }
   }
@@ -122,7 +122,7 @@ final class Recorder {
         || outcome == Outcome.IGNORED
         || (failure != null && ignores(ticket, failure, now))) {
       if (breaker != null && isLocalProbe) {
-        breaker.freePlace();
+        breaker.freeSlot();
       }
       if (!wasSlow) {
         record(call, Kind.IGNORED, null, now);
@@ -131,9 +131,9 @@ final class Recorder {
     }
     if (failure != null) {
       ticket.onFailed(now);
-      gate.recovery.onFailure(now);
+      gate.offlineCalls.onFailure(now);
     } else if (!wasSlow) {
-      gate.recovery.onSuccess(ticket, now);
+      gate.offlineCalls.onSuccess(ticket, now);
     }
     if (!wasSlow || ticket.permit.isEmpty()) {
       countResult(call, failure, draw, now);
@@ -171,7 +171,7 @@ final class Recorder {
     double share = Math.max(Math.min(gate.report.share(), gate.context.maxShare), 0);
     Json load = gate.report.load() ? gate.load.state(share, now) : null;
     items.forEach(taken -> taken.item().put("load", load));
-    gate.recovery.addTo(items);
+    gate.offlineCalls.addTo(items);
     return items;
   }
 
@@ -226,9 +226,9 @@ final class Recorder {
     double share =
         Math.min(report.share(), gate.context.maxShare)
             * (failure == null ? 1 : report.failureFactor());
-    boolean picked = !report.picks() || !calls.permit.isEmpty() || draw < share;
+    boolean sampled = !report.samples() || !calls.permit.isEmpty() || draw < share;
     Item item = record(calls, kind, failure, now);
-    item.picked.add(kind, picked ? calls.count : 0, "");
+    item.sampled.add(kind, sampled ? calls.count : 0, "");
     if (failure != null && failure.retryAfter() != null && report.retryAfter()) {
       item.complete = true;
       hurry(false, false);
@@ -244,15 +244,15 @@ final class Recorder {
     }
     if (failure == null ? reportNextSuccess : report.failures()) {
       hurry(false, false);
-    } else if (picked && report.picks()) {
+    } else if (sampled && report.samples()) {
       hurry(true, false);
     }
     if (failure == null) {
       reportNextSuccess = false;
       runs.clear();
     } else {
-      reportNextSuccess |= report.failures() && !report.picks();
-      extendRun(item, failure, picked, now);
+      reportNextSuccess |= report.failures() && !report.samples();
+      extendRun(item, failure, sampled, now);
     }
     View.Rules rules = gate.view.offline;
     if (rules.rate() == 0) {
@@ -270,14 +270,14 @@ final class Recorder {
     }
   }
 
-  private void extendRun(Item item, Cause failure, boolean picked, long now) {
+  private void extendRun(Item item, Cause failure, boolean sampled, long now) {
     View view = gate.view;
     OfflineBreaker breaker = gate.breaker;
     Settings settings = gate.context.settings;
     item.rule = view.ruleFor(failure);
     Run run = runs.computeIfAbsent(item.rule, rule -> new Run());
     run.began = run.failures++ == 0 ? now : run.began;
-    run.unpicked += picked ? 0 : 1;
+    run.unsampled += sampled ? 0 : 1;
     View.ClassRule rule = view.classes.get(item.rule);
     long limit =
         rule != null
@@ -289,8 +289,8 @@ final class Recorder {
     if (breaker != null && breaker.state == State.CLOSED) {
       breaker.open(failure.reason(), now + view.offline.open());
     } else if (breaker == null && gate.hold == null && view.modeUntil == 0) {
-      item.picked.add(
-          Kind.FAILURES, (now - run.began) / limit <= gate.report.burst() ? run.unpicked : 0, "");
+      item.sampled.add(
+          Kind.FAILURES, (now - run.began) / limit <= gate.report.burst() ? run.unsampled : 0, "");
       hurry(false, false);
       if (settings.onUnreachable == Unreachable.ALLOW) {
         runs.clear();

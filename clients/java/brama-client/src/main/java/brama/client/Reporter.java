@@ -78,7 +78,7 @@ final class Reporter {
    * Returns whether the cluster has taken all outcomes in time. Without patience, it gives up when
    * each node has refused another attempt.
    */
-  boolean flush(long deadline, boolean patient) {
+  boolean flush(long deadline, boolean untilDeadline) {
     long dropped = context.dropped.get();
     long began = Clock.read();
     lock.lock();
@@ -89,7 +89,7 @@ final class Reporter {
       while (flushed < wanted
           && left > 0
           && !context.closed
-          && (patient || sending.get() == 0 || !context.nodes.allFailedSince(began))) {
+          && (untilDeadline || sending.get() == 0 || !context.nodes.allFailedSince(began))) {
         left = progress.awaitNanos(left);
       }
       return flushed >= wanted && dropped == context.dropped.get();

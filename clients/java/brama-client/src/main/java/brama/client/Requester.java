@@ -97,7 +97,7 @@ final class Requester {
         connection.failOver(error, deadline);
       }
     }
-    if (context.patience > 0) {
+    if (context.extraTime > 0) {
       // That this short time has passed says nothing against a crowded node.
       connection.failures = 0;
     }

@@ -17,44 +17,44 @@ final class RunningCalls {
   static final int NONE = -1;
 
   private static final int IN_MAP = -2;
-  private static final int SLOTS = 32;
+  private static final int CELLS = 32;
   private static final int SPACING = 16;
 
-  private final AtomicReference<@Nullable AtomicReferenceArray<@Nullable Ticket>> slots =
+  private final AtomicReference<@Nullable AtomicReferenceArray<@Nullable Ticket>> cells =
       new AtomicReference<>();
   private final Set<Ticket> others = ConcurrentHashMap.newKeySet();
 
   void add(Ticket ticket) {
-    var array = slots.get();
+    var array = cells.get();
     if (array == null) {
-      slots.compareAndSet(null, new AtomicReferenceArray<>(SLOTS * SPACING));
+      cells.compareAndSet(null, new AtomicReferenceArray<>(CELLS * SPACING));
     }
-    ticket.slot = (short) ((Thread.currentThread().hashCode() & (SLOTS - 1)) * SPACING);
+    ticket.cell = (short) ((Thread.currentThread().hashCode() & (CELLS - 1)) * SPACING);
     if (array == null
-        || array.get(ticket.slot) != null
-        || !array.compareAndSet(ticket.slot, null, ticket)) {
-      ticket.slot = IN_MAP;
+        || array.get(ticket.cell) != null
+        || !array.compareAndSet(ticket.cell, null, ticket)) {
+      ticket.cell = IN_MAP;
       others.add(ticket);
     }
   }
 
   /** Only the end of a call removes it from a slot, so that nothing else writes there. */
   void remove(Ticket ticket) {
-    if (ticket.slot >= 0) {
-      requireNonNull(slots.get()).setRelease(ticket.slot, null);
-    } else if (ticket.slot == IN_MAP) {
+    if (ticket.cell >= 0) {
+      requireNonNull(cells.get()).setRelease(ticket.cell, null);
+    } else if (ticket.cell == IN_MAP) {
       others.remove(ticket);
     }
   }
 
   /** Calls {@code action} for each call that is slow now. It can get a call again. */
   void forSlow(long now, Consumer<Ticket> action) {
-    var array = slots.get();
+    var array = cells.get();
     if (array == null) {
       return;
     }
-    for (int slot = 0; slot < array.length(); slot += SPACING) {
-      Ticket ticket = array.get(slot);
+    for (int cell = 0; cell < array.length(); cell += SPACING) {
+      Ticket ticket = array.get(cell);
       if (ticket != null && ticket.isSlow(now)) {
         action.accept(ticket);
       }

@@ -118,7 +118,7 @@ final class Settings {
 
   private static Endpoint parse(String text, boolean tls) {
     String advice =
-        "the endpoint " + Reasons.clean(text) + " must be host:port or https://host:port";
+        "the endpoint " + Reason.clean(text) + " must be host:port or https://host:port";
     Matcher parts = ENDPOINT.matcher(text.toLowerCase(Locale.ROOT));
     Checks.require(parts.matches() && (parts.group(1) != null || parts.group(3) != null), advice);
     boolean https = "https".equals(parts.group(1));

@@ -20,7 +20,7 @@ import java.util.concurrent.atomic.AtomicLong;
  */
 final class Threads {
   private static final int MAX_WAITING = 10_000;
-  private static final long LISTENER_PATIENCE = 250 * MILLI;
+  private static final long LISTENER_WAIT_LIMIT = 250 * MILLI;
 
   /** Completes the program's futures. Its queue has one entry for each at most. */
   final ThreadPoolExecutor callers =
@@ -90,7 +90,7 @@ final class Threads {
         && !Thread.currentThread().getName().equals("brama-listeners")) {
       var done = new Signal();
       tell(done::raise);
-      done.await(Math.min(deadline, Clock.read() + LISTENER_PATIENCE));
+      done.await(Math.min(deadline, Clock.read() + LISTENER_WAIT_LIMIT));
     }
   }
 

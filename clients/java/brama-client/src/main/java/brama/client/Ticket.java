@@ -32,7 +32,7 @@ final class Ticket implements Call {
   Load.@Nullable Cohort cohort;
 
   /** The call whose place it shares. */
-  @Nullable Ticket lender;
+  @Nullable Ticket slotOwner;
 
   /** A past call that ends outside any call. It can have begun inside one, on another thread. */
   boolean isStray;
@@ -44,18 +44,18 @@ final class Ticket implements Call {
   boolean cancelled;
 
   /** The call's place among the {@link RunningCalls}. An int would enlarge each ticket. */
-  short slot = RunningCalls.NONE;
+  short cell = RunningCalls.NONE;
 
-  private final Judge judge;
+  private final Classifier classifier;
   private long stated = -1;
   private volatile int phase;
 
   /** Needs the gate's lock. The lane can read an old count, but then nothing is shed. */
   private byte innerFailures;
 
-  Ticket(Gate gate, Judge judge, Origin origin, long began, long slow) {
+  Ticket(Gate gate, Classifier classifier, Origin origin, long began, long slow) {
     this.gate = gate;
-    this.judge = judge;
+    this.classifier = classifier;
     this.origin = origin;
     this.began = began;
     this.slow = slow;
@@ -65,12 +65,12 @@ final class Ticket implements Call {
     return phase != ENDED;
   }
 
-  private boolean hasOwnPlace() {
+  private boolean hasOwnSlot() {
     return cohort != null && !cohort.isShared();
   }
 
   /** A call can last for hours, and must not turn the guard off: "Limit" in protocol.md. */
-  boolean lendsPlace() {
+  boolean sharesSlot() {
     boolean works =
         gate.view.down
             ? innerFailures == 0 && gate.strayFailedAt < began
@@ -80,8 +80,8 @@ final class Ticket implements Call {
 
   /** Tells its failure to the call around it. Needs the gate's lock. */
   void onFailed(long now) {
-    if (lender != null && lender.innerFailures < MAX_INNER_FAILURES) {
-      lender.innerFailures++;
+    if (slotOwner != null && slotOwner.innerFailures < MAX_INNER_FAILURES) {
+      slotOwner.innerFailures++;
     } else if (isStray) {
       gate.strayFailedAt = now;
     }
@@ -99,11 +99,11 @@ final class Ticket implements Call {
   boolean isSlow(long now) {
     return slow > 0
         && duration(now) >= slow
-        && duration(now) - judge.context.clock.stalledSince(began) >= slow;
+        && duration(now) - classifier.context.clock.stalledSince(began) >= slow;
   }
 
-  Blame blame(Throwable error) {
-    return Blame.of(error, gate.succeededAt > began);
+  FailureKind kindOf(Throwable error) {
+    return FailureKind.of(error, gate.succeededAt > began);
   }
 
   /** Returns whether the call was running, and not yet slow. */
@@ -126,7 +126,7 @@ final class Ticket implements Call {
   public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
       throws E {
     // A shared place is not passed on, so that it ends with the call that owns it.
-    return probe || overdue || hasOwnPlace() ? Scope.run(this, work) : work.call();
+    return probe || overdue || hasOwnSlot() ? Scope.run(this, work) : work.call();
   }
 
   @Override
@@ -136,41 +136,41 @@ final class Ticket implements Call {
 
   @Override
   public Outcome succeedWith(@Nullable Object result) {
-    judge.noteIfUnseen(result, Results.of(result));
+    classifier.noteIfUnseen(result, Results.of(result));
     return succeed();
   }
 
   @Override
   public Outcome failWith(Failure failure, Object result) {
-    return end(Outcome.FAILURE, judge.describe(failure, result));
+    return end(Outcome.FAILURE, classifier.describe(failure, result));
   }
 
   @Override
   public Outcome fail(Throwable error) {
-    Throwable cause = Blame.unwrap(error);
-    return judge.isRejectedInside(this, cause)
+    Throwable cause = FailureKind.unwrap(error);
+    return classifier.isRejectedInside(this, cause)
         ? endWith(cause)
-        : end(Outcome.FAILURE, judge.describe(cause, Blame.of(cause), gate.view));
+        : end(Outcome.FAILURE, classifier.describe(cause, FailureKind.of(cause), gate.view));
   }
 
   @Override
   public Outcome failUnlessLocal(Throwable error) {
-    Blame blame = blame(error);
+    FailureKind kind = kindOf(error);
     boolean bySibling =
         probe
-            && blame == Blame.CANCELLED
+            && kind == FailureKind.CANCELLED
             && gate.get(() -> gate.probes.onCancelled(this, Clock.read()));
-    return blame == Blame.CALLER || bySibling ? endWith(error) : fail(error);
+    return kind == FailureKind.CALLER || bySibling ? endWith(error) : fail(error);
   }
 
   @Override
   public Outcome fail(Failure failure) {
-    return end(Outcome.FAILURE, judge.describe(failure));
+    return end(Outcome.FAILURE, classifier.describe(failure));
   }
 
   @Override
   public Outcome endWith(Throwable error) {
-    return isRunning() ? judge.endWithError(this, error) : Outcome.IGNORED;
+    return isRunning() ? classifier.endWithError(this, error) : Outcome.IGNORED;
   }
 
   @Override
@@ -186,7 +186,7 @@ final class Ticket implements Call {
       gate.probes.widen(); // The rejection of an inner call has left the `try` of this one.
     }
     cancelled = true;
-    Cause failure = judge.dropped(duration(Clock.read()));
+    Cause failure = classifier.dropped(duration(Clock.read()));
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
   }
 
@@ -221,8 +221,8 @@ final class Ticket implements Call {
 
   /** Runs the hook, unless the outcome is null. */
   void tell(@Nullable Outcome outcome) {
-    if (outcome != null && judge.context.settings.onCall != null) {
-      judge.tell(outcome, duration(Clock.read()));
+    if (outcome != null && classifier.context.settings.onCall != null) {
+      classifier.tell(outcome, duration(Clock.read()));
     }
   }
 
@@ -234,7 +234,7 @@ final class Ticket implements Call {
     }
     gate.running.remove(this);
     gate.load.end(this, outcome, failure);
-    Clock clock = judge.context.clock;
+    Clock clock = classifier.context.clock;
     Lane.Open lane = gate.lane.open;
     double draw =
         lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS

@@ -55,7 +55,7 @@ final class View {
           json.is("order"));
     }
 
-    boolean picks() {
+    boolean samples() {
       return share >= 0;
     }
   }

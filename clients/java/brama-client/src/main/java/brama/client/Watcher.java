@@ -109,7 +109,7 @@ final class Watcher extends Feed {
     context.explain(error);
     onLost(Math.min(now, expectedAt));
     context.nodes.streaming = null;
-    if (context.patience > 0) {
+    if (context.extraTime > 0) {
       context.reconnectAt = now + delay;
     }
     route.pauseUntil(now + delay);
@@ -185,7 +185,7 @@ final class Watcher extends Feed {
         throw new ClusterException("the stream is old", ClusterException.UNKNOWN);
       } else if (!message.is("has_quorum")) {
         context.cluster.hearModes(message);
-        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.patience);
+        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.extraTime);
         // Only a new stream would send these views again.
         if (now >= leaveAt || !complete || !message.list("views").isEmpty()) {
           throw connection.noQuorum();

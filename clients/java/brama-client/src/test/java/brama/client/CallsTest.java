@@ -131,8 +131,8 @@ final class CallsTest {
     raise(circuit, new java.net.http.HttpConnectTimeoutException(""));
     raise(circuit, new ExecutionException(new TimeoutException()));
     assertEquals(State.CLOSED, circuit.snapshot().state());
-    assertEquals(Blame.TIMEOUT, Blame.of(new SocketTimeoutException()));
-    assertEquals(Blame.TIMEOUT, Blame.of(new InterruptedIOException("timeout")));
+    assertEquals(FailureKind.TIMEOUT, FailureKind.of(new SocketTimeoutException()));
+    assertEquals(FailureKind.TIMEOUT, FailureKind.of(new InterruptedIOException("timeout")));
     raise(circuit, new ConnectException());
     assertEquals(State.OPEN, circuit.snapshot().state());
   }
@@ -187,7 +187,7 @@ final class CallsTest {
   }
 
   @Test
-  void aProbeThatHasLostItsPlaceStillCloses(BramaClient client) throws Exception {
+  void aProbeThatHasLostItsSlotStillCloses(BramaClient client) throws Exception {
     Circuit circuit = halfOpen(client.circuit("a"));
     Call slow = circuit.acquire();
     Gate gate = ((Client) client).context.gates.get(circuit.name());

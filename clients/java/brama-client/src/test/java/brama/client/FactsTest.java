@@ -143,7 +143,7 @@ final class FactsTest {
     var context = new Context(new Settings(client));
     var options = new CircuitBuilder("a", builder -> null);
     var gate = new Gate(context, options.name);
-    var circuit = new Guard(gate, new Judge(context, options), null);
+    var circuit = new Guard(gate, new Classifier(context, options), null);
     gate.onView(view, true, -Clock.SECOND);
     Stream.of(errors).forEach(error -> circuit.pastCall(Duration.ofMillis(7)).fail(error));
     return gate;
@@ -200,8 +200,7 @@ final class FactsTest {
   void onlyACommonGetterWithoutAStoredValueRuns() {
     var error = new Lazy();
     assertEquals(
-        List.of("computed", "stored", "Lazy"),
-        FactSearch.inError(error, true).encode().list("codes"));
+        List.of("computed", "stored", "Lazy"), Chains.inError(error, true).encode().list("codes"));
     assertEquals(List.of("code"), error.calls);
   }
 
@@ -220,7 +219,7 @@ final class FactsTest {
   @Test
   void aChainBeyondTheLimitIsNoWrongRequest() {
     Throwable error = new ConnectException();
-    for (int i = 0; i < Blame.MAX_CAUSES; i++) {
+    for (int i = 0; i < FailureKind.MAX_CAUSES; i++) {
       error = new Refusal(404, error);
     }
     assertEquals("[]", factsOf(error));
@@ -253,7 +252,7 @@ final class FactsTest {
             "no such command: pay", "no such command: pay")
         .forEach(
             (text, reason) ->
-                assertEquals("IOException: " + reason, Blame.textOf(new IOException(text))));
+                assertEquals("IOException: " + reason, FailureKind.textOf(new IOException(text))));
   }
 
   @Test

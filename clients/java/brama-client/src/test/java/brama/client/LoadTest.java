@@ -13,7 +13,7 @@ class LoadTest {
   private final Context context = new Context(new Settings(BramaClient.builder().standalone(true)));
   private final CircuitBuilder options = new CircuitBuilder("a", builder -> null);
   private final Gate gate = new Gate(context, options.name);
-  private final Guard circuit = new Guard(gate, new Judge(context, options), null);
+  private final Guard circuit = new Guard(gate, new Classifier(context, options), null);
   private final LongSupplier running =
       () -> gate.load.state(0, Clock.read()).integer("running", -1);
 
@@ -27,7 +27,7 @@ class LoadTest {
   }
 
   @Test
-  void onlyCallsInsideARunningCallShareItsPlace() throws Exception {
+  void onlyCallsInsideARunningCallShareItsSlot() throws Exception {
     var strange = new FutureTask<>(this::runningInACall);
     var stranger = new Thread(strange);
     var late = new FutureTask<>(this::runningInACall);
@@ -47,7 +47,7 @@ class LoadTest {
   }
 
   @Test
-  void aDetachedCallLendsItsPlaceUntilItsThreadSeesItsEnd() {
+  void aDetachedCallSharesItsSlotUntilItsThreadSeesItsEnd() {
     Call outer = circuit.acquire();
     outer.inside(
         () -> {

@@ -24,8 +24,9 @@ final class QuotaTest {
     var options = new CircuitBuilder("a", builder -> null);
     var gate = new Gate(context, options.name);
     gate.report = View.Reporting.of(Json.of("load", adaptive));
-    var judge = new Judge(context, ownRule ? options.judgeResult(result -> null) : options);
-    assertEquals(response, new Guard(gate, judge, null).call(() -> response));
+    var classifier =
+        new Classifier(context, ownRule ? options.judgeResult(result -> null) : options);
+    assertEquals(response, new Guard(gate, classifier, null).call(() -> response));
     return outcomes.get(0);
   }
 

@@ -5,7 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import brama.client.internal.SiblingRule;
+import brama.client.internal.Siblings;
 import brama.client.junit.BramaExtension;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -24,7 +24,7 @@ final class SiblingsTest {
   private final Context context = new Context(new Settings(BramaClient.builder().standalone(true)));
   private final CircuitBuilder options = new CircuitBuilder("a", builder -> null);
   private final Gate gate = new Gate(context, options.name);
-  private final Judge judge = new Judge(context, options);
+  private final Classifier classifier = new Classifier(context, options);
   private final long start = Clock.read() + 1000 * SECOND;
 
   @Test
@@ -86,7 +86,7 @@ final class SiblingsTest {
     for (Outcome expected : List.of(Outcome.IGNORED, Outcome.FAILURE)) {
       Call probe = (Call) decide(ask(0), 0);
       for (int sibling = 0; sibling < 20; sibling++) {
-        decide(new Decider.Ask(judge, start, 0, SECOND, null), 0);
+        decide(new Decide.Caller(classifier, start, 0, SECOND, null), 0);
       }
       assertEquals(expected, probe.failUnlessLocal(new InterruptedException()));
     }
@@ -94,7 +94,7 @@ final class SiblingsTest {
 
   @Test
   void parallelProbesAreOneRoundAndAGoodTrialLasts() {
-    var rule = new SiblingRule();
+    var rule = new Siblings();
     for (int round = 0; round < 3; round++) {
       for (var siblings : List.of(rule.onProbe(round, false), rule.onProbe(round, false))) {
         assertFalse(siblings.mustWait());
@@ -111,7 +111,7 @@ final class SiblingsTest {
   @Test
   void aProbeThatHasWaitedBlamesNothing() {
     for (boolean hasWaited : new boolean[] {true, false}) {
-      var siblings = new SiblingRule().onProbe(1, hasWaited);
+      var siblings = new Siblings().onProbe(1, hasWaited);
       siblings.onRejected(0);
       assertEquals(!hasWaited, siblings.onProbeCancelled(250 * Clock.MILLI));
     }
@@ -120,7 +120,7 @@ final class SiblingsTest {
   @Test
   void neitherLaterRejectionsNorASlowPermitMakeATimeLimitLookLikeAGroup() {
     for (long waited : new long[] {0, 200, 450}) {
-      var siblings = new SiblingRule().onProbe(1, false);
+      var siblings = new Siblings().onProbe(1, false);
       siblings.onPermit(waited * Clock.MILLI);
       siblings.onRejected(waited * Clock.MILLI);
       siblings.onRejected((waited + 49) * Clock.MILLI);
@@ -149,11 +149,11 @@ final class SiblingsTest {
     gate.change(() -> gate.onView(view, true, start));
   }
 
-  private Decider.Ask ask(int second) {
-    return new Decider.Ask(judge, start + second * SECOND, 8 * SECOND, 8 * SECOND, null);
+  private Decide.Caller ask(int second) {
+    return new Decide.Caller(classifier, start + second * SECOND, 8 * SECOND, 8 * SECOND, null);
   }
 
-  private Admission decide(Decider.Ask ask, int second) {
+  private Admission decide(Decide.Caller ask, int second) {
     long now = start + second * SECOND;
     return gate.get(now, () -> gate.decider.decide(ask, now));
   }

@@ -29,7 +29,7 @@ final class VectorsTest {
   @Test
   void eachTextGivesItsReason() throws IOException {
     for (Json vector : read("reasons.json")) {
-      assertEquals(vector.text("reason"), Reasons.clean(vector.text("text", "")));
+      assertEquals(vector.text("reason"), Reason.clean(vector.text("text", "")));
     }
   }
 
@@ -39,7 +39,7 @@ final class VectorsTest {
         new FutureTask<>(
             () ->
                 Stream.of("password=\"", "query=[", "http://")
-                    .map(start -> Reasons.clean(start + "a".repeat(2000)))
+                    .map(start -> Reason.clean(start + "a".repeat(2000)))
                     .toList());
     new Thread(null, clean, "small", 128 << 10).start();
     assertEquals(List.of("password=***", "query=***", "http://" + "a".repeat(1017)), clean.get());
@@ -59,7 +59,7 @@ final class VectorsTest {
 
   private static void search(Json vector) {
     Json facts =
-        Json.parse(Json.write(FactSearch.inError(errorOf(vector.object("error")), true).encode()));
+        Json.parse(Json.write(Chains.inError(errorOf(vector.object("error")), true).encode()));
     removeTypes(facts);
     assertEquals(vector.object("facts"), facts);
   }
@@ -107,7 +107,7 @@ final class VectorsTest {
         new Context(
             new Settings(BramaClient.builder().variables(Map.of()).endpoints("127.0.0.1:1")));
     var options = new CircuitBuilder("a", builder -> null);
-    var judge = new Judge(context, options);
+    var classifier = new Classifier(context, options);
     var gate = new Gate(context, options.name);
     context.clusterId = "c";
     context.maxShare = vector.number("max_share", 1);
@@ -125,7 +125,7 @@ final class VectorsTest {
               step.list("items"), Json.parse(Json.write(Json.of("items", items))).list("items"));
           continue;
         }
-        var ticket = new Ticket(gate, judge, gate.origin(), now, 0);
+        var ticket = new Ticket(gate, classifier, gate.origin(), now, 0);
         ticket.permit = step.text("permit_id", "");
         if ("slow".equals(step.text("call"))) {
           gate.recorder.onSlow(ticket, now);

@@ -82,8 +82,7 @@ final class Gate {
   /** Gives up a call that is not made, or has no outcome. */
   void abandon(Decision decision) {
     if (decision.call() != null) {
-      CircuitBreaker standIn =
-          probes.hasPlace(decision.call()) ? tracker.current().standIn() : null;
+      CircuitBreaker standIn = probes.hasSlot(decision.call()) ? tracker.current().standIn() : null;
       if (standIn != null) {
         standIn.releasePermission();
       }

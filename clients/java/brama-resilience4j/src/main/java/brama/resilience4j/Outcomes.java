@@ -39,7 +39,7 @@ final class Outcomes {
   private final Probes probes;
 
   /** The program has a rule for results, so a response that succeeds needs no warning. */
-  private final boolean judgesResults;
+  private final boolean hasResultRule;
 
   /** The longest hold. Null if the thresholds of the configuration are not the circuit's. */
   private final @Nullable Duration longestHold;
@@ -58,7 +58,7 @@ final class Outcomes {
     this.tracker = tracker;
     this.events = events;
     this.probes = probes;
-    judgesResults =
+    hasResultRule =
         !config.getRecordResultPredicate().equals(Configs.DEFAULTS.getRecordResultPredicate())
             || !config.getTransitionOnResult().equals(Configs.DEFAULTS.getTransitionOnResult());
   }
@@ -93,7 +93,7 @@ final class Outcomes {
       return;
     }
     Call ignored = find(call, took);
-    if (phase.standIn() != null && !probes.lacksPlace(ignored)) {
+    if (phase.standIn() != null && !probes.lacksSlot(ignored)) {
       phase.standIn().releasePermission();
     }
     if (ignored.isProbe() && causes(error).anyMatch(Outcomes::isCancellation)) {
@@ -126,7 +126,7 @@ final class Outcomes {
     if (pause != null && phase.state() == State.CLOSED) {
       outcome = call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
     } else if (failure == null) {
-      boolean isAccepted = judgesResults && HttpResponses.statusOf(result) != 0;
+      boolean isAccepted = hasResultRule && HttpResponses.statusOf(result) != 0;
       outcome = isAccepted ? call.succeed() : call.succeedWith(result);
     } else if (failure instanceof ResultRecordedAsFailureException) {
       // Its message has the result, which is not for the whole fleet.

@@ -4,7 +4,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import brama.client.Call;
-import brama.client.internal.SiblingRule;
+import brama.client.internal.Siblings;
 import brama.resilience4j.Gate.Decision;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import java.time.Duration;
@@ -39,29 +39,29 @@ final class Probes {
     final CompletableFuture<Boolean> ended = new CompletableFuture<>();
 
     /** Null if it is taken for a call inside or beside another probe, and so has no place. */
-    final SiblingRule.@Nullable Siblings siblings;
+    final Siblings.@Nullable OfProbe siblings;
 
     /** Its caller has the call, and ends that itself. */
     boolean owned = true;
 
-    Probe(Call call, SiblingRule.@Nullable Siblings siblings) {
+    Probe(Call call, Siblings.@Nullable OfProbe siblings) {
       this.call = call;
       this.siblings = siblings;
     }
 
-    boolean hasPlace() {
+    boolean hasSlot() {
       return siblings != null;
     }
   }
 
-  private final int places;
+  private final int slots;
   private final long pause;
 
   /** The lifetime of a probe without a permit, which keeps no other process waiting. */
-  private final long patience;
+  private final long lifetimeWithoutPermit;
 
   private final List<Probe> running = new ArrayList<>();
-  private final SiblingRule rule = new SiblingRule();
+  private final Siblings rule = new Siblings();
 
   /** Lets the calls of a closed breaker pass without the lock. */
   private volatile boolean inUse;
@@ -76,9 +76,9 @@ final class Probes {
 
   /** {@code wait} is the time for which the breaker stays open. */
   Probes(CircuitBreakerConfig config, Duration wait) {
-    places = config.getPermittedNumberOfCallsInHalfOpenState();
+    slots = config.getPermittedNumberOfCallsInHalfOpenState();
     pause = wait.toNanos();
-    patience =
+    lifetimeWithoutPermit =
         Math.max(LIFETIME, Policies.bounded(config.getSlowCallDurationThreshold()).toNanos());
   }
 
@@ -96,7 +96,7 @@ final class Probes {
 
   /** Returns whether a call is rejected because probes without permits leave no place. */
   synchronized boolean isFull() {
-    boolean full = taken >= places && running.stream().anyMatch(probe -> !probe.call.isProbe());
+    boolean full = taken >= slots && running.stream().anyMatch(probe -> !probe.call.isProbe());
     hasRejected |= full;
     return full;
   }
@@ -108,11 +108,11 @@ final class Probes {
    */
   synchronized @Nullable Call admit(boolean failing, Supplier<Call> call) {
     // Parallel calls can need more places than are left, and a rejected one cancels the others.
-    if (isIdle() && (taken >= places || hasRejected) && (!failing || age(takenAt) >= pause)) {
+    if (isIdle() && (taken >= slots || hasRejected) && (!failing || age(takenAt) >= pause)) {
       taken = 0;
       hasRejected = false;
     }
-    if (taken >= places) {
+    if (taken >= slots) {
       hasRejected = true;
       return null;
     }
@@ -130,10 +130,10 @@ final class Probes {
     long askedAt = last == null ? now : last.askedAt();
     long waited = now - askedAt;
     boolean overdue = !canWait || waited >= OVERDUE_AFTER || canBeInsideProbe();
-    var unprotected = new ArrayList<SiblingRule.Siblings>();
+    var unprotected = new ArrayList<Siblings.OfProbe>();
     Probe awaited = null;
     for (Probe probe : running) {
-      if (probe.siblings == null || askedAt - probe.admitted >= SiblingRule.SIBLING_AGE) {
+      if (probe.siblings == null || askedAt - probe.admitted >= Siblings.SIBLING_AGE) {
         continue;
       }
       if (!probe.siblings.mustWait()) {
@@ -175,20 +175,20 @@ final class Probes {
   }
 
   /** Returns whether the call runs, and has one of the permitted places. */
-  boolean hasPlace(Call call) {
+  boolean hasSlot(Call call) {
     if (!inUse) {
       return false;
     }
     synchronized (this) {
       Probe probe = find(call);
-      return probe != null && probe.hasPlace();
+      return probe != null && probe.hasSlot();
     }
   }
 
   /** Returns whether the call runs inside or beside a probe. */
-  synchronized boolean lacksPlace(Call call) {
+  synchronized boolean lacksSlot(Call call) {
     Probe probe = find(call);
-    return probe != null && !probe.hasPlace();
+    return probe != null && !probe.hasSlot();
   }
 
   /** The breaker has rejected a call inside its own probe, so it must admit such calls. */
@@ -198,7 +198,7 @@ final class Probes {
 
   /** Returns a call if it can be inside a probe, after {@link #widen}. */
   synchronized @Nullable Call admitNested(Supplier<Call> call) {
-    if (isIdle() || !wide || running.stream().noneMatch(Probe::hasPlace)) {
+    if (isIdle() || !wide || running.stream().noneMatch(Probe::hasSlot)) {
       return null;
     }
     return addWithoutPlace(call.get());
@@ -246,7 +246,7 @@ final class Probes {
       if (probe != null) {
         running.remove(probe);
         probe.ended.complete(true);
-        taken = Math.max(hasCounted || !probe.hasPlace() ? taken : taken - 1, 0);
+        taken = Math.max(hasCounted || !probe.hasSlot() ? taken : taken - 1, 0);
       }
       return probe != null;
     }
@@ -272,7 +272,7 @@ final class Probes {
         onCancelled(oldest.call);
         abandon(oldest.call);
       }
-      return oldest == null || oldest.hasPlace();
+      return oldest == null || oldest.hasSlot();
     }
   }
 
@@ -300,7 +300,7 @@ final class Probes {
 
   private void expire() {
     for (Probe probe : List.copyOf(running)) {
-      if (age(probe.admitted) > (probe.call.isProbe() ? LIFETIME : patience)) {
+      if (age(probe.admitted) > (probe.call.isProbe() ? LIFETIME : lifetimeWithoutPermit)) {
         end(probe.call, false);
         if (!probe.owned) {
           probe.call.forget();

@@ -12,7 +12,7 @@ import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /** Turns results and errors into outcomes, by the options of a circuit and of its client. */
-final class Judge {
+final class Classifier {
   final Context context;
 
   /** Keeps the gate from being forgotten. Each handle and each call has a judge. */
@@ -26,7 +26,7 @@ final class Judge {
   private final @Nullable Function<Throwable, @Nullable String> reason;
   private final @Nullable Function<Throwable, @Nullable String> classify;
 
-  Judge(Context context, CircuitBuilder options) {
+  Classifier(Context context, CircuitBuilder options) {
     Settings settings = context.settings;
     Duration limit = options.dropLimit != null ? options.dropLimit : settings.dropLimit;
     this.context = context;
@@ -49,7 +49,7 @@ final class Judge {
           context.log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
       cause = failure == null ? null : describe(failure, result);
     } else if (kind == Results.HTTP && result != null) {
-      cause = context.log.guard("an HttpResponse", () -> judgeResponse(ticket, result));
+      cause = context.log.guard("an HttpResponse", () -> classifyResponse(ticket, result));
     }
     ticket.end(cause == null ? Outcome.SUCCESS : Outcome.FAILURE, cause);
   }
@@ -60,7 +60,7 @@ final class Judge {
     }
   }
 
-  private @Nullable Cause judgeResponse(Ticket ticket, Object response) {
+  private @Nullable Cause classifyResponse(Ticket ticket, Object response) {
     Failure failure =
         ticket.gate.report.load()
             ? Results.failureOrQuotaOf(response)
@@ -69,11 +69,11 @@ final class Judge {
   }
 
   Outcome endWithError(Ticket ticket, Throwable thrown) {
-    Throwable error = Blame.unwrap(thrown);
-    Blame blame = ticket.blame(error);
-    if (blame == Blame.CANCELLED) {
+    Throwable error = FailureKind.unwrap(thrown);
+    FailureKind kind = ticket.kindOf(error);
+    if (kind == FailureKind.CANCELLED) {
       return ticket.cancel();
-    } else if (blame == Blame.CALLER) {
+    } else if (kind == FailureKind.CALLER) {
       if (isRejectedInside(ticket, error)) {
         ticket.gate.probes.widen();
       }
@@ -83,7 +83,7 @@ final class Judge {
     }
     return holds("accept", accept, error)
         ? ticket.succeed()
-        : ticket.end(Outcome.FAILURE, describe(error, blame, ticket.gate.view));
+        : ticket.end(Outcome.FAILURE, describe(error, kind, ticket.gate.view));
   }
 
   /** Returns the failure that a cancellation after this time is, if any. */
@@ -96,23 +96,23 @@ final class Judge {
   }
 
   /** A rule for the error's type comes first, unless its status or {@code timeout} is ignored. */
-  Cause describe(Throwable error, Blame blame, View view) {
-    String type = Blame.typeOf(error);
+  Cause describe(Throwable error, FailureKind kind, View view) {
+    String type = FailureKind.typeOf(error);
     int status = HttpErrors.statusOf(error);
     String chosen = choose("classify", classify, error);
-    String errorClass = blame == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
+    String errorClass = kind == FailureKind.TIMEOUT ? Failure.TIMEOUT : FailureKind.classOf(error);
     if (status != 0 && view.hasStatedRule(String.valueOf(status))) {
       errorClass = String.valueOf(status);
     }
     if (chosen != null) {
-      errorClass = Reasons.className(chosen);
+      errorClass = Reason.className(chosen);
     } else if (view.classes.containsKey(type) && !view.ignores(errorClass)) {
       errorClass = type;
     }
-    boolean isTimeout = chosen == null ? blame == Blame.TIMEOUT : chosen.equals(Failure.TIMEOUT);
+    boolean isTimeout =
+        chosen == null ? kind == FailureKind.TIMEOUT : chosen.equals(Failure.TIMEOUT);
     String text = choose("reason", reason, error);
-    Facts facts =
-        chosen != null ? null : FactSearch.inError(error, !context.settings.typeOnlyReasons);
+    Facts facts = chosen != null ? null : Chains.inError(error, !context.settings.typeOnlyReasons);
     return text != null
         ? new Cause("", text, errorClass, null, isTimeout, facts)
         : new Cause(type, textOf(error, status), errorClass, null, isTimeout, facts);
@@ -123,14 +123,14 @@ final class Judge {
     if (context.settings.typeOnlyReasons) {
       return "";
     }
-    String message = HttpErrors.isFromParser(error) ? "" : Blame.messageOf(error);
+    String message = HttpErrors.isFromParser(error) ? "" : FailureKind.messageOf(error);
     return status != 0 && (message.isEmpty() || HttpErrors.canQuoteBody(error, message))
         ? "HTTP status " + status
         : message;
   }
 
   Cause describe(Failure failure) {
-    String errorClass = Reasons.className(requireNonNullElse(failure.errorClass(), ""));
+    String errorClass = Reason.className(requireNonNullElse(failure.errorClass(), ""));
     String text =
         context.settings.typeOnlyReasons ? errorClass : requireNonNullElse(failure.reason(), "");
     Duration wait = failure.retryAfter();
@@ -146,7 +146,7 @@ final class Judge {
   }
 
   private static Cause withFacts(Cause cause, Object result) {
-    return cause.with(FactSearch.inResult(result, cause.retryAfter()));
+    return cause.with(Chains.inResult(result, cause.retryAfter()));
   }
 
   void tell(Outcome outcome, long duration) {
@@ -158,7 +158,7 @@ final class Judge {
 
   /** Returns whether a probe ends with a rejection by its own circuit. */
   boolean isRejectedInside(Ticket ticket, Throwable error) {
-    return ticket.isProbe() && Blame.find(error, this::isOwnRejection) != null;
+    return ticket.isProbe() && FailureKind.find(error, this::isOwnRejection) != null;
   }
 
   private boolean isOwnRejection(Throwable error) {

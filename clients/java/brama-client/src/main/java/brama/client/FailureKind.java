@@ -19,7 +19,7 @@ import org.jspecify.annotations.Nullable;
  * Whom an error is about. The client has no dependencies, so it knows the errors of libraries by
  * their names. No method throws, whatever the methods of an error do.
  */
-enum Blame {
+enum FailureKind {
   DEPENDENCY,
   TIMEOUT,
   CANCELLED,
@@ -45,7 +45,7 @@ enum Blame {
               + "|JedisConnection|RedisConnection|MongoSocket)Exception");
   private static final Pattern CANCELLATIONS =
       Pattern.compile("java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception");
-  private static final List<Blame> ALL = List.of(values());
+  private static final List<FailureKind> ALL = List.of(values());
 
   // A value of a type of this library would keep its class loader alive after a redeployment.
   private static final ClassValue<Integer> BY_TYPE =
@@ -53,23 +53,23 @@ enum Blame {
         @Override
         protected Integer computeValue(Class<?> type) {
           String name = type.getName();
-          Blame blame = DEPENDENCY;
+          FailureKind kind = DEPENDENCY;
           if (OF_THE_CALLER.matcher(name).matches()) {
-            blame = CALLER;
+            kind = CALLER;
           } else if (NAMES.get(type).matches("[^$]*Timed?[oO]ut[^$]*")) {
-            blame = TIMEOUT;
+            kind = TIMEOUT;
           } else if (CANCELLATIONS.matcher(name).matches()) {
-            blame = CANCELLED;
+            kind = CANCELLED;
           }
           Class<?> parent = type.getSuperclass();
-          return blame != DEPENDENCY || parent == null ? ALL.indexOf(blame) : get(parent);
+          return kind != DEPENDENCY || parent == null ? ALL.indexOf(kind) : get(parent);
         }
       };
   private static final ClassValue<String> NAMES =
       new ClassValue<>() {
         @Override
         protected String computeValue(Class<?> type) {
-          return Reasons.className(type.getName().replaceFirst(".*\\.", ""));
+          return Reason.className(type.getName().replaceFirst(".*\\.", ""));
         }
       };
 
@@ -82,7 +82,7 @@ enum Blame {
         }
       };
 
-  static Blame of(Throwable error) {
+  static FailureKind of(Throwable error) {
     return of(error, false);
   }
 
@@ -90,12 +90,12 @@ enum Blame {
    * Returns the first verdict among the error and its causes. A silent server fills a pool too, so
    * only {@code othersSucceeded} during the call excuses the timeout of a pool.
    */
-  static Blame of(Throwable error, boolean othersSucceeded) {
+  static FailureKind of(Throwable error, boolean othersSucceeded) {
     Throwable cause = find(error, each -> ofOne(each, othersSucceeded) != DEPENDENCY);
     return cause == null ? DEPENDENCY : ofOne(cause, othersSucceeded);
   }
 
-  private static Blame ofOne(Throwable error, boolean othersSucceeded) {
+  private static FailureKind ofOne(Throwable error, boolean othersSucceeded) {
     if (Grpc.codeOf(error) != null) {
       return isTimeout(error) ? TIMEOUT : Grpc.isCancelledByCaller(error) ? CANCELLED : DEPENDENCY;
     } else if (isInvalidRequest(error) || isFromFullPool(error, othersSucceeded)) {

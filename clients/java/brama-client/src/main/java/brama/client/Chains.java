@@ -10,7 +10,7 @@ import org.jspecify.annotations.Nullable;
  * Walks through the causes and the groups of an error, and collects the facts of each chain. No
  * method throws, whatever the methods of an error do.
  */
-final class FactSearch {
+final class Chains {
   private static final int MAX_MEMBERS = 8;
   private static final int MAX_ERRORS = 512;
 
@@ -23,13 +23,13 @@ final class FactSearch {
   private int visited;
   private boolean reachedLimit;
 
-  private FactSearch(boolean withCodes) {
+  private Chains(boolean withCodes) {
     this.withCodes = withCodes;
   }
 
   static Facts inError(Throwable error, boolean withCodes) {
     try {
-      var search = new FactSearch(withCodes);
+      var search = new Chains(withCodes);
       search.visit(error, null);
       return search.facts();
     } catch (Throwable broken) {
@@ -52,7 +52,7 @@ final class FactSearch {
   }
 
   private void visit(Throwable error, @Nullable ChainLink outer) {
-    if (++visited > MAX_ERRORS || path.size() >= Blame.MAX_CAUSES) {
+    if (++visited > MAX_ERRORS || path.size() >= FailureKind.MAX_CAUSES) {
       reachedLimit = true;
       return;
     }

@@ -8,7 +8,7 @@ import org.jspecify.annotations.Nullable;
  * Learns from cancelled probes whether their siblings must wait: "Siblings" in protocol.md. Times
  * are in nanoseconds. One lock of the caller guards the rule and its probes.
  */
-public final class SiblingRule {
+public final class Siblings {
   /** A call that begins before a probe is this old is its sibling. */
   public static final long SIBLING_AGE = MILLISECONDS.toNanos(100);
 
@@ -33,12 +33,12 @@ public final class SiblingRule {
    * @param hasWaited whether the probe has waited for another one. Its caller's time is then almost
    *     over, so an early cancellation shows nothing
    */
-  public Siblings onProbe(Object outage, boolean hasWaited) {
+  public OfProbe onProbe(Object outage, boolean hasWaited) {
     boolean isTrial = lateRounds >= MAX_LATE_ROUNDS;
     if (isTrial) {
       lateRounds = 0;
     }
-    return new Siblings(outage, isTrial, !hasWaited && !outage.equals(waitIn));
+    return new OfProbe(outage, isTrial, !hasWaited && !outage.equals(waitIn));
   }
 
   /** Notes that the circuit has closed. */
@@ -47,7 +47,7 @@ public final class SiblingRule {
   }
 
   /** The siblings of one probe. */
-  public final class Siblings {
+  public final class OfProbe {
     private final long ownRound = round;
     private final Object outage;
 
@@ -61,7 +61,7 @@ public final class SiblingRule {
     private boolean probeHasEnded;
     private boolean blamed;
 
-    private Siblings(Object outage, boolean isTrial, boolean canBeBlamed) {
+    private OfProbe(Object outage, boolean isTrial, boolean canBeBlamed) {
       this.outage = outage;
       this.isTrial = isTrial;
       this.canBeBlamed = canBeBlamed;

@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
  * Reads views from further nodes while its feed gets none. It finds a node with a quorum beside a
  * silent one, or else the newest modes. Its steps run on the timer.
  */
-final class Search {
+final class NodeSearch {
   // A node is silent after a third of a call's wait, within these limits.
   private static final long SHORTEST_SILENCE = 25 * MILLI;
   private static final long LONGEST_SILENCE = 250 * MILLI;
@@ -47,7 +47,7 @@ final class Search {
   private final Feed feed;
 
   /** The time after which a node is silent. Never, until a call needs a view. */
-  private final AtomicLong patience = new AtomicLong(NEVER);
+  private final AtomicLong silenceLimit = new AtomicLong(NEVER);
 
   private final AtomicBoolean woken = new AtomicBoolean();
   private final AtomicBoolean ended = new AtomicBoolean();
@@ -57,7 +57,7 @@ final class Search {
   private boolean hasWinner;
   private @Nullable Runnable cancelAlarm;
 
-  Search(Context context, Feed feed) {
+  NodeSearch(Context context, Feed feed) {
     this.context = context;
     this.feed = feed;
   }
@@ -65,13 +65,13 @@ final class Search {
   /** A call waits so long for a view, or 0 if it cannot wait. Takes no lock of a gate. */
   void need(long wait) {
     long silence = wait > 0 ? Math.max(wait / 3, SHORTEST_SILENCE) : NEVER;
-    patience.accumulateAndGet(Math.min(silence, LONGEST_SILENCE), Math::min);
+    silenceLimit.accumulateAndGet(Math.min(silence, LONGEST_SILENCE), Math::min);
     wake();
   }
 
   /** The feed has current views. */
   void end() {
-    patience.set(NEVER);
+    silenceLimit.set(NEVER);
     ended.set(true);
     wake();
   }
@@ -106,7 +106,7 @@ final class Search {
         feed.moveTo(inquiry.connection.node);
       }
     }
-    long silence = patience.get();
+    long silence = silenceLimit.get();
     boolean isNeeded = silence < NEVER && feed.lacksViews(now);
     if (context.lacksQuorum(now)) {
       // An election must not make a whole fleet ask all nodes.
@@ -142,7 +142,7 @@ final class Search {
     boolean inVain = true;
     for (Node node : context.nodes.all()) {
       Inquiry inquiry = inquiryOf(node);
-      next = Math.min(next, askIfDue(inquiry, INTERVAL + context.patience, now));
+      next = Math.min(next, askIfDue(inquiry, INTERVAL + context.extraTime, now));
       inVain &= !inquiry.running && !inquiry.hasQuorum && inquiry.version == feed.changes.get();
     }
     if (inVain) {

@@ -5,14 +5,14 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /** Warns once for each type of result whose failures do not count. */
-final class UnseenWork {
+final class Unseen {
   private static final int MAX_TYPES = 100;
 
   private final Set<String> types = ConcurrentHashMap.newKeySet();
   private final Log log;
   private final boolean warns;
 
-  UnseenWork(Log log, boolean warns) {
+  Unseen(Log log, boolean warns) {
     this.log = log;
     this.warns = warns;
   }

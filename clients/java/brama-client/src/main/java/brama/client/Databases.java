@@ -9,7 +9,7 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /** Reads the errors of database drivers, without their causes. */
-final class DatabaseErrors {
+final class Databases {
   /** jOOQ says 00000, the state of a success, if it has none. */
   private static final Pattern SQLSTATE = Pattern.compile("(?!00000)[0-9A-Z]{5}");
 
@@ -29,7 +29,7 @@ final class DatabaseErrors {
         }
       };
 
-  private DatabaseErrors() {}
+  private Databases() {}
 
   /** Returns the SQLSTATE, or "". */
   static String sqlstateOf(Answer error) {
@@ -59,7 +59,7 @@ final class DatabaseErrors {
   /** Returns the first word of a reply of Redis, or why DynamoDB has cancelled a transaction. */
   static List<String> codesOf(Throwable error) {
     if (IS_OF_REDIS.get(error.getClass())) {
-      Matcher code = REDIS_CODE.matcher(Blame.messageOf(error));
+      Matcher code = REDIS_CODE.matcher(FailureKind.messageOf(error));
       return code.lookingAt() ? List.of(code.group()) : List.of();
     } else if (Shapes.part(error, "cancellationreasons") instanceof List<?> reasons) {
       return reasons.stream()

@@ -12,7 +12,7 @@ import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
 /** Admits or rejects calls: "Decide" and "Probes" in protocol.md. Needs the gate's lock. */
-final class Decider {
+final class Decide {
   static final long RETRY_SOON = 100 * MILLI;
 
   /** A permit waits so long for the next call, or calls that cannot wait would never get one. */
@@ -25,8 +25,8 @@ final class Decider {
   private static final long LONGEST_WAIT = 120 * SECOND;
 
   /** The request of one caller. */
-  static final class Ask {
-    final Judge judge;
+  static final class Caller {
+    final Classifier classifier;
     final long askedAt;
     final long timeout;
 
@@ -52,11 +52,12 @@ final class Decider {
     private RejectionCause cause = RejectionCause.OPEN;
     private String explanation = "";
 
-    Ask(Judge judge, long askedAt, long deadline, long timeout, @Nullable Ticket outer) {
+    Caller(
+        Classifier classifier, long askedAt, long deadline, long timeout, @Nullable Ticket outer) {
       this.outer = outer;
       this.timeout = timeout;
       this.waitsSince = askedAt;
-      this.judge = judge;
+      this.classifier = classifier;
       this.askedAt = askedAt;
       this.deadline = deadline;
     }
@@ -73,13 +74,13 @@ final class Decider {
   /** Until this time, calls are rejected without a request for a permit. */
   long askAt;
 
-  final ProbeAdvice advice = new ProbeAdvice();
+  final Advice advice = new Advice();
 
   private final Gate gate;
   private final Backlog backlog = new Backlog();
   private @Nullable Permit permit;
 
-  Decider(Gate gate) {
+  Decide(Gate gate) {
     this.gate = gate;
   }
 
@@ -88,42 +89,42 @@ final class Decider {
   }
 
   /** Returns null if the caller waits. */
-  @Nullable Admission decide(Ask ask, long now) {
+  @Nullable Admission decide(Caller caller, long now) {
     if (gate.probes.includeCaller(now)) {
-      return start(ask, Origin.TOTALS, now);
-    } else if (ask.waitsForProbe) {
-      ask.waitsForProbe = false;
-      ask.waitsSince = now;
+      return start(caller, Origin.TOTALS, now);
+    } else if (caller.waitsForProbe) {
+      caller.waitsForProbe = false;
+      caller.waitsSince = now;
     }
-    long waitUntil = endOfWait(ask, ask.deadline / 10);
+    long waitUntil = endOfWait(caller, caller.deadline / 10);
     Feed feed = gate.feed;
-    long viewUntil = feed == null ? 0 : awaitView(feed, ask, now);
+    long viewUntil = feed == null ? 0 : awaitView(feed, caller, now);
     if (now < viewUntil) {
-      return await(ask, viewUntil);
+      return await(caller, viewUntil);
     }
     View view = gate.view;
     if (gate.breaker != null) {
-      return decideLocally(ask, gate.breaker, now);
+      return decideLocally(caller, gate.breaker, now);
     } else if (gate.hold != null) {
       return now < waitUntil
-          ? await(ask, Math.min(waitUntil, gate.hold.until))
-          : reject(ask, view.state, gate.hold.reason, now + RETRY_SOON, now);
+          ? await(caller, Math.min(waitUntil, gate.hold.until))
+          : reject(caller, view.state, gate.hold.reason, now + RETRY_SOON, now);
     } else if (view.admit == Admit.NONE) {
       long retryAt = now < view.retryAt ? view.retryAt : advice.retryAt(now);
-      return reject(ask, view.state, view.reason, retryAt, now);
+      return reject(caller, view.state, view.reason, retryAt, now);
     } else if (view.admit == Admit.ASK) {
-      return decideProbe(ask, now);
-    } else if (ask.outer != null && ask.outer.lendsPlace() && view.json.has("shedding")) {
-      return start(ask, gate.origin(), now);
+      return decideProbe(caller, now);
+    } else if (caller.outer != null && caller.outer.sharesSlot() && view.json.has("shedding")) {
+      return start(caller, gate.origin(), now);
     } else if (view.limited
         ? !gate.load.admits(now)
         : ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
       String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
       Json rejection = view.json.object("rejection"); // Older nodes do not send it.
       long retryAt = backlog.retryAt(rejection, now);
-      return reject(ask, view.state, rejection.text("reason", reason), retryAt, now);
+      return reject(caller, view.state, rejection.text("reason", reason), retryAt, now);
     }
-    return start(ask, gate.origin(), now);
+    return start(caller, gate.origin(), now);
   }
 
   /** Takes the answer to a request. {@code origin} is null without a permit. */
@@ -131,7 +132,7 @@ final class Decider {
     returnOldPermit(NEVER);
     askAt = nextAskAt;
     gate.unansweredAt = NEVER;
-    gate.recovery.onOnline();
+    gate.offlineCalls.onOnline();
     permit = origin == null ? null : new Permit(origin, id, now + KEEP_PERMIT);
     returnOldPermit(now);
   }
@@ -156,7 +157,7 @@ final class Decider {
   }
 
   /** Returns until when the call waits for a view. After that, a heard mode applies. */
-  private long awaitView(Feed feed, Ask ask, long now) {
+  private long awaitView(Feed feed, Caller caller, long now) {
     long freshAt = feed.need(now);
     boolean missing = gate.view.isMissing();
     if ((gate.isOffline(now) && !gate.heard.isAwaited(now))
@@ -164,12 +165,14 @@ final class Decider {
         || (!missing && freshAt == 0)) {
       return 0;
     }
-    long wait = ask.deadline / 10;
-    long warmUp = Math.min(gate.context.warmUp.since(ask.askedAt, now), ask.deadline / 2 - wait);
+    long wait = caller.deadline / 10;
+    long warmUp =
+        Math.min(gate.context.warmUp.since(caller.askedAt, now), caller.deadline / 2 - wait);
     long until =
-        Math.min(endOfWait(ask, wait + warmUp), missing ? gate.registration.await(now) : freshAt);
-    if (feed.offlineAt != NEVER && until >= ask.askedAt) {
-      feed.search.need(Math.min(until - ask.askedAt, wait));
+        Math.min(
+            endOfWait(caller, wait + warmUp), missing ? gate.registration.await(now) : freshAt);
+    if (feed.offlineAt != NEVER && until >= caller.askedAt) {
+      feed.search.need(Math.min(until - caller.askedAt, wait));
     }
     if (now >= until) {
       gate.heard.onWaitInVain();
@@ -178,60 +181,60 @@ final class Decider {
     return until;
   }
 
-  private long endOfWait(Ask ask, long limit) {
+  private long endOfWait(Caller caller, long limit) {
     Context context = gate.context;
     long most = context.nodes.unreachable ? 0 : context.settings.acquireTimeout;
-    return Math.min(ask.askedAt + limit, ask.waitsSince + most);
+    return Math.min(caller.askedAt + limit, caller.waitsSince + most);
   }
 
-  private @Nullable Admission await(Ask ask, long until) {
-    ask.until = until;
-    ask.change = gate.nextChange();
+  private @Nullable Admission await(Caller caller, long until) {
+    caller.until = until;
+    caller.change = gate.nextChange();
     return null;
   }
 
-  private @Nullable Admission decideProbe(Ask ask, long now) {
+  private @Nullable Admission decideProbe(Caller caller, long now) {
     returnOldPermit(now);
     if (permit != null) {
-      Ticket ticket = start(ask, permit.origin, now);
+      Ticket ticket = start(caller, permit.origin, now);
       ticket.permit = permit.id;
       permit = null;
       if (!ticket.permit.isEmpty()) {
-        gate.probes.add(ticket, ask);
+        gate.probes.add(ticket, caller);
       }
       return ticket;
     }
-    long waitUntil = endOfWait(ask, ask.deadline / 4);
+    long waitUntil = endOfWait(caller, caller.deadline / 4);
     // A caller whose wait is over has asked already.
-    if (now >= askAt && (now < waitUntil || ask.change == null)) {
+    if (now >= askAt && (now < waitUntil || caller.change == null)) {
       gate.context.requester.acquire(gate);
       if (now < waitUntil) {
-        return await(ask, waitUntil);
+        return await(caller, waitUntil);
       }
     }
-    return decideWithoutPermit(ask, gate.view.reason, askAt, now);
+    return decideWithoutPermit(caller, gate.view.reason, askAt, now);
   }
 
   private @Nullable Admission decideWithoutPermit(
-      Ask ask, @Nullable String reason, long pausedUntil, long now) {
-    long overdueAt = ask.askedAt + Math.min(Probes.TIMEOUT, ask.deadline / 4);
-    long givesUpAt = ask.askedAt + (ask.deadline == NEVER ? LONGEST_WAIT : ask.deadline);
-    if (!ask.interrupted && gate.probes.detain(ask.askedAt, givesUpAt)) {
-      if (now >= overdueAt && gate.probes.passOverdue(ask.askedAt)) {
-        Ticket sibling = start(ask, Origin.TOTALS, now);
+      Caller caller, @Nullable String reason, long pausedUntil, long now) {
+    long overdueAt = caller.askedAt + Math.min(Probes.TIMEOUT, caller.deadline / 4);
+    long givesUpAt = caller.askedAt + (caller.deadline == NEVER ? LONGEST_WAIT : caller.deadline);
+    if (!caller.interrupted && gate.probes.detain(caller.askedAt, givesUpAt)) {
+      if (now >= overdueAt && gate.probes.passOverdue(caller.askedAt)) {
+        Ticket sibling = start(caller, Origin.TOTALS, now);
         sibling.overdue = true;
         return sibling;
       } else if (now < givesUpAt) {
-        ask.waitsForProbe = true;
-        ask.hasWaitedForProbe = true;
-        return await(ask, now < overdueAt ? overdueAt : givesUpAt);
+        caller.waitsForProbe = true;
+        caller.hasWaitedForProbe = true;
+        return await(caller, now < overdueAt ? overdueAt : givesUpAt);
       }
     }
-    gate.probes.onRejected(ask, now);
-    return reject(ask, State.HALF_OPEN, reason, Math.max(pausedUntil, advice.retryAt(now)), now);
+    gate.probes.onRejected(caller, now);
+    return reject(caller, State.HALF_OPEN, reason, Math.max(pausedUntil, advice.retryAt(now)), now);
   }
 
-  private @Nullable Admission decideLocally(Ask ask, OfflineBreaker breaker, long now) {
+  private @Nullable Admission decideLocally(Caller caller, OfflineBreaker breaker, long now) {
     Context context = gate.context;
     if (now >= Math.max(gate.unansweredAt, askAt) && !gate.isOffline(now)) {
       context.requester.acquire(gate); // The call does not wait for the answer.
@@ -239,25 +242,29 @@ final class Decider {
     Unreachable choice = offlineChoice();
     if (choice == Unreachable.REJECT) {
       return reject(
-          ask, State.OPEN, "the cluster does not decide about this circuit now", now + SECOND, now);
+          caller,
+          State.OPEN,
+          "the cluster does not decide about this circuit now",
+          now + SECOND,
+          now);
     } else if (choice == Unreachable.ALLOW || breaker.state == State.CLOSED) {
-      return start(ask, gate.origin(), now);
+      return start(caller, gate.origin(), now);
     } else if (breaker.state == State.OPEN) {
-      return reject(ask, State.OPEN, breaker.reason, breaker.retryAt, now);
+      return reject(caller, State.OPEN, breaker.reason, breaker.retryAt, now);
     } else if (breaker.probe != null) {
-      return decideWithoutPermit(ask, breaker.reason, now, now);
+      return decideWithoutPermit(caller, breaker.reason, now, now);
     }
-    Ticket ticket = start(ask, Origin.TOTALS, now);
+    Ticket ticket = start(caller, Origin.TOTALS, now);
     breaker.probe = ticket;
     breaker.retryAt = now + Probes.TIMEOUT;
-    gate.probes.add(ticket, ask);
+    gate.probes.add(ticket, caller);
     return ticket;
   }
 
-  private Ticket start(Ask ask, Origin origin, long now) {
-    var ticket = new Ticket(gate, ask.judge, origin, now, gate.view.slow);
-    gate.load.begin(ticket, ask.timeout, ask.outer);
-    ticket.waited = now - ask.askedAt;
+  private Ticket start(Caller caller, Origin origin, long now) {
+    var ticket = new Ticket(gate, caller.classifier, origin, now, gate.view.slow);
+    gate.load.begin(ticket, caller.timeout, caller.outer);
+    ticket.waited = now - caller.askedAt;
     if (ticket.slow > 0) {
       gate.running.add(ticket);
     }
@@ -310,14 +317,15 @@ final class Decider {
     return gate.view.json.has("shedding") ? RejectionCause.SHEDDING : RejectionCause.RAMP;
   }
 
-  private Rejection reject(Ask ask, State state, @Nullable String reason, long retryAt, long now) {
-    ask.cause = cause(state);
-    ask.explanation = ask.cause.explain(gate.view);
-    gate.context.rejections.note(gate.rejections, ask.cause, ask.explanation, now);
+  private Rejection reject(
+      Caller caller, State state, @Nullable String reason, long retryAt, long now) {
+    caller.cause = cause(state);
+    caller.explanation = caller.cause.explain(gate.view);
+    gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
     gate.recorder.countRejection();
-    if (ask.cause != RejectionCause.FORCED
-        && ask.cause != RejectionCause.RAMP
-        && ask.cause != RejectionCause.SHEDDING) {
+    if (caller.cause != RejectionCause.FORCED
+        && caller.cause != RejectionCause.RAMP
+        && caller.cause != RejectionCause.SHEDDING) {
       gate.own.add(1, false, gate.view.offline, now);
     }
     return new Rejection(gate.name, state, reason, timeUntil(retryAt, now));

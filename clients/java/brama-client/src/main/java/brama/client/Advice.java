@@ -7,7 +7,7 @@ import static brama.client.Clock.SECOND;
  * The time to retry that grows while a probe runs: "Advice after the open period" in protocol.md.
  * Needs the gate's lock.
  */
-final class ProbeAdvice {
+final class Advice {
   private static final long SHORTEST = SECOND / 2;
   private static final long LONGEST = 20 * SECOND;
 

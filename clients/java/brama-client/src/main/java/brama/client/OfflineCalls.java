@@ -12,7 +12,7 @@ import org.jspecify.annotations.Nullable;
  * What a circuit has seen of its dependency while it was offline. The cluster can count it as a
  * probe. Needs the gate's lock.
  */
-final class Recovery {
+final class OfflineCalls {
   private final Gate gate;
 
   // When the last successful probe began, and when the last failure ended.
@@ -25,7 +25,7 @@ final class Recovery {
   /** The generation of the view that has made the report due, or 0. */
   private long generation;
 
-  Recovery(Gate gate) {
+  OfflineCalls(Gate gate) {
     this.gate = gate;
   }
 

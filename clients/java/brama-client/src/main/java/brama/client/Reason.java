@@ -8,7 +8,7 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /** Makes a text fit for the whole fleet to read: "Reasons" in protocol.md. */
-final class Reasons {
+final class Reason {
   private static final int MAX_LINE = 2048;
   private static final int MAX_REASON = 1024;
   private static final int MAX_DECODINGS = 4;
@@ -40,10 +40,10 @@ final class Reasons {
               "(?i)((?:HEADER)IS)(?:\\*\\*\\*|[^ ].*)",
               "(?i)/token[\"']?: |(?:KEY)::|((?:KEY)IS)(?:\\*\\*\\*|BARE)",
               "(?i)((?:(?<!\\w)bearer|--password|--token) +)(?:\\*\\*\\*|CLOSED|BARE)")
-          .map(Reasons::compile)
+          .map(Reason::compile)
           .toList();
 
-  private Reasons() {}
+  private Reason() {}
 
   private static Pattern compile(String label) {
     for (var name : NAMES.entrySet()) {
@@ -67,7 +67,7 @@ final class Reasons {
         WORD.matcher(reason)
             .replaceAll(word -> Matcher.quoteReplacement(cleanWord(word.group(), MAX_DECODINGS)));
     for (Pattern label : LABELS) {
-      reason = label.matcher(reason).replaceAll(Reasons::mask);
+      reason = label.matcher(reason).replaceAll(Reason::mask);
     }
     reason = cut(reason, MAX_REASON);
     return reason.substring(0, endBefore(reason, " "));
@@ -122,7 +122,7 @@ final class Reasons {
     plain =
         (plain.contains("(") ? LOGIN.matcher(plain).replaceFirst("$1") : plain)
             + word.substring(end);
-    String decoded = ENCODED.matcher(plain).replaceAll(Reasons::decode);
+    String decoded = ENCODED.matcher(plain).replaceAll(Reason::decode);
     if (decodings == 0 || decoded.equals(plain)) {
       return plain;
     }
