@@ -1,8 +1,8 @@
 /** A call that the program ends itself. */
 
-import type { Gate } from "./gate/gate.js";
-import type { Ticket } from "./gate/ticket.js";
-import type { Finisher } from "./finisher.js";
+import type { Gate } from "./admission/gate.js";
+import type { Ticket } from "./admission/ticket.js";
+import type { Finisher } from "./api/finisher.js";
 
 export interface FailureDetails {
   /** Precedes the class that the client finds in the error. */

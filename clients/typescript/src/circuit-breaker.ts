@@ -2,8 +2,9 @@
 
 import { captureRejectionSymbol, EventEmitter } from "node:events";
 
-import type { Circuit, CircuitOptions } from "./circuit.js";
-import { CIRCUIT_OPTIONS, Client } from "./client.js";
+import { noteFallback } from "./admission/probes.js";
+import { guard, type Observer, type Plan } from "./api/guard.js";
+import { timeoutsOf } from "./api/timeouts.js";
 import {
   checkNumber,
   messageOf,
@@ -11,12 +12,11 @@ import {
   type RejectedError,
   type State,
   type TimeoutError,
-} from "./errors.js";
-import { noteFallback } from "./gate/probes.js";
-import { guard, type Observer, type Plan } from "./guard.js";
-import type { Policy } from "./policy.js";
-import { signalIn } from "./signals.js";
-import { timeoutsOf } from "./timeouts.js";
+} from "./base/errors.js";
+import type { Policy } from "./base/policy.js";
+import { signalIn } from "./base/signals.js";
+import type { Circuit, CircuitOptions } from "./circuit.js";
+import { CIRCUIT_OPTIONS, Client } from "./client.js";
 
 /** Times are in milliseconds. */
 export interface BreakerOptions<Args extends unknown[] = unknown[]> extends CircuitOptions<Args> {

@@ -1,8 +1,11 @@
 /** A circuit of the fleet: guards single calls, and makes requests about it. */
 
-import { Call } from "./call.js";
-import { Classifier } from "./classifier.js";
-import type { Client } from "./client.js";
+import { admit } from "./admission/decide.js";
+import type { Gate } from "./admission/gate.js";
+import type { Declaration } from "./admission/registration.js";
+import { Finisher } from "./api/finisher.js";
+import { guard, type Plan } from "./api/guard.js";
+import { type Timeouts, timeoutsOf } from "./api/timeouts.js";
 import {
   ClusterError,
   type Condition,
@@ -10,18 +13,15 @@ import {
   refuseUnknown,
   RejectedError,
   type State,
-} from "./errors.js";
-import { admit } from "./gate/admission.js";
-import type { Gate } from "./gate/gate.js";
-import type { Declaration } from "./gate/registration.js";
-import { guard, type Plan } from "./guard.js";
-import type { FailureOptions } from "./hooks.js";
-import { Finisher } from "./finisher.js";
-import { encodePolicy, type Policy } from "./policy.js";
-import type { Runtime } from "./runtime.js";
-import { awaited, now, Signal } from "./time.js";
-import { type Timeouts, timeoutsOf } from "./timeouts.js";
-import * as wire from "./wire.js";
+} from "./base/errors.js";
+import type { FailureOptions } from "./base/hooks.js";
+import { encodePolicy, type Policy } from "./base/policy.js";
+import { awaited, now, Signal } from "./base/time.js";
+import * as wire from "./base/wire.js";
+import { Call } from "./call.js";
+import type { Client } from "./client.js";
+import { Classifier } from "./outcome/classifier.js";
+import type { Runtime } from "./session/runtime.js";
 
 export interface CircuitOptions<Args extends unknown[] = []> extends FailureOptions {
   /** Circuits of the same name in different scopes are different circuits. */

@@ -1,16 +1,16 @@
 /** The client: its settings, and the circuits that the program has declared. */
 
+import type { Declaration } from "./admission/registration.js";
+import { checkNumber, ConfigError, refuseUnknown } from "./base/errors.js";
+import { FAILURE_OPTIONS } from "./base/hooks.js";
+import { encodePolicy } from "./base/policy.js";
+import { type ClientOptions, Settings } from "./base/settings.js";
+import * as wire from "./base/wire.js";
 import { Circuit, type CircuitOptions } from "./circuit.js";
-import { checkNumber, ConfigError, refuseUnknown } from "./errors.js";
-import type { Declaration } from "./gate/registration.js";
-import { FAILURE_OPTIONS } from "./hooks.js";
-import { encodePolicy } from "./policy.js";
-import { NO_TEXT } from "./reason.js";
-import { Runtime } from "./runtime.js";
-import { type ClientOptions, Settings } from "./settings.js";
-import { type CircuitEvent, Subscription } from "./subscription.js";
-import { checkCredentials } from "./tls.js";
-import * as wire from "./wire.js";
+import { NO_TEXT } from "./outcome/reason.js";
+import { Runtime } from "./session/runtime.js";
+import { type CircuitEvent, Subscription } from "./session/subscription.js";
+import { checkCredentials } from "./transport/tls.js";
 
 export interface Health {
   /** Whether the circuits in use get updates. */

@@ -2,12 +2,12 @@
 
 import { isErrored, Readable } from "node:stream";
 
-import { inspect } from "./blame.js";
+import type { ResultFailure } from "./api/guard.js";
+import { refuseUnknown } from "./base/errors.js";
 import { Circuit } from "./circuit.js";
-import { refuseUnknown } from "./errors.js";
-import { findFacts } from "./facts/search.js";
-import type { ResultFailure } from "./guard.js";
-import { parseRetryAfter } from "./retry-after.js";
+import { inspect } from "./outcome/blame.js";
+import { findFacts } from "./outcome/facts.js";
+import { parseRetryAfter } from "./outcome/retry-after.js";
 
 export interface FetchOptions {
   /** Sends the requests. Default: the global `fetch`. */

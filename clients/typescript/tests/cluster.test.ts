@@ -10,6 +10,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import axios from "axios";
 
+import { admit } from "../src/admission/decide.js";
+import { encodePolicy } from "../src/base/policy.js";
 import {
   type Circuit,
   CircuitBreaker,
@@ -20,8 +22,6 @@ import {
   type Policy,
   RejectedError,
 } from "../src/index.js";
-import { admit } from "../src/gate/admission.js";
-import { encodePolicy } from "../src/policy.js";
 import { block, Cluster, HOST, listen, PATIENT, Program, reservePort, until } from "./support.js";
 
 let cluster: Cluster;

@@ -8,10 +8,10 @@ import { compileFunction } from "node:vm";
 
 import { DatabaseError } from "pg";
 
-import { findFacts } from "../src/facts/search.js";
-import { describeError } from "../src/failure.js";
+import type { Facts } from "../src/base/wire.js";
 import { type Circuit, Client } from "../src/index.js";
-import type { Facts } from "../src/wire.js";
+import { findFacts } from "../src/outcome/facts.js";
+import { describeError } from "../src/outcome/failure.js";
 
 class MongoError extends Error {}
 class MongoServerError extends MongoError {}

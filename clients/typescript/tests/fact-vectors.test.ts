@@ -5,9 +5,9 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 
-import { GRPC_CODES } from "../src/blame.js";
-import { findFacts } from "../src/facts/search.js";
 import { RejectedError } from "../src/index.js";
+import { GRPC_CODES } from "../src/outcome/blame.js";
+import { findFacts } from "../src/outcome/facts.js";
 
 /** JavaScript does not record which error was being handled, so `handling` has no effect. */
 interface Tree {

@@ -4,10 +4,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
-import { describeError } from "../src/failure.js";
+import { Reporting, View } from "../src/admission/view.js";
+import type { Facts, Item } from "../src/base/wire.js";
 import { type Circuit, Client, type ClientOptions, RejectedError } from "../src/index.js";
-import { Reporting, View } from "../src/view.js";
-import type { Facts, Item } from "../src/wire.js";
+import { describeError } from "../src/outcome/failure.js";
 import { HOST, reservePort } from "./support.js";
 
 function error(fields: object, message = "boom"): Error {

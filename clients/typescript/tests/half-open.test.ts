@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
-import { Probes } from "../src/gate/probes.js";
-import { Ticket } from "../src/gate/ticket.js";
+import { Probes } from "../src/admission/probes.js";
+import { Ticket } from "../src/admission/ticket.js";
 import { type Circuit, CircuitBreaker, Client, RejectedError } from "../src/index.js";
 
 let time = 0;

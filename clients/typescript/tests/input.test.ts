@@ -6,11 +6,11 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
 
-import { describeError, parseRetryAfter } from "../src/failure.js";
-import { Outcomes } from "../src/gate/outcomes.js";
+import { Outcomes } from "../src/admission/outcomes.js";
+import { Settings } from "../src/base/settings.js";
 import { CircuitBreaker, Client, type Policy } from "../src/index.js";
-import { reasonOf } from "../src/reason.js";
-import { Settings } from "../src/settings.js";
+import { describeError, parseRetryAfter } from "../src/outcome/failure.js";
+import { reasonOf } from "../src/outcome/reason.js";
 import { HOST } from "./support.js";
 
 const endpoints = `${HOST}:1`;

@@ -17,6 +17,7 @@ import Opossum from "opossum";
 import { Pool } from "pg";
 import * as undici from "undici";
 
+import { awaited } from "../src/base/time.js";
 import {
   type Circuit,
   CircuitBreaker,
@@ -25,7 +26,6 @@ import {
   type Policy,
   RejectedError,
 } from "../src/index.js";
-import { awaited } from "../src/time.js";
 import { block, HOST, listen, reservePort, until } from "./support.js";
 
 /** The types of node-fetch do not know `exactOptionalPropertyTypes`. */

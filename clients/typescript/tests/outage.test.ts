@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
+import type * as wire from "../src/base/wire.js";
 import { type Circuit, CircuitBreaker, type CircuitEvent, Client, type RejectedError } from "../src/index.js";
-import type * as wire from "../src/wire.js";
 import { Cluster, until } from "./support.js";
 
 const STOP = {

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { before, test } from "node:test";
 import { promisify } from "node:util";
 
-import { VERSION } from "../src/cluster.js";
+import { VERSION } from "../src/session/cluster.js";
 import { Cluster, temporaryFolder, until } from "./support.js";
 
 const source = join(__dirname, "../..");

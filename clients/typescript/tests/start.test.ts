@@ -7,8 +7,8 @@ import assert from "node:assert/strict";
 import { createServer } from "node:net";
 import { before, test } from "node:test";
 
+import type * as wire from "../src/base/wire.js";
 import { type Circuit, Client } from "../src/index.js";
-import type * as wire from "../src/wire.js";
 import { Cluster, listen, until } from "./support.js";
 
 const OPEN = { admit: "none", state: "open", mode: {} } as const;

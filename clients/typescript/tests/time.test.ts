@@ -9,9 +9,9 @@ import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { OwnBreaker } from "../src/gate/own-breaker.js";
+import { OwnBreaker } from "../src/admission/own-breaker.js";
+import { OfflineRules } from "../src/admission/view.js";
 import { CircuitBreaker, Client } from "../src/index.js";
-import { OfflineRules } from "../src/view.js";
 import { block, listen, PATIENCE, temporaryFolder, until } from "./support.js";
 
 test("timeouts are ignored if other code has blocked the event loop", async () => {

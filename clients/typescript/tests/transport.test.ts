@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
-import { HttpLink } from "../src/http.js";
+import { HttpLink } from "../src/transport/http.js";
 import { HOST, listen } from "./support.js";
 
 /** The status and body that the client reads from a server that sends these bytes in parts. */

@@ -1,0 +1,41 @@
+/** The breaker that decides while the cluster cannot: "Offline" in docs/internals/protocol.md. */
+
+import type { State } from "../base/errors.js";
+import type { Advice } from "./advice.js";
+import { Probes } from "./probes.js";
+import { RateWindow } from "./rate-window.js";
+
+export class OfflineBreaker {
+  state: State = "closed";
+  reason: string | undefined;
+  retryAt = 0;
+  /** The probe that has the only place, until `retryAt`. */
+  probe: object | undefined;
+  probes = new Probes();
+  /** Whether a view, a hold or a suspension has opened it, and it has not closed since. */
+  inherited = false;
+  readonly window = new RateWindow();
+
+  constructor(private readonly advice: Advice) {}
+
+  enter(state: State, reason?: string, retryAt = 0): void {
+    this.state = state;
+    this.reason = reason;
+    this.retryAt = retryAt;
+    this.probe = undefined;
+    this.probes = state === "closed" ? new Probes() : this.probes.next();
+    this.window.clear();
+    this.advice.reset();
+    if (state === "closed") this.inherited = false;
+  }
+
+  inherit(reason: string | undefined, retryAt: number): void {
+    this.enter("open", reason, retryAt);
+    this.inherited = true;
+  }
+
+  stateAt(now: number): State {
+    if (this.state !== "closed" && now >= this.retryAt) [this.state, this.probe] = ["half_open", undefined];
+    return this.state;
+  }
+}

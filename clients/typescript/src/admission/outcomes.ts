@@ -1,0 +1,264 @@
+/**
+ * The outcomes of one circuit that wait for their report: "Items" in docs/internals/protocol.md.
+ */
+
+import type * as wire from "../base/wire.js";
+import type { Failure } from "../outcome/failure.js";
+import { FactCounts } from "./fact-counts.js";
+import type { Reporting } from "./view.js";
+
+export const KINDS = ["failures", "successes", "slow", "ignored", "rejected"] as const;
+export type Kind = (typeof KINDS)[number];
+
+const MAX_ITEMS = 128;
+const MAX_CLASSES = 16;
+const MAX_RUNS = 256;
+/** With so many bytes of facts, all items of a circuit still fit into a request. */
+const MAX_FACTS = 200_000;
+/** Half of the most that the node takes in a count of an item. */
+const FULL = 500_000_000;
+
+/** The summary, classes and order of a sequence of calls. */
+export class Tally {
+  successes = 0;
+  failures = 0;
+  slow = 0;
+  ignored = 0;
+  rejected = 0;
+  private leadingSuccesses = 0;
+  private leadingFailures = 0;
+  private longestFailures = 0;
+  private trailingFailures = 0;
+  private classes: Map<string, number> | undefined;
+  private readonly order: number[] = [];
+
+  get calls(): number {
+    return this.successes + this.failures + this.slow;
+  }
+
+  add(kind: Kind, count: number, errorClass = ""): void {
+    if (count === 0) return;
+    if (kind === "successes") {
+      this.successes += count;
+      this.trailingFailures = 0;
+      if (this.failures === 0) this.leadingSuccesses += count;
+      this.extendOrder(0, count);
+    } else if (kind === "failures") {
+      this.failures += count;
+      this.trailingFailures += count;
+      this.longestFailures = Math.max(this.longestFailures, this.trailingFailures);
+      if (this.successes === 0) this.leadingFailures += count;
+      this.countClass(errorClass, count);
+      this.extendOrder(1, count);
+    } else {
+      this[kind] += count;
+      if (kind === "slow") this.extendOrder(2, count);
+    }
+  }
+
+  counts(): wire.Counts {
+    return withoutZeros({
+      ...Object.fromEntries(KINDS.map((kind) => [kind, this[kind]])),
+      leading_successes: this.leadingSuccesses,
+      leading_failures: this.leadingFailures,
+      longest_failures: this.longestFailures,
+      trailing_failures: this.trailingFailures,
+    });
+  }
+
+  encode(sample: Tally | undefined, withOrder: boolean): wire.Tally {
+    const tally: wire.Tally = { summary: this.counts() };
+    const { calls, failures, slow, order } = sample ?? this;
+    if (this.classes) tally.classes = Object.fromEntries(this.classes);
+    if (sample) tally.sample = withoutZeros({ calls, failures, slow });
+    if (withOrder && order.length <= MAX_RUNS && calls < 2 ** 30) tally.order = order;
+    return tally;
+  }
+
+  private countClass(name: string, count: number): void {
+    if (!name) return;
+    this.classes ??= new Map();
+    const known = this.classes.get(name) ?? 0;
+    if (known > 0 || this.classes.size < MAX_CLASSES) this.classes.set(name, known + count);
+  }
+
+  private extendOrder(code: number, count: number): void {
+    const { order } = this;
+    const last = order.length > 0 ? order[order.length - 1] : undefined;
+    if (last !== undefined && last % 4 === code) order[order.length - 1] = last + 4 * count;
+    else if (order.length <= MAX_RUNS) order.push(4 * count + code);
+  }
+}
+
+export class Item {
+  readonly summary = new Tally();
+  /** All calls that have ended, slow or not. */
+  readonly results = new Tally();
+  readonly sampled = new Tally();
+  hasSlow = false;
+  /** It takes no further outcome. */
+  complete: boolean;
+  failure: Failure | undefined;
+  facts: FactCounts | undefined;
+  /** The class or range whose rule counts the failures, or "" for the rule of the circuit. */
+  rule: string | undefined;
+
+  constructor(
+    readonly generation: number | undefined,
+    /** The time of its first outcome. */
+    public began = Infinity,
+    readonly permit = "",
+  ) {
+    this.complete = permit !== "";
+  }
+
+  get size(): number {
+    return this.summary.calls + this.summary.ignored + this.summary.rejected;
+  }
+
+  get isEmpty(): boolean {
+    return !this.hasSlow && this.size === 0;
+  }
+
+  add(kind: Kind, failure: Failure | undefined, wasSlow: boolean): void {
+    if (!wasSlow) this.summary.add(kind, 1, failure?.errorClass);
+    if (kind === "successes" || kind === "failures") this.results.add(kind, 1, failure?.errorClass);
+    if (wasSlow || kind === "slow") this.hasSlow = true;
+    if (failure) this.failure = failure;
+  }
+
+  /** Lets go of a large text. Only the items that still get outcomes keep theirs. */
+  shorten(): void {
+    if (this.failure?.isLarge) this.failure.prepare();
+  }
+
+  encode(name: wire.Name, report: Reporting, period: Item | undefined): wire.Item {
+    const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
+    if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
+    if (this.generation !== 0 && (report.share !== undefined || this.sampled.calls !== this.results.calls)) {
+      item.consecutive = this.sampled.counts();
+    }
+    if (this.generation !== undefined) item.generation = this.generation;
+    if (this.permit) item.permit_id = this.permit;
+    if (this.facts) item.facts = this.facts.encode((item.results ?? item).classes);
+    if (this.failure) {
+      item.reason = this.failure.reason;
+      item.retry_after_ms = this.failure.retryAfter;
+    }
+    return item;
+  }
+}
+
+export class Outcomes {
+  /** The calls of the current generation since the last regular report. */
+  period = new Item(0);
+  private items: Item[] = [];
+  private totals = new Item(0);
+  /** Earlier `totals`, of which each has taken many minutes to fill. */
+  private readonly full: Item[] = [];
+
+  /** What counts in the totals only. It has a fixed size, however long an outage lasts. */
+  get old(): Item {
+    if (this.totals.size >= FULL) {
+      this.full.push(this.totals);
+      this.totals = new Item(0);
+    }
+    return this.totals;
+  }
+
+  get isEmpty(): boolean {
+    return this.items.length + this.full.length === 0 && this.totals.isEmpty;
+  }
+
+  /** Whether a regular report would find nothing. */
+  get isIdle(): boolean {
+    return this.isEmpty && this.period.began === Infinity;
+  }
+
+  /** The counts of all that waits, by kind. */
+  get counts(): wire.Counts {
+    const all = [...this.full, this.totals, ...this.items];
+    return withoutZeros(
+      Object.fromEntries(KINDS.map((kind) => [kind, all.reduce((sum, item) => sum + item.summary[kind], 0)])),
+    );
+  }
+
+  /** The item that takes the next outcome. At the limit, that counts in the totals only. */
+  itemFor(
+    generation: number | undefined,
+    permit: string,
+    rule: string | undefined,
+    now: number,
+    failure?: Failure,
+  ): Item {
+    const { items } = this;
+    const last = items.length > 0 ? items[items.length - 1] : undefined;
+    if (last && !permit && !last.complete && last.generation === generation) {
+      const hasRule = rule === undefined || (last.rule ?? rule) === rule;
+      const hasRoom = !failure || !last.facts || last.facts.fits(failure);
+      if ((hasRule && hasRoom) || items.length >= MAX_ITEMS / 2) return last;
+    }
+    if (items.length >= MAX_ITEMS) return this.old;
+    last?.shorten();
+    const item = new Item(generation, now, permit);
+    items.push(item);
+    return item;
+  }
+
+  addFacts(item: Item, failure: Failure, duration: number | undefined): void {
+    const hasRoom = (): boolean =>
+      [...this.full, this.totals, ...this.items].reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) <
+      MAX_FACTS;
+    (item.facts ??= new FactCounts()).add(failure, duration, hasRoom);
+  }
+
+  /** Gives old outcomes generation 0. Probes stay: the node knows if their permits are valid. */
+  expire(before: number): void {
+    if (this.period.began < before) this.period = new Item(0);
+    if ((this.items[0]?.began ?? Infinity) >= before) return;
+    const isOld = (item: Item): boolean => item.began < before && !item.permit;
+    for (const item of this.items.filter(isOld)) {
+      for (const kind of KINDS) {
+        this.old.summary.add(kind, item.summary[kind]);
+        this.old.results.add(kind, item.results[kind]);
+      }
+      this.old.hasSlow ||= item.hasSlow;
+      item.shorten();
+      this.old.failure = item.failure ?? this.old.failure;
+    }
+    this.items = this.items.filter((item) => !isOld(item));
+  }
+
+  /** Removes all items. With rates, a regular report also has the sample of the period. */
+  take(name: wire.Name, report: Reporting, generation: number | undefined, regular: boolean): Taken[] {
+    const { items, period } = this;
+    this.items = [];
+    if (!this.totals.isEmpty) {
+      items.unshift(this.totals);
+      this.totals = new Item(0);
+    }
+    items.unshift(...this.full.splice(0, MAX_ITEMS / 4));
+    let withSample: Item | undefined;
+    if (regular && period.began < Infinity) {
+      this.period = new Item(0);
+      if (report.rates) {
+        withSample = items.findLast((item) => item.generation === generation && !item.permit);
+        if (!withSample) items.push((withSample = new Item(generation, period.began)));
+      }
+    }
+    return items.map((item) => {
+      const empty = report.rates && item.generation ? new Item(0) : undefined;
+      return { began: item.began, item: item.encode(name, report, item === withSample ? period : empty) };
+    });
+  }
+}
+
+export interface Taken {
+  /** The time of its first outcome. */
+  readonly began: number;
+  readonly item: wire.Item;
+}
+
+function withoutZeros(counts: wire.Counts): wire.Counts {
+  return Object.fromEntries(Object.entries(counts).filter(([, count]) => count > 0));
+}

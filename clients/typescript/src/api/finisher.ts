@@ -1,0 +1,96 @@
+/** Ends the calls of one circuit: has their errors classified, counts them, and tells the hook. */
+
+import type { Gate } from "../admission/gate.js";
+import type { Ticket } from "../admission/ticket.js";
+import { attempt, RejectedError } from "../base/errors.js";
+import type { CircuitName, Outcome } from "../base/hooks.js";
+import { type Blame, chainOf, isAbort, isFromBlockingCall } from "../outcome/blame.js";
+import {
+  blameCall,
+  type Circumstances,
+  type Classifier,
+  findBlame,
+  type Stated,
+} from "../outcome/classifier.js";
+import { describeError, type Failure } from "../outcome/failure.js";
+
+/** What the caller does after an error. Only `failure` and `ignored` get the fallback. */
+export type Verdict = "success" | "failure" | "ignored" | "aborted";
+
+/** No method throws, whatever the error or the functions of the program do. */
+export class Finisher {
+  constructor(
+    private readonly circuit: CircuitName,
+    private readonly classifier: Classifier,
+  ) {}
+
+  /** Records the end of a call, and tells the hook. */
+  end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
+    const recorded = gate.end(ticket, outcome);
+    this.tell(gate, recorded, ticket.endedAt - ticket.began);
+    return recorded;
+  }
+
+  /** Runs the program's `onCall`. */
+  tell({ context: { settings } }: Gate, outcome: Outcome, duration: number): void {
+    const { onCall } = settings;
+    if (onCall) settings.log.guard("onCall", () => onCall(this.circuit, outcome, duration));
+  }
+
+  /** Counts a call that the program or an adapter has declared a failure. */
+  fail(gate: Gate, ticket: Ticket, error: unknown, stated: Stated): Outcome {
+    if (learnFromProbe(gate, ticket, error)) return this.end(gate, ticket, "ignored");
+    const failure = this.describe(gate, error, stated.errorClass ? undefined : findBlame(error), stated);
+    return this.end(gate, ticket, failure);
+  }
+
+  /** Counts a call whose caller has given up. */
+  cancel(gate: Gate, ticket: Ticket): Outcome {
+    const { settings, clock } = gate.context;
+    ticket.probes?.onCancelled(ticket, clock.now());
+    const limit = this.classifier.dropLimit(settings);
+    if (clock.now() - ticket.began < limit) return this.end(gate, ticket, "ignored");
+    const reason = `cancelled after the drop limit of ${limit} ms`;
+    return this.end(
+      gate,
+      ticket,
+      describeError(reason, { isTimeout: true, isTimed: gate.state.report.load }),
+    );
+  }
+
+  /** Counts a call whose function has thrown. */
+  endWithError(gate: Gate, ticket: Ticket, error: unknown, circumstances: Circumstances): Verdict {
+    const { recorder, context } = gate;
+    learnFromProbe(gate, ticket, error, circumstances.signal);
+    const found = blameCall(error, circumstances);
+    // A timeout is what a stall by others causes. Other errors follow the call's own blocking.
+    if (found !== "timeout" || attempt(() => isFromBlockingCall(error))) recorder.excuseBlocking(ticket);
+    const hasOtherSuccess = (): boolean => recorder.successes > ticket.successesBefore;
+    const kind = this.classifier.classify(error, found, circumstances, context.settings.log, hasOtherSuccess);
+    if (kind === "cancelled") return this.cancel(gate, ticket) === "failure" ? "failure" : "ignored";
+    if (kind === "aborted") this.cancel(gate, ticket);
+    else this.end(gate, ticket, kind === "failure" ? this.describe(gate, error, found) : kind);
+    return kind;
+  }
+
+  private describe(gate: Gate, error: unknown, found: Blame | undefined, stated: Stated = {}): Failure {
+    const { settings, alone } = gate.context;
+    const demands = { rules: gate.view.classes, isTimed: gate.state.report.load, needsFacts: !alone };
+    return this.classifier.describe(error, found, stated, settings, demands);
+  }
+}
+
+/** Notes what the next probes need. Says whether this one's own circuit has made it fail. */
+function learnFromProbe(gate: Gate, ticket: Ticket, error: unknown, signal?: AbortSignal): boolean {
+  const { probes } = ticket;
+  if (!probes) return false;
+  const has = (test: (link: object) => boolean): boolean => !!attempt(() => chainOf(error).some(test));
+  const isOwn = has((link) => link instanceof RejectedError && link.circuit === gate.label);
+  // The reason of an abort is often the rejection of a sibling.
+  if (signal?.aborted || has(isAbort)) {
+    // A probe that passes its caller's deadline has failed.
+    const found = findBlame(signal?.aborted ? signal.reason : error, signal);
+    if (found !== "timeout") probes.onCancelled(ticket, gate.context.clock.now());
+  } else if (isOwn) probes.hidesInnerCalls = true;
+  return isOwn;
+}

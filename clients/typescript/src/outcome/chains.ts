@@ -1,0 +1,65 @@
+/** Splits an error with its causes and members into chains. */
+
+import { attempt, BramaError, RejectedError, TimeoutError } from "../base/errors.js";
+import { field, isError, isObject, stored } from "../base/fields.js";
+import { writeErrorsOf } from "./databases.js";
+import { isGroup, type Link, readLink } from "./link.js";
+
+const MAX_ERRORS = 256;
+const MAX_DEPTH = 16;
+const MAX_FIELDS = 64;
+
+/** The innermost error comes first. */
+export type Chain = readonly Link[];
+
+interface Node {
+  readonly link: Link;
+  readonly inner: unknown[];
+}
+
+/** One chain for each path through the error. If a limit ends the search, the last is empty. */
+export function chainsOf(thrown: unknown): Chain[] {
+  const chains: Chain[] = [];
+  const nodes = new Map<unknown, Node>();
+  let visits = 0;
+  /** Says whether it has seen all that is inside the error. */
+  const visit = (error: unknown, around: unknown[], outer: Chain): boolean => {
+    if (++visits > MAX_ERRORS) return false;
+    const node = nodes.get(error) ?? attempt(() => readNode(error)) ?? { link: {}, inner: [] };
+    nodes.set(error, node);
+    const path = [...around, error];
+    const chain = [node.link, ...outer];
+    const inner = node.inner.filter((each) => !path.includes(each));
+    if (inner.length > 0 && path.length < MAX_DEPTH) return inner.every((each) => visit(each, path, chain));
+    chains.push(chain);
+    return inner.length === 0;
+  };
+  if (!visit(thrown, [], [])) chains.push([]);
+  return chains;
+}
+
+function readNode(error: unknown): Node | undefined {
+  if (!isObject(error)) return undefined;
+  if (error instanceof BramaError) {
+    const link = { isTimeout: error instanceof TimeoutError, isCancelled: error instanceof RejectedError };
+    return { link, inner: [] };
+  }
+  const cause = [field(error, "cause")].filter(isObject);
+  const others = [...(isError(error) ? errorsIn(error) : []), ...membersOf(error)];
+  return { link: readLink(error), inner: [...new Set([...cause, ...others])] };
+}
+
+/** Libraries keep a cause under many names, such as `detail`, `original` or `driverError`. */
+function errorsIn(owner: object): unknown[] {
+  const names = Object.keys(owner).slice(0, MAX_FIELDS);
+  return names.map((name) => stored(owner, name)).filter(isError);
+}
+
+function membersOf(error: object): unknown[] {
+  const errors = stored(error, "errors");
+  if (Array.isArray(errors)) return isGroup(error) ? errors.slice(0, MAX_ERRORS) : [];
+  // Mongoose has its errors by their paths, and node-redis among the replies of a transaction.
+  if (isObject(errors)) return errorsIn(errors);
+  const replies = stored(error, "replies");
+  return Array.isArray(replies) ? replies.filter(isError) : writeErrorsOf(error);
+}

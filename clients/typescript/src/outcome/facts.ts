@@ -1,0 +1,74 @@
+/** Reads what the dependency has said from an error: "Facts" in docs/internals/protocol.md. */
+
+import { first } from "../base/fields.js";
+import type { Facts } from "../base/wire.js";
+import { type Chain, chainsOf } from "./chains.js";
+import { boundRetryAfter } from "./retry-after.js";
+
+const MAX_CODES = 4;
+const MAX_TYPES = 16;
+const MAX_MEMBERS = 8;
+
+/** Works for all that can be thrown. The result has no empty field. */
+export function findFacts(thrown: unknown, withCodes = true): Facts {
+  const chains = chainsOf(thrown);
+  if (chains.length === 1) return factsOf(chains[0] ?? [], withCodes);
+  const distinct = new Map<string, Facts>();
+  for (const chain of chains) {
+    const facts = factsOf(chain, withCodes);
+    if (!facts.timeout && chain.some((link) => link.isCancelled)) continue;
+    const key = keyOf(facts);
+    if ((facts.retry_after_ms ?? 0) >= (distinct.get(key)?.retry_after_ms ?? 0)) distinct.set(key, facts);
+  }
+  const members = [...distinct.values()];
+  if (members.length <= 1) return members[0] ?? {};
+  return { members: members.length > MAX_MEMBERS ? [...members.slice(0, MAX_MEMBERS - 1), {}] : members };
+}
+
+/** Equal for facts that differ only in the length of a time. */
+export function keyOf(facts: Facts): string {
+  const { status, codes, sqlstate, types, number, timeout, network, retry_after_ms: time, members } = facts;
+  if (members) return members.map(keyOf).join("|");
+  return [status, codes?.join(), sqlstate, types?.join(), number, timeout, network, time === undefined].join(
+    " ",
+  );
+}
+
+function factsOf(chain: Chain, withCodes: boolean): Facts {
+  const answer = chain.find((link) => link.status ?? link.rpc ?? link.sqlstate);
+  const { status, rpc, sqlstate } = answer ?? {};
+  // The message of an answer, and of each error around it, can have any text of the dependency.
+  const causes = answer ? chain.slice(0, chain.indexOf(answer)) : chain;
+  const sources = chain.filter(
+    (link) => link.status === status && link.rpc === rpc && link.sqlstate === sqlstate,
+  );
+  const facts: Facts = {};
+  if (status) facts.status = status;
+  if (sqlstate) facts.sqlstate = sqlstate;
+  const codes = withCodes ? codesOf(sources) : [];
+  if (codes.length > 0) facts.codes = codes;
+  if (!status && !rpc) {
+    const types = unionOf(chain, "types").slice(0, MAX_TYPES);
+    if (types.length > 0) facts.types = types;
+    const number = first(chain, (link) => link.number);
+    // A number says nothing unless something names its driver.
+    if (number && (sqlstate ?? facts.types ?? facts.codes)) facts.number = number;
+  }
+  if (chain.some((link) => link.isTimeout) || causes.some((link) => link.saysTimeout)) facts.timeout = true;
+  if (chain.some((link) => link.isOfNetwork)) facts.network = true;
+  const time = first(sources, (link) => link.retryAfter);
+  if (time !== undefined) facts.retry_after_ms = boundRetryAfter(time);
+  return facts;
+}
+
+function codesOf(sources: Chain): string[] {
+  const label = first(sources, (link) => link.label);
+  const codes = unionOf(sources, "codes").filter((code) => code !== label);
+  return label ? [...codes.slice(0, MAX_CODES - 1), label] : codes.slice(0, MAX_CODES);
+}
+
+function unionOf(links: Chain, list: "codes" | "types"): string[] {
+  const names = new Set<string>();
+  for (const link of links) for (const name of link[list] ?? []) names.add(name);
+  return [...names];
+}

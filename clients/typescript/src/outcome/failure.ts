@@ -1,0 +1,186 @@
+/** Describes a failed call to the fleet: a reason without secrets, a class, and facts. */
+
+import { messageOf } from "../base/errors.js";
+import { get, handled, isText } from "../base/fields.js";
+import type { Facts } from "../base/wire.js";
+import {
+  canHaveBody,
+  chainOf,
+  GRPC_CODES,
+  grpcCode,
+  inspect,
+  isStatus,
+  responseStatus,
+  type Thrown,
+  typeOf,
+} from "./blame.js";
+import { findFacts } from "./facts.js";
+import { cut, NO_TEXT, reasonOf } from "./reason.js";
+import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
+
+export { parseRetryAfter };
+
+/** The class of a call that has passed a deadline. */
+export const TIMEOUT = "timeout";
+
+/**
+ * Of many failures, only the last is reported, so a text keeps its secrets until `reason` is read.
+ * This holds no error: that can change, refers to other objects, and its getters can throw.
+ */
+export class Failure {
+  #text: string;
+  #isPublic = false;
+
+  constructor(
+    text: string,
+    readonly errorClass: string,
+    readonly retryAfter?: number,
+    /** Lost time excuses it, also if a rule has given it another class. */
+    readonly isTimeout = errorClass === TIMEOUT,
+    readonly facts?: Facts,
+  ) {
+    this.#text = text;
+  }
+
+  get reason(): string {
+    this.prepare();
+    return this.#text;
+  }
+
+  /** Makes the reason now, and so lets go of a long text. */
+  prepare(): void {
+    if (!this.#isPublic) this.#text = reasonOf(this.#text);
+    this.#isPublic = true;
+  }
+
+  /** Whether the text is too long to wait for more than one report. */
+  get isLarge(): boolean {
+    return this.#text.length > LARGE_TEXT;
+  }
+}
+
+/** What the choice of a class needs to know about the rules for classes. */
+export interface ClassLookup {
+  /** Whether the user has a rule for this name. */
+  states(name: string): boolean;
+  ignores(errorClass: string): boolean;
+}
+
+/** What precedes the findings in an error. */
+export interface Choices {
+  readonly reason?: string | undefined;
+  readonly errorClass?: string | undefined;
+  readonly retryAfter?: number | undefined;
+  readonly isTimeout?: boolean;
+  readonly rules?: ClassLookup;
+  /** The reason is the type of the error, or else the class. The facts have no codes. */
+  readonly typeOnly?: boolean;
+  /** The error or the response that has the facts. Without it, the failure has none. */
+  readonly evidence?: unknown;
+  /** The cluster wants the durations of failures, so facts that repeat the class stay. */
+  readonly isTimed?: boolean;
+}
+
+const MAX_CLASS = 64;
+const LARGE_TEXT = 16_384;
+
+/** Works for all that can be thrown. */
+export function describeError(error: unknown, choices: Choices = {}): Failure {
+  const found = examine(error);
+  const derived = choices.errorClass ?? (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
+  // A rule that ignores the derived class wins over one for the type.
+  const names =
+    choices.errorClass === undefined && !choices.rules?.ignores(derived) ? found.names : undefined;
+  const errorClass = names?.find((name) => choices.rules?.states(name)) ?? className(derived);
+  const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
+  const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
+  const wait = retryAfter > 0 ? boundRetryAfter(retryAfter) : undefined;
+  const facts = factsOf(choices, errorClass);
+  return new Failure(choices.reason ?? text, errorClass, wait, derived === TIMEOUT, facts);
+}
+
+function factsOf(choices: Choices, errorClass: string): Facts | undefined {
+  const { evidence, isTimeout, retryAfter = 0, typeOnly, isTimed } = choices;
+  if (errorClass === TIMEOUT) return isTimed ? { timeout: true } : undefined;
+  if (evidence === undefined) return undefined;
+  const facts = isTimeout ? { timeout: true } : findFacts(evidence, !typeOnly);
+  if (retryAfter > 0)
+    for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
+  const [only, ...others] = Object.keys(facts);
+  if (others.length > 0) return facts;
+  return !only || only === "network" || (!isTimed && repeatsClass(facts, errorClass)) ? undefined : facts;
+}
+
+function repeatsClass({ status, codes }: Facts, errorClass: string): boolean {
+  return (
+    status?.toString() === errorClass || (codes?.join() === errorClass && GRPC_CODES.includes(errorClass))
+  );
+}
+
+function className(text: string): string {
+  return /^[ -~]{0,64}$/.test(text) ? text : cut(text, MAX_CLASS).replace(NO_TEXT, " ");
+}
+
+function examine(error: unknown): Choices & { text: string; type?: string | undefined; names?: string[] } {
+  if (typeof error === "string") return { text: error };
+  try {
+    const chain = chainOf(error);
+    const [thrown = {}, cause] = chain;
+    const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
+    // The message of fetch is only "fetch failed". Those of many SDKs have the body of the response.
+    const texts =
+      status && canHaveBody(chain)
+        ? [type, `HTTP status ${status}`]
+        : [thrown.name, messageOf(error).trimStart(), cause && messageOf(get(thrown, "cause"))];
+    // Unlike `join`, a template copies no text.
+    let text = "";
+    for (const [index, part] of texts.entries()) {
+      if (isText(part) && texts.indexOf(part) === index) text = text ? `${text}: ${part}` : part;
+    }
+    const headers = get(inspect(get(thrown, "response") ?? error), "headers");
+    const header = (name: "retry-after" | "date"): unknown =>
+      handled(headers?.get?.(name) ?? headers?.[name]);
+    return {
+      text,
+      type,
+      names: namesOf(thrown, cause, type).filter(isText),
+      errorClass: [
+        ...chain.map(statusOf),
+        get(thrown, "code"),
+        cause && get(cause, "code"),
+        thrown.name,
+      ].find(isText),
+      retryAfter: parseRetryAfter(header("retry-after"), header("date")),
+    };
+  } catch {
+    // Getters are code of others.
+    return { text: messageOf(error) };
+  }
+}
+
+/** The status of HTTP or gRPC. */
+function statusOf(error: Thrown): string | undefined {
+  return [directStatus(error), error.$metadata?.httpStatusCode].find(isStatus)?.toString() ?? grpcCode(error);
+}
+
+/** The status of the error's response, or its own if it has none. */
+function directStatus(error: Thrown): number | undefined {
+  const answer = inspect(get(error, "response") ?? error);
+  return [get(answer, "status"), get(answer, "statusCode")].find(isStatus);
+}
+
+/**
+ * The names that become the class if they have a rule, the best first: the type that a status or
+ * `timeout` stands for, and the class of Brama 0.7.0. That knew fewer statuses and timeouts.
+ */
+function namesOf(thrown: Thrown, cause: Thrown = {}, type = ""): unknown[] {
+  const own = directStatus(thrown)?.toString();
+  const timedOut = (error: Thrown): boolean =>
+    get(error, "code") === "ETIMEDOUT" || (isText(error.name) && error.name.includes("Timeout"));
+  const former =
+    timedOut(thrown) || timedOut(cause)
+      ? undefined
+      : [own, get(thrown, "code"), get(cause, "code"), thrown.name].find(isText);
+  // Other types, such as the TypeError of fetch, would hide the codes of the network.
+  return [(type.includes("Timeout") || (responseStatus(thrown) && type !== "Error")) && type, former];
+}

@@ -1,0 +1,32 @@
+/** Names the types of an error. JavaScript has no qualified names. */
+
+import { isText, prototypesOf, stored } from "../base/fields.js";
+
+const NAME = /^[\w$.:-]{1,128}$/;
+/** These go by their names, because each realm has its own. pg calls all its errors `error`. */
+const BUILT_IN =
+  /^(?:Object|Array|DOMException|error|(?:Aggregate|Eval|Range|Reference|Suppressed|Syntax|System|Type|URI|Node)?Error)$/;
+
+const classNames = new WeakMap<object, string[]>();
+
+/** The error's stored name, its class, and the bases of that. */
+export function typesOf(error: object): readonly string[] {
+  const [name, classes] = [stored(error, "name"), classesOf(error)];
+  return isSpecific(name) && !classes.includes(name) ? [name, ...classes] : classes;
+}
+
+function classesOf(error: object): string[] {
+  const prototype = Reflect.getPrototypeOf(error);
+  if (!prototype) return [];
+  let names = classNames.get(prototype);
+  if (!names) {
+    const classes = prototypesOf(error).map((each) => Object(stored(each, "constructor")) as object);
+    names = classes.map((each) => stored(each, "name")).filter(isSpecific);
+    classNames.set(prototype, names);
+  }
+  return names;
+}
+
+function isSpecific(name: unknown): name is string {
+  return isText(name) && !BUILT_IN.test(name) && NAME.test(name);
+}

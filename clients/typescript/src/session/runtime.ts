@@ -1,0 +1,188 @@
+/** Creates the gates of a client's circuits, and starts and stops its tasks. */
+
+import { Gate, type Tasks } from "../admission/gate.js";
+import type { Declaration } from "../admission/registration.js";
+import { messageOf, type State } from "../base/errors.js";
+import { ignoredOptions } from "../base/policy.js";
+import type { Settings } from "../base/settings.js";
+import { detached, now as clock, Signal, soon } from "../base/time.js";
+import * as wire from "../base/wire.js";
+import { Connection } from "../transport/connection.js";
+import { Cluster } from "./cluster.js";
+import { Context } from "./context.js";
+import { type Feed, MAX_CIRCUITS } from "./feed.js";
+import { Poller } from "./poller.js";
+import { Reporter } from "./reporter.js";
+import { Requester } from "./requester.js";
+import type { Subscription } from "./subscription.js";
+import { Watcher } from "./watcher.js";
+
+const EXIT_TIMEOUT = 1000;
+/** More clients than this are probably made for single requests. */
+const MANY_CLIENTS = 50;
+
+/** The runtimes that report their last outcomes when the process runs out of work. */
+const running = new Set<Runtime>();
+
+export class Runtime {
+  readonly context: Context;
+  readonly cluster: Cluster;
+  readonly reporter: Reporter;
+  readonly subscriptions = new Set<Subscription>();
+  private readonly gates = new Map<string, Gate>();
+  private readonly requester: Requester;
+  private readonly feeds: Feed[] = [];
+  /** What `onConnectivity` was told last. */
+  private online: boolean | undefined;
+  private exitFailed = false;
+  private closing: Promise<boolean> | undefined;
+  private readonly tasks: Tasks = {
+    report: (gate, urgency) => this.reporter.hurry(gate, urgency),
+    reportWithin: (limit) => this.reporter.reportWithin(limit),
+    register: (gate) => this.requester.register(gate),
+    acquire: (gate) => this.requester.acquire(gate),
+    announce: (...change) => this.announce(...change),
+  };
+
+  constructor(settings: Settings, alone: boolean) {
+    this.context = new Context(settings, alone);
+    this.cluster = new Cluster(this.context, this.gates);
+    this.reporter = new Reporter(this.cluster);
+    this.requester = new Requester(this.cluster);
+  }
+
+  get connected(): boolean {
+    return this.feeds.length > 0 && this.feeds.every((feed) => feed.offlineAt === Infinity);
+  }
+
+  private resume(since: number, now: number): void {
+    this.context.log.write("debug", `the process has stood still for ${Math.round(now - since)} ms`);
+    this.context.nodes.forgetAttempts();
+    for (const gate of this.gates.values()) gate.onResumed();
+    for (const feed of this.feeds) feed.resume(since, now);
+  }
+
+  /** The gate of a circuit. From its first use on, the circuit is watched. */
+  gate(declaration: Declaration): Gate {
+    const key = wire.keyOf(declaration.name);
+    let gate = this.gates.get(key);
+    if (!gate) {
+      gate = new Gate(this.context, this.tasks, declaration);
+      this.gates.set(key, gate);
+      this.warnOfIgnored(gate.registration.policy);
+      if (!this.context.alone) detached(this.watch.bind(this, gate));
+    }
+    return gate;
+  }
+
+  warnOfIgnored(policy: wire.Policy): void {
+    if (!this.context.standalone) return;
+    for (const option of ignoredOptions(policy)) {
+      this.context.log.warnOnce(`a standalone client ignores the option ${option}, which needs a cluster`);
+    }
+  }
+
+  private watch(gate: Gate): void {
+    const now = this.context.clock.now();
+    let feed = this.feeds.at(-1);
+    if (!feed) this.start();
+    if (!feed || feed.gates.length === MAX_CIRCUITS) {
+      feed = new (this.context.settings.stream ? Watcher : Poller)(this.cluster, () =>
+        this.tellConnectivity(),
+      );
+      this.feeds.push(feed);
+      for (const task of [feed, feed.search]) void this.repeat(() => task.step());
+    }
+    feed.add(gate);
+    gate.registration.request(now);
+  }
+
+  private start(): void {
+    for (const task of [this.reporter, this.requester]) {
+      const connection = new Connection(this.context);
+      void this.repeat(() => task.step(connection));
+    }
+    this.context.clock.stalls.start((since, now) => this.resume(since, now));
+    this.context.nodes.onUnreachable = () => {
+      this.reporter.onUnreachable();
+      for (const gate of this.gates.values()) gate.state.changes.notify();
+    };
+    if (running.size === 0) process.on("beforeExit", reportBeforeExit).on("exit", giveUpAtExit);
+    if (running.add(this).size === MANY_CLIENTS) {
+      this.context.log.write(
+        "warn",
+        `${MANY_CLIENTS} clients are open: share one, or close those that are done`,
+      );
+    }
+  }
+
+  private tellConnectivity(): void {
+    const { settings, log, alone } = this.context;
+    const offline = this.feeds.some((feed) => clock() >= feed.offlineAt);
+    // Between the loss of a node and `unreachableAfter`, the client is neither.
+    if (alone || !(offline || this.connected) || this.online === !offline) return;
+    this.online = !offline;
+    soon(() => log.guard("onConnectivity", () => settings.onConnectivity?.(!offline)));
+  }
+
+  /** Runs a task from after the current call until the client is closed. It never rejects. */
+  private async repeat(step: () => Promise<void>): Promise<void> {
+    await Promise.resolve();
+    while (!this.context.alone) {
+      try {
+        await step();
+      } catch (error) {
+        this.context.log.warn("a task of the client failed, and continues in a second", messageOf(error));
+        await new Signal().wait(1000);
+      }
+    }
+  }
+
+  /** Tells the observers, after the gate is done. Without a cluster, this is also an event. */
+  private announce(gate: Gate, previous: State, state: State, reason: string | undefined): void {
+    for (const observer of gate.declaration.observers) soon(() => observer(state));
+    if (!this.context.alone) return;
+    for (const subscription of this.subscriptions) subscription.offer(gate.name, previous, state, reason);
+  }
+
+  /** Node.js emits `beforeExit` again after this, so it must not try for ever. */
+  async reportBeforeExit(): Promise<void> {
+    this.returnPermits();
+    if (this.exitFailed || !this.reporter.hasWork) return;
+    if (this.feeds.every((feed) => clock() >= feed.offlineAt)) return;
+    this.exitFailed = !(await this.reporter.flush(EXIT_TIMEOUT, false));
+  }
+
+  flush(timeout: number, waitsIfUnreachable = true): Promise<boolean> {
+    this.returnPermits();
+    return this.reporter.flush(timeout, waitsIfUnreachable);
+  }
+
+  close(timeout: number): Promise<boolean> {
+    return (this.closing ??= this.flush(timeout, false).finally(() => this.stop()));
+  }
+
+  private returnPermits(): void {
+    for (const gate of this.gates.values()) gate.permits.returnUnused();
+  }
+
+  private stop(): void {
+    if (!this.context.alone) this.reporter.giveUp("the cluster has not taken them before the close");
+    this.context.alone = true;
+    this.context.clock.stalls.stop();
+    this.context.rejectionLog.stop();
+    running.delete(this);
+    if (running.size === 0) process.off("beforeExit", reportBeforeExit).off("exit", giveUpAtExit);
+    for (const part of [...this.subscriptions, ...this.context.connections]) part.close();
+    for (const task of [this.reporter, this.requester, ...this.feeds]) task.stop();
+  }
+}
+
+function giveUpAtExit(): void {
+  const cause = "the process ends before the cluster has them. Before process.exit, await client.close()";
+  for (const runtime of running) runtime.reporter.giveUp(cause);
+}
+
+function reportBeforeExit(): void {
+  for (const runtime of running) void runtime.reportBeforeExit();
+}
