@@ -2,7 +2,9 @@ import js from "@eslint/js";
 import { defineConfig } from "eslint/config";
 import typescript from "typescript-eslint";
 
-export default defineConfig({ ignores: ["build", "dist"] }, js.configs.recommended, {
+import { layers } from "./layers.mjs";
+
+export default defineConfig({ ignores: ["build", "dist"] }, js.configs.recommended, layers, {
   files: ["**/*.ts", "**/*.mts"],
   extends: [typescript.configs.strictTypeChecked, typescript.configs.stylisticTypeChecked],
   languageOptions: { parserOptions: { projectService: true } },
