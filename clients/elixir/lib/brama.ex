@@ -16,7 +16,10 @@ defmodule Brama do
   `{:error, %Brama.Error{}}` if the cluster refuses them or does not answer.
   """
 
-  alias Brama.{Call, Cluster, Commands, EventDispatcher, Name, Outcome, Permit, Status}
+  alias Brama.{EventDispatcher, Outcome, Permit, Status}
+  alias Brama.API.{Call, Commands}
+  alias Brama.Base.Name
+  alias Brama.Session.Cluster
 
   @type id :: String.t() | atom()
   @type error :: {:error, :not_found | Brama.Error.t()}

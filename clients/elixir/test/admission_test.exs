@@ -35,7 +35,7 @@ defmodule Brama.AdmissionTest do
       assert Brama.call(id, outer, timeout: timeout) == passing
     end
 
-    eventually(fn -> :ets.info(Brama.Lender, :size) == 1 end)
+    eventually(fn -> :ets.info(Brama.Admission.SlotOwner, :size) == 1 end)
   end
 
   test "a call inside one that lends no more lends its own place", %{id: id} do
@@ -73,7 +73,7 @@ defmodule Brama.AdmissionTest do
   end
 
   test "siblings still wait after a new pause of a suspension", %{id: id} do
-    sessions = Brama.Cluster.get(:sessions)
+    sessions = Brama.Session.Cluster.get(:sessions)
     disconnect()
     suspension = &%{"revision" => &1, "sessions" => sessions, "remaining_ms" => 0}
     show(id, %{"suspension" => suspension.(1)})
@@ -112,7 +112,7 @@ defmodule Brama.AdmissionTest do
     disconnect()
     classes = Map.from_keys(~w(404 NOT_FOUND), %{"hold_after" => 0, "implied" => true})
     show(id, %{"classes" => classes, "offline" => %{"failures" => 5}})
-    Brama.Cluster.set_offline(true)
+    Brama.Session.Cluster.set_offline(true)
     for _ <- 1..10, do: Brama.call(id, fn -> {:error, %{status: 404}} end)
     assert state(id).breaker.state == :closed
     for _ <- 1..5, do: Brama.call(id, fn -> {:error, %{status_code: 503, reason: :NOT_FOUND}} end)
@@ -150,7 +150,7 @@ defmodule Brama.AdmissionTest do
   defp cancel_probe(id, opts \\ []),
     do:
       eventually(fn ->
-        cancel_round(id, opts, 0) && Brama.Circuit.Admission.patient?(state(id))
+        cancel_round(id, opts, 0) && Brama.Admission.Decide.patient?(state(id))
       end)
 
   defp cancel_round(id, opts, delay) do
@@ -192,7 +192,7 @@ defmodule Brama.AdmissionTest do
 
   defp disconnect do
     Brama.close(30_000)
-    Brama.Cluster.set_offline(false)
+    Brama.Session.Cluster.set_offline(false)
   end
 
   defp show(id, fields) do
@@ -203,7 +203,7 @@ defmodule Brama.AdmissionTest do
       "report" => %{"load" => true}
     }
 
-    send(circuit(id), {:view, Brama.Cluster.get(:id), Map.merge(view, fields), :watch})
+    send(circuit(id), {:view, Brama.Session.Cluster.get(:id), Map.merge(view, fields), :watch})
     state(id)
   end
 

@@ -11,6 +11,6 @@ defmodule Brama.BodyTest do
 
   defp reason(extra) do
     outcome = Outcome.new({:failure, %{__struct__: Stripe.Error, extra: extra}})
-    Brama.Reason.text(Outcome.unprepared(outcome), Brama.Clock.deadline(30_000))
+    Brama.Outcome.Reason.text(Outcome.unprepared(outcome), Brama.Base.Clock.deadline(30_000))
   end
 end

@@ -2,7 +2,8 @@ defmodule Brama.CancellationsTest do
   # The rules for cancelled probes, and for advice after the open period, with given times.
   use ExUnit.Case, async: true
 
-  alias Brama.Circuit.{Advice, Cancellations}
+  alias Brama.Admission.Advice
+  alias Brama.Admission.Siblings.Cancellations
 
   test "only a cancellation within 250 ms of an unanswered rejection blames it" do
     assert {true, _} = probe(%Cancellations{}, :cancelled, 250)

@@ -29,7 +29,7 @@ defmodule Brama.ClusterTest do
     Brama.register(id)
     # Only the stream asks for each failure at once.
     eventually(fn -> :sys.get_state(Brama.ConnectionManager.whereis({nil, id})).watched end)
-    Brama.Cluster.put(reconnect_at: Brama.Clock.deadline(3_600_000))
+    Brama.Session.Cluster.put(reconnect_at: Brama.Base.Clock.deadline(3_600_000))
     assert Brama.call(id, fn -> {:ok, 1} end) == {:ok, 1}
     assert Brama.call(id, fn -> {:error, :down} end) == {:error, :down}
     eventually(fn -> match?(%{"successes" => 1, "failures" => 1}, stored(id)["totals"]) end)
@@ -200,12 +200,12 @@ defmodule Brama.ClusterTest do
   end
 
   test "a stall excuses a timeout only if it took most of the call" do
-    now = Brama.Clock.now()
+    now = Brama.Base.Clock.now()
     started = System.convert_time_unit(now - 600_000, :millisecond, :native)
     permit = %Brama.Permit{asked_at: now - 600_000, started: started}
 
     for {stall, wait, excused?} <- [{200, 0, false}, {500, 0, true}, {0, 100, true}] do
-      Brama.Cluster.put(stalls: [{now - 1_000 * stall, now}])
+      Brama.Session.Cluster.put(stalls: [{now - 1_000 * stall, now}])
       permit = %{permit | asked_at: permit.asked_at - 1_000 * wait}
       assert Brama.Permit.delayed?(permit) == excused?
     end
@@ -232,8 +232,8 @@ defmodule Brama.ClusterTest do
       address: {127, 0, 0, 1}
     }
 
-    until = Brama.Clock.deadline(30_000)
-    assert {:error, {:tls_alert, _}} = Brama.Cluster.Socket.connect(node, until)
+    until = Brama.Base.Clock.deadline(30_000)
+    assert {:error, {:tls_alert, _}} = Brama.Transport.Connection.connect(node, until)
     restart_client(:cluster, endpoints: "localhost:#{port}")
     Brama.register(id, max_attempts: 8)
     assert stored(id)["policy"]["max_attempts"] == 8
@@ -285,13 +285,13 @@ defmodule Brama.ClusterTest do
     }
 
     circuit = Brama.ConnectionManager.whereis({nil, id})
-    Brama.Cluster.set_offline(false)
-    send(circuit, {:view, Brama.Cluster.get(:id), view, :watch})
+    Brama.Session.Cluster.set_offline(false)
+    send(circuit, {:view, Brama.Session.Cluster.get(:id), view, :watch})
     :sys.get_state(circuit)
     rejected = for _ <- 1..400, {:error, status} <- [Brama.call(id, fn -> :ok end)], do: status
     assert length(rejected) in 120..280
     assert %{reason: "overload", retry_after: 100} = hd(rejected)
-    Brama.Cluster.set_offline(true)
+    Brama.Session.Cluster.set_offline(true)
     for _ <- 1..50, do: assert(Brama.call(id, fn -> :ok end) == :ok)
   end
 
@@ -334,8 +334,8 @@ defmodule Brama.ClusterTest do
   test "the place of `available?` returns after a restart of the monitor", %{id: id} do
     limit(id, %{"running" => 1, "rate" => 0})
     {:ok, holder} = Agent.start(fn -> true = Brama.available?(id) end)
-    :ok = Supervisor.terminate_child(Brama.Supervisor, Brama.Callers)
-    {:ok, _} = Supervisor.restart_child(Brama.Supervisor, Brama.Callers)
+    :ok = Supervisor.terminate_child(Brama.Supervisor, Brama.Admission.Callers)
+    {:ok, _} = Supervisor.restart_child(Brama.Supervisor, Brama.Admission.Callers)
     refute Brama.available?(id)
     Agent.stop(holder)
     eventually(fn -> Brama.available?(id) end)
@@ -362,8 +362,8 @@ defmodule Brama.ClusterTest do
     view = %{"admit" => "all", "generation" => 9, "revision" => 2 ** 40}
     view = view |> Map.put("report", %{"load" => true}) |> Map.merge(fields)
     circuit = Brama.ConnectionManager.whereis({nil, id})
-    Brama.Cluster.set_offline(false)
-    send(circuit, {:view, Brama.Cluster.get(:id), view, :watch})
+    Brama.Session.Cluster.set_offline(false)
+    send(circuit, {:view, Brama.Session.Cluster.get(:id), view, :watch})
     :sys.get_state(circuit)
   end
 
@@ -375,13 +375,15 @@ defmodule Brama.ClusterTest do
     body = %{
       selector: %{scope: id},
       open: %{expiry: %{never: true}},
-      command_id: Brama.Cluster.random_id()
+      command_id: Brama.Session.Cluster.random_id()
     }
 
-    {:ok, _} = Brama.Cluster.request("POST", "/v1/bulk", body, Brama.Clock.deadline(60_000))
+    {:ok, _} =
+      Brama.Session.Cluster.request("POST", "/v1/bulk", body, Brama.Base.Clock.deadline(60_000))
+
     # Calls would bring views with their reports.
     assert eventually(fn ->
-             Enum.all?(names, &(Brama.Circuit.Gate.lookup({id, &1}).admit == :none))
+             Enum.all?(names, &(Brama.Admission.Gate.lookup({id, &1}).admit == :none))
            end)
   end
 

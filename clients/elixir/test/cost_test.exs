@@ -4,9 +4,10 @@ defmodule Brama.CostTest do
 
   import Brama.TestNode
 
-  alias Brama.{ConnectionManager, Loud, Outcome, Reason}
-  alias Brama.Circuit.{Agenda, Gate, Outbox, View}
+  alias Brama.{ConnectionManager, Loud, Outcome}
+  alias Brama.Admission.{WorkQueue, Gate, Outcomes, View}
   alias Brama.Cluster.Reporter
+  alias Brama.Outcome.Reason
 
   setup %{line: line} do
     {:ok, _} = restart_client(:cluster)
@@ -50,16 +51,17 @@ defmodule Brama.CostTest do
     for error <- [hangs, kills],
         do:
           assert(
-            Reason.text(Reason.new(error, nil, nil), Brama.Clock.deadline(20)) == "Brama.Loud"
+            Reason.text(Reason.new(error, nil, nil), Brama.Base.Clock.deadline(20)) ==
+              "Brama.Loud"
           )
   end
 
   test "only the newest items that wait keep their errors" do
     outbox =
-      Enum.reduce(1..50, %Outbox{}, fn generation, outbox ->
+      Enum.reduce(1..50, %Outcomes{}, fn generation, outbox ->
         details = %{reason: Reason.new(%Loud{}, nil, nil)}
         outcome = %Outcome{kind: :failures, generation: generation, details: details}
-        Outbox.add(outbox, outcome, %View{}, Brama.Clock.stamp())
+        Outcomes.add(outbox, outcome, %View{}, Brama.Base.Clock.stamp())
       end)
 
     {errors, texts} = Enum.split_while(outbox.items, &is_struct(&1.details.reason))
@@ -73,7 +75,7 @@ defmodule Brama.CostTest do
     Brama.register("#{id}-idle")
     [busy, idle] = for name <- [id, "#{id}-idle"], do: ConnectionManager.whereis({nil, name})
     for pid <- [busy, idle], do: eventually(fn -> :sys.get_state(pid).watched end)
-    eventually(fn -> Gate.to_clean_up(86_400_000) == [] and :ets.tab2list(Agenda) == [] end)
+    eventually(fn -> Gate.to_clean_up(86_400_000) == [] and :ets.tab2list(WorkQueue) == [] end)
     # What the reporter and the manager have begun before ends first.
     Enum.each([Reporter, ConnectionManager, idle], &:sys.get_state/1)
     :erlang.trace(idle, true, [:receive])

@@ -4,8 +4,9 @@ defmodule Brama.FactsTest do
 
   import Brama.TestNode
 
-  alias Brama.Circuit.{Outbox, View}
-  alias Brama.{Clock, HTTP, Outcome}
+  alias Brama.Admission.{Outcomes, View}
+  alias Brama.Base.Clock
+  alias Brama.{HTTP, Outcome}
 
   setup %{line: line} do
     {:ok, _} = restart_client(:cluster)
@@ -42,7 +43,11 @@ defmodule Brama.FactsTest do
   test "each tree of the shared vectors gives its facts" do
     for vector <- JSON.decode!(File.read!("../../tests/conformance/facts.json")) do
       found =
-        vector["error"] |> build() |> Brama.Facts.search() |> JSON.encode!() |> JSON.decode!()
+        vector["error"]
+        |> build()
+        |> Brama.Outcome.Facts.search()
+        |> JSON.encode!()
+        |> JSON.decode!()
 
       assert {vector["name"], found} == {vector["name"], vector["facts"]}
     end
@@ -184,12 +189,12 @@ defmodule Brama.FactsTest do
 
   test "no term breaks the search, or makes it long" do
     for _ <- 1..3_000, term = any_term(4) do
-      JSON.encode!(Brama.Facts.of(term, nil))
+      JSON.encode!(Brama.Outcome.Facts.of(term, nil))
       HTTP.error_handler({:ok, %{status: 403, headers: term}})
     end
 
     wide = Enum.reduce(1..40, %{}, fn _, inner -> %{errors: [inner, inner], error: inner} end)
-    assert Brama.Facts.of(wide, nil) == nil
+    assert Brama.Outcome.Facts.of(wide, nil) == nil
   end
 
   test "equal facts share an entry, and an item has 16" do
@@ -200,7 +205,7 @@ defmodule Brama.FactsTest do
 
     items = items(for number <- 1..1_100, do: %{codes: ["code#{number}"]})
     assert Enum.map(items, &length(&1.facts)) == List.duplicate(16, 64)
-    assert Outbox.outcomes(items) == 1_100
+    assert Outcomes.outcomes(items) == 1_100
   end
 
   test "quick failures of one class keep their own facts", %{id: id} do
@@ -316,8 +321,11 @@ defmodule Brama.FactsTest do
 
   defp items(all_facts) do
     cutoff = {Clock.now() - 600_000, 0}
-    add = &Outbox.add(&2, %Outcome{kind: :failures, class: "a", facts: &1}, %View{}, cutoff)
-    {items, _} = all_facts |> Enum.reduce(%Outbox{}, add) |> Outbox.take(%View{}, true, cutoff)
+    add = &Outcomes.add(&2, %Outcome{kind: :failures, class: "a", facts: &1}, %View{}, cutoff)
+
+    {items, _} =
+      all_facts |> Enum.reduce(%Outcomes{}, add) |> Outcomes.take(%View{}, true, cutoff)
+
     Enum.map(items, &elem(&1, 1))
   end
 

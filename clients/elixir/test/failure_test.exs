@@ -1,8 +1,9 @@
 defmodule Brama.FailureTest do
   use ExUnit.Case, async: true
 
-  alias Brama.Circuit.{Outbox, View}
-  alias Brama.{Failure, Outcome}
+  alias Brama.Admission.{Outcomes, View}
+  alias Brama.Outcome
+  alias Brama.Outcome.Failure
 
   test "the errors of :httpc have their classes" do
     {:ok, silent} = :gen_tcp.listen(0, ip: :loopback)
@@ -56,15 +57,15 @@ defmodule Brama.FailureTest do
 
   test "no count of an item is above the limit of the protocol" do
     add =
-      &Outbox.add(
+      &Outcomes.add(
         &2,
         %Outcome{kind: :successes, count: &1},
         %View{},
-        {Brama.Clock.now() - 600_000, 0}
+        {Brama.Base.Clock.now() - 600_000, 0}
       )
 
-    outbox = Enum.reduce([999_999_999, 2, 1_500_000_000], %Outbox{}, add)
-    assert Outbox.outcomes(outbox.items) == 2_500_000_001
+    outbox = Enum.reduce([999_999_999, 2, 1_500_000_000], %Outcomes{}, add)
+    assert Outcomes.outcomes(outbox.items) == 2_500_000_001
     assert Enum.all?(outbox.items, &(&1.summary.successes <= 1_000_000_000))
   end
 end

@@ -46,7 +46,7 @@ defmodule Brama.IsolationTest do
     for _ <- 1..300, opts <- [[connection: "other"], [scope: "other"]], do: Brama.subscribe(opts)
     Brama.failure("pay", reason: Map.new(1..5_000, &{&1, [&1]}))
     assert reductions() < 2 * before
-    assert :erts_debug.flat_size(Brama.Circuit.Gate.lookup({nil, "pay"})) < 500
+    assert :erts_debug.flat_size(Brama.Admission.Gate.lookup({nil, "pay"})) < 500
   end
 
   test "a filter that hangs has a bounded backlog, and does not delay unsubscribe" do

@@ -1,7 +1,7 @@
 defmodule Brama.OwnBreakerTest do
   use ExUnit.Case, async: true
 
-  alias Brama.Circuit.OwnBreaker
+  alias Brama.Admission.OwnBreaker
 
   @rules %{max_attempts: 5, expiry: 60_000, min_calls: 5, window: 10_000}
 

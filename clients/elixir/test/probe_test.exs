@@ -38,7 +38,7 @@ defmodule Brama.ProbeTest do
       assert {:error, %{state: :half_open}} = Task.await(sibling, :infinity)
       Task.shutdown(probe)
       eventually(fn -> circuit().running.probes == [] end)
-      Brama.Circuit.Admission.patient?(circuit())
+      Brama.Admission.Decide.patient?(circuit())
     end)
 
     {probe, %{pid: pid} = sibling} = pair()

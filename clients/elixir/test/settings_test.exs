@@ -36,7 +36,7 @@ defmodule Brama.SettingsTest do
   test "a time has the syntax of the command line" do
     for {text, ms} <- [{"250", 250}, {"1.5s", 1_500}, {"1m 30s", 90_000}, {"2 seconds", 2_000}] do
       restart_client(:standalone, timeout: text)
-      assert Brama.Settings.get().timeout == ms
+      assert Brama.Base.Settings.get().timeout == ms
     end
   end
 
@@ -57,7 +57,7 @@ defmodule Brama.SettingsTest do
     restart_client(:standalone)
     Application.stop(:brama)
     Application.put_all_env(brama: [standalone: false, endpoints: "node.invalid:1", token: "t"])
-    assert_raise Brama.Error, ~r/needs encryption/, &Brama.Settings.load!/0
+    assert_raise Brama.Error, ~r/needs encryption/, &Brama.Base.Settings.load!/0
   end
 
   test "the cleanup removes idle circuits without failures" do

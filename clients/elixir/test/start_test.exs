@@ -5,7 +5,7 @@ defmodule Brama.StartTest do
 
   import Brama.TestNode
 
-  alias Brama.Circuit.Gate
+  alias Brama.Admission.Gate
 
   @open %{"admit" => "none", "state" => "open", "mode" => %{}}
 
@@ -17,11 +17,11 @@ defmodule Brama.StartTest do
 
     eventually(fn ->
       restart_client(:cluster, endpoints: "127.0.0.1:#{port},#{settings()[:endpoints]}")
-      hd(Brama.Settings.get().endpoints).port == port
+      hd(Brama.Base.Settings.get().endpoints).port == port
     end)
 
     # No attempt ends by its own deadline.
-    Brama.Cluster.put(patience: 600_000)
+    Brama.Session.Cluster.put(patience: 600_000)
     assert {:error, %{cause: :forced}} = Brama.call("silent", &flunk/0)
     assert Brama.flush(30_000) == :ok
     eventually(fn -> Brama.health().connected end)
@@ -42,7 +42,7 @@ defmodule Brama.StartTest do
   test "a newer revision lifts the mode of the last view" do
     restart_client(:cluster, endpoints: "127.0.0.1:#{refusing_port()}", unreachable_after: 100)
     Brama.register("heard")
-    eventually(fn -> Brama.Cluster.get(:offline) end)
+    eventually(fn -> Brama.Session.Cluster.get(:offline) end)
 
     send(
       Gate.lookup({nil, "heard"}).pid,

@@ -1,7 +1,7 @@
 defmodule Brama.TextTest do
   use ExUnit.Case, async: true
 
-  alias Brama.Text
+  alias Brama.Base.Text
 
   test "each text of the shared vectors gives its reason" do
     vectors = JSON.decode!(File.read!("../../tests/conformance/reasons.json"))

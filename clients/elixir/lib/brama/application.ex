@@ -2,7 +2,10 @@ defmodule Brama.Application do
   @moduledoc false
   use Application
 
-  alias Brama.{Callers, Circuit, Cluster, Commands, Settings, Stalls, Subscription, Telemetry}
+  alias Brama.API.{Commands, Subscription}
+  alias Brama.Admission.{Backup, Callers, Gate, WorkQueue}
+  alias Brama.Base.{Settings, Stalls, Telemetry}
+  alias Brama.Session.Cluster
 
   @close_timeout 2_000
   @max_restarts 100
@@ -11,14 +14,14 @@ defmodule Brama.Application do
   @impl true
   def start(_type, _args) do
     Settings.load!()
-    if not Settings.get().standalone, do: Brama.Preload.run()
+    if not Settings.get().standalone, do: Brama.API.Preload.run()
     Brama.Log.create_table()
     Cluster.create_table()
     Callers.create_table()
-    Brama.Lender.create_table()
-    Circuit.Gate.create_table()
-    Circuit.Agenda.create_tables()
-    Circuit.Backup.create_table()
+    Brama.Admission.SlotOwner.create_table()
+    Gate.create_table()
+    WorkQueue.create_tables()
+    Backup.create_table()
     Stalls.create()
     Telemetry.find()
 
@@ -31,7 +34,7 @@ defmodule Brama.Application do
       group(:subscriptions, [registry, {DynamicSupervisor, name: Brama.Subscriptions}]),
       group(:circuits, [{DynamicSupervisor, name: Brama.Circuits}, Brama.ConnectionManager]),
       # It stops before the circuits, because it takes the end of one for the end of its rejections.
-      Brama.RejectionLog
+      Brama.Session.RejectionLog
     ]
 
     children = if Settings.get().standalone, do: local, else: local ++ [Cluster]

@@ -6,8 +6,10 @@ defmodule Brama.ConnectionManager do
   """
   use GenServer
 
-  alias Brama.{CallOptions, Circuit, Cluster, Log, Name, Policy, Settings, Status}
-  alias Brama.Circuit.{Backup, Gate}
+  alias Brama.{Log, Policy, Status}
+  alias Brama.Admission.{Backup, Gate}
+  alias Brama.Base.{CallOptions, Name, Settings}
+  alias Brama.Session.{Circuit, Cluster}
 
   @cleanup %{cleanup_interval: 10_000, inactive_threshold: 86_400_000}
   # What the defaults have beside a policy.

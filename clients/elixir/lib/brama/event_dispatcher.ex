@@ -7,7 +7,9 @@ defmodule Brama.EventDispatcher do
   caller. All others run in one process, for which no call and no report waits.
   """
 
-  alias Brama.{Status, Subscription, Telemetry}
+  alias Brama.Status
+  alias Brama.API.Subscription
+  alias Brama.Base.Telemetry
 
   @typedoc """
   `data` is the status with `previous_state` and `new_state`. `timestamp` is this VM's monotonic
@@ -27,7 +29,7 @@ defmodule Brama.EventDispatcher do
   @doc "See `Brama.subscribe/1`."
   @spec subscribe(keyword()) :: {:ok, pid()}
   def subscribe(opts \\ []) do
-    Brama.Cluster.EventFeed.await_start()
+    Brama.Session.Feed.await_start()
 
     {:ok, _} =
       DynamicSupervisor.start_child(Brama.Subscriptions, {Subscription, {self(), Map.new(opts)}})

@@ -8,7 +8,7 @@ defmodule Brama.HTTP do
   """
 
   alias Brama.{Decorator, Outcome}
-  alias Brama.Facts.Headers
+  alias Brama.Outcome.Facts.Headers
 
   @doc """
   The verdict for a result of `:httpc`, Req, Finch, Tesla, HTTPoison or hackney, also for the bare

@@ -24,7 +24,7 @@ defmodule Brama.Log do
 
   @doc "Logs one line. The text can have names that the program's users have chosen."
   @spec write(:info | :warning, String.t()) :: :ok
-  def write(level, text), do: Logger.log(level, "Brama: " <> Brama.Text.escaped(text))
+  def write(level, text), do: Logger.log(level, "Brama: " <> Brama.Base.Text.escaped(text))
 
   @spec warning(String.t()) :: :ok
   def warning(text) do

@@ -1,7 +1,9 @@
 defmodule Brama.Outcome do
   @moduledoc "How a call has ended."
 
-  alias Brama.{CallOptions, Facts, Failure, Log, Permit, Reason, Settings, Text}
+  alias Brama.{Log, Permit}
+  alias Brama.Base.{CallOptions, Settings, Text}
+  alias Brama.Outcome.{Facts, Failure, Reason}
 
   @typedoc """
   The options are those of `Brama.success/2` and `Brama.failure/2`.
@@ -27,8 +29,8 @@ defmodule Brama.Outcome do
   # class or range that has its count. `picked` calls count as consecutive. `was_slow` marks the
   # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or
   # else that of `reason`. The term is `hidden` from rejected callers if the program has chosen.
-  # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Failure`, and `facts` those of
-  # `Brama.Facts`. `class_facts` only repeat the class, so they are sent only with `duration_ms`.
+  # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Outcome.Failure`, and `facts` those of
+  # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so they are sent only with `duration_ms`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
                 facts: nil,
@@ -72,7 +74,7 @@ defmodule Brama.Outcome do
     failure(error, reason, nil, options)
   end
 
-  # The outcome of a call whose process has exited, for a cause of `Brama.Failure.of_exit/3`.
+  # The outcome of a call whose process has exited, for a cause of `Brama.Outcome.Failure.of_exit/3`.
   @doc false
   @spec abandoned(term()) :: t()
   def abandoned(:cancelled), do: new(:ignore)

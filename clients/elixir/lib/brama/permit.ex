@@ -1,13 +1,13 @@
 defmodule Brama.Permit do
   @moduledoc "The admission of one call: see `Brama.acquire/2`. Its fields are private."
 
-  alias Brama.{Clock, Settings, Stalls}
+  alias Brama.Base.{Clock, Settings, Stalls}
 
   # `gate` has admitted the call, in `epoch`. `monitor` is set if the circuit tracks the call. A
   # probe has `expires`, and an `id` if the cluster has granted it. A `nested` call runs inside a
   # probe. The caller has asked at `asked_at`, and was admitted at `started`, in native units. A
-  # `sibling` has waited for the end of a probe. `Brama.Circuit.Load` has `place` and `paid`. An
-  # inner call has a `Brama.Lender`. `fallback` says that the call has one.
+  # `sibling` has waited for the end of a probe. `Brama.Admission.Load` has `place` and `paid`. An
+  # inner call has a `Brama.Admission.SlotOwner`. `fallback` says that the call has one.
   defstruct [:gate, :epoch, :monitor, :id, :expires, :slow_at, :asked_at, :started] ++
               [:place, :lender, paid: false, nested: false, sibling: false, options: %{}] ++
               [fallback: false]

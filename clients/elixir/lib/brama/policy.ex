@@ -20,7 +20,8 @@ defmodule Brama.Policy do
   An unknown option, or an unknown field in `:policy`, causes a warning.
   """
 
-  alias Brama.{Error, Log, Settings}
+  alias Brama.{Error, Log}
+  alias Brama.Base.Settings
 
   @type t :: %{optional(atom()) => term()}
 
@@ -113,7 +114,7 @@ defmodule Brama.Policy do
 
     for {key, _} <- opts,
         key not in (@options ++ @others),
-        do: Log.warning("the unknown option #{Brama.Text.of(key)} is ignored")
+        do: Log.warning("the unknown option #{Brama.Base.Text.of(key)} is ignored")
 
     for name <- Map.keys(wire) -- @fields, do: Log.warning("policy has no field #{name}")
     problem = Settings.get().standalone && out_of_range(wire)

@@ -1,7 +1,8 @@
 defmodule Brama.Status do
   @moduledoc "The map that describes a circuit in results and events."
 
-  alias Brama.{Name, Policy}
+  alias Brama.Policy
+  alias Brama.Base.Name
 
   @type state :: :closed | :open | :half_open
 
@@ -58,7 +59,7 @@ defmodule Brama.Status do
   def message(%{cause: cause} = status) do
     shedding = Map.get(status, :explanation, status[:reason])
     why = if cause not in [:open, :half_open], do: explanation(cause, shedding)
-    name = Brama.Text.escaped(label(status))
+    name = Brama.Base.Text.escaped(label(status))
     "the circuit #{name} (#{cause}) rejected the call#{if why, do: ": #{why}"}"
   end
 

@@ -52,7 +52,10 @@ defmodule Brama.TestHelpers do
   @spec reset() :: :ok | Brama.error()
   def reset do
     Brama.ConnectionManager.reset_defaults()
-    results = for {name, _} <- Brama.Circuit.Gate.circuits(), do: Brama.Commands.unregister(name)
+
+    results =
+      for {name, _} <- Brama.Admission.Gate.circuits(), do: Brama.API.Commands.unregister(name)
+
     Enum.find(results, :ok, &(&1 != :ok))
   end
 

@@ -1,0 +1,34 @@
+defmodule Brama.Admission.Backup do
+  @moduledoc false
+  # What a circuit's process needs to begin, and to go on after a crash.
+
+  alias Brama.{Policy, Status}
+  alias Brama.Admission.OfflineBreaker
+  alias Brama.Base.{CallOptions, Name}
+
+  # `declared` says that `Brama.register/2` was called, not only a guarded function. Only a
+  # standalone circuit has `breaker`: other ones get their state from the cluster.
+  defstruct [:name, :status, :policy, :options, :breaker, declared: false, follows: false]
+
+  @type t :: %__MODULE__{
+          name: Name.t(),
+          status: Status.t(),
+          policy: Policy.t(),
+          options: CallOptions.t(),
+          breaker: OfflineBreaker.t() | nil,
+          declared: boolean(),
+          follows: boolean()
+        }
+
+  @spec create_table() :: :ets.table()
+  def create_table, do: :ets.new(__MODULE__, [:named_table, :public])
+
+  @spec put(t()) :: true
+  def put(backup), do: :ets.insert(__MODULE__, {backup.name, backup})
+
+  @spec get(Name.t()) :: t() | nil
+  def get(name), do: List.first(for {_, backup} <- :ets.lookup(__MODULE__, name), do: backup)
+
+  @spec delete(Name.t()) :: true
+  def delete(name), do: :ets.delete(__MODULE__, name)
+end

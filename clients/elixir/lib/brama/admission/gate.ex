@@ -1,0 +1,183 @@
+defmodule Brama.Admission.Gate do
+  @moduledoc false
+  # What a circuit publishes for its callers: its decision, and counters for outcomes that can wait.
+  #
+  # `successes` belongs to one epoch. The circuit retires it by making it negative, so each success
+  # is either collected with its epoch or refused. `shared` lasts as long as the circuit.
+  #
+  # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
+  # call copies the gate, so it holds an error term only while it rejects all.
+  #
+  # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker. `down`
+  # says that the fleet is stopped.
+  #
+  # The first rejected call tells the circuit, which tells the log. `@rejecting` follows that.
+  #
+  # Cleanups read the gate too, so they wake no idle circuit.
+
+  alias Brama.Status
+  alias Brama.Admission.WorkQueue
+  alias Brama.Base.{Clock, Name}
+
+  defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
+              [:pause, :place, :cause, :counts_at, :down] ++
+              [probing: false, follows: false, options: %{}]
+
+  @type t :: %__MODULE__{}
+
+  @retired -(2 ** 62)
+  @slots %{rejected: 1, ignored: 2}
+  @last_success 3
+  @wake_at 4
+  @waiting 5
+  @idle_since 6
+  @rejecting 7
+  @told_circuit 1
+  @told_log 2
+  @never 2 ** 62
+
+  @spec new() :: t()
+  def new,
+    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(7, [])}
+
+  @spec create_table() :: :ets.table()
+  def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+
+  @spec lookup(Name.t()) :: t() | nil
+  def lookup(name) do
+    case :ets.lookup(__MODULE__, name) do
+      [{_name, gate}] -> gate
+      [] -> nil
+    end
+  end
+
+  @spec delete(Name.t()) :: true
+  def delete(name) do
+    for {_, gate} <- :ets.take(__MODULE__, name), do: WorkQueue.delete(name, gate.pid)
+    true
+  end
+
+  @spec circuits() :: [{Name.t(), pid()}]
+  def circuits, do: :ets.select(__MODULE__, [{{:"$1", %{pid: :"$2"}}, [], [{{:"$1", :"$2"}}]}])
+
+  @doc "The circuits that have calls to collect or report, or have had none for `threshold` ms."
+  @spec to_clean_up(non_neg_integer()) :: [pid()]
+  def to_clean_up(threshold) do
+    latest = Clock.now() - threshold
+
+    for {pid, successes, shared} <- counters(),
+        waiting?(successes, shared) or :atomics.get(shared, @idle_since) <= latest,
+        do: pid
+  end
+
+  @doc "Says whether the circuit has something to report, and since when it is idle and can go."
+  @spec put_activity(t(), boolean(), integer() | nil) :: :ok
+  def put_activity(gate, waiting?, idle_since) do
+    if waiting?, do: WorkQueue.add(gate.pid)
+    :atomics.put(gate.shared, @waiting, if(waiting?, do: 1, else: 0))
+    :atomics.put(gate.shared, @idle_since, idle_since || @never)
+  end
+
+  defp counters do
+    gate = %{pid: :"$1", successes: :"$2", shared: :"$3"}
+    :ets.select(__MODULE__, [{{:_, gate}, [], [{{:"$1", :"$2", :"$3"}}]}])
+  end
+
+  defp waiting?(successes, shared) do
+    :atomics.get(successes, 1) != 0 or :atomics.get(shared, @slots.rejected) != 0 or
+      :atomics.get(shared, @slots.ignored) != 0 or :atomics.get(shared, @waiting) != 0
+  end
+
+  @spec size() :: non_neg_integer()
+  def size, do: :ets.info(__MODULE__, :size)
+
+  @doc "Replaces the gate if callers see a difference. Only rejected ones read the failure count."
+  @spec publish(t(), t(), Name.t()) :: term()
+  def publish(gate, old, name) do
+    old =
+      if old.admit == :all,
+        do: put_in(old.status.failure_count, gate.status.failure_count),
+        else: old
+
+    if gate != old, do: :ets.insert(__MODULE__, {name, gate})
+  end
+
+  @doc "Whether the circuit monitors the caller and times the call. It does for each probe."
+  @spec tracks?(t(), Brama.API.Call.via()) :: boolean()
+  def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
+
+  @doc "False if the epoch of the gate is over."
+  @spec count_success(t()) :: boolean()
+  def count_success(gate) do
+    note_success(gate)
+    count = :atomics.add_get(gate.successes, 1, 1)
+    if count == 1, do: WorkQueue.add(gate.pid)
+    if count == :atomics.get(gate.shared, @wake_at), do: send(gate.pid, :collect)
+    count > 0
+  end
+
+  @spec note_success(t()) :: :ok
+  def note_success(gate),
+    do: :atomics.put(gate.shared, @last_success, :erlang.system_time(:millisecond))
+
+  @doc "Whether a call of this VM has succeeded after the millisecond of this monotonic time."
+  @spec succeeded_since?(t(), integer() | nil) :: boolean()
+  def succeeded_since?(_gate, nil), do: false
+
+  def succeeded_since?(gate, time),
+    do:
+      last_success(gate) >
+        System.convert_time_unit(time + System.time_offset(), :native, :millisecond)
+
+  @spec count(t(), :rejected | :ignored) :: :ok
+  def count(gate, kind) do
+    if :atomics.add_get(gate.shared, @slots[kind], 1) == 1, do: WorkQueue.add(gate.pid)
+    :ok
+  end
+
+  @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
+  def reject(gate, retry_after) do
+    count(gate, :rejected)
+
+    if :atomics.get(gate.shared, @rejecting) == 0 and
+         :atomics.compare_exchange(gate.shared, @rejecting, 0, @told_circuit) == :ok,
+       do: send(gate.pid, {:rejected, gate.cause})
+
+    {:error, Map.merge(gate.status, %{retry_after: retry_after, cause: gate.cause})}
+  end
+
+  @doc "Notes that the log knows of the rejections."
+  @spec begin_rejections(t()) :: :ok
+  def begin_rejections(gate), do: :atomics.put(gate.shared, @rejecting, @told_log)
+
+  @doc "Whether the log knows of rejections that are over now. Each end is true only once."
+  @spec end_rejections(t()) :: boolean()
+  def end_rejections(gate),
+    do:
+      gate.admit == :all and
+        :atomics.compare_exchange(gate.shared, @rejecting, @told_log, 0) == :ok
+
+  @spec has_successes?(t()) :: boolean()
+  def has_successes?(gate), do: :atomics.get(gate.successes, 1) != 0
+
+  @spec last_success(t()) :: integer()
+  def last_success(gate), do: :atomics.get(gate.shared, @last_success)
+
+  @doc "Sends `:collect` to the circuit when so many successes wait. `nil`: never."
+  @spec wake_at(t(), pos_integer() | nil) :: term()
+  def wake_at(gate, count) do
+    :atomics.put(gate.shared, @wake_at, count || 0)
+    if count && :atomics.get(gate.successes, 1) >= count, do: send(gate.pid, :collect)
+  end
+
+  @spec take(t(), :successes | :rejected | :ignored) :: integer()
+  def take(gate, :successes), do: :atomics.exchange(gate.successes, 1, 0)
+  def take(gate, kind), do: :atomics.exchange(gate.shared, @slots[kind], 0)
+
+  @doc "Begins another epoch. Also returns the last successes of the old one."
+  @spec renew(t(), tuple()) :: {integer(), t()}
+  def renew(gate, epoch) do
+    count = :atomics.exchange(gate.successes, 1, @retired)
+    {count, %{gate | epoch: epoch, successes: :atomics.new(1, [])}}
+  end
+end

@@ -1,0 +1,215 @@
+defmodule Brama.Admission.Outcomes do
+  @moduledoc false
+  # The outcomes of a circuit that wait for their report, as items of the protocol, newest first.
+  #
+  # `period` is an item with the calls of the current generation since the last regular report.
+  # Items that began before `cutoff` count in the totals only, so they get no newer outcomes.
+  #
+  # The reason of an item can be a `Brama.Outcome.Reason`, which holds an error of any size. Only the newest
+  # items keep theirs. The `facts` of an item are pairs of a key and an entry, newest first.
+
+  alias Brama.Outcome
+  alias Brama.Admission.View
+  alias Brama.Base.Clock
+  alias Brama.Outcome.{Facts, Reason}
+
+  defstruct items: [], period: nil, dropped: 0
+
+  @type t :: %__MODULE__{}
+  @type stamp :: {integer(), non_neg_integer()}
+
+  @max_items 128
+  @crowded 64
+  @max_errors 8
+  @max_classes 16
+  @max_facts 16
+  # The facts of an item end at this size, so that all items of a circuit fit into one request.
+  @max_facts_bytes 4_096
+  @max_count 1_000_000_000
+
+  @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
+  def add(outbox, %{count: count} = outcome, view, cutoff) when count > @max_count do
+    picked = min(outcome.picked, @max_count)
+
+    outbox
+    |> add(%{outcome | count: @max_count, picked: picked}, view, cutoff)
+    |> add(%{outcome | count: count - @max_count, picked: outcome.picked - picked}, view, cutoff)
+  end
+
+  def add(outbox, outcome, view, cutoff) do
+    count = length(outbox.items)
+    periodic? = view.report["rates"] || view.report["every_calls"]
+    outbox = if periodic?, do: add_to_period(outbox, outcome, view, cutoff), else: outbox
+    other? = &(&1.generation != outcome.generation or &1.permit_id != nil)
+    {newer, older} = Enum.split_while(outbox.items, other?)
+    last = if outcome.permit_id == nil, do: List.first(older)
+    last = if last && last.count + outcome.count <= @max_count, do: last
+
+    cond do
+      last && (count >= @crowded or (last.began > cutoff and continues?(last, outcome, view))) ->
+        %{outbox | items: newer ++ [append(last, outcome) | tl(older)]}
+
+      count < @max_items ->
+        %{outbox | items: [append(item(outcome), outcome) | release_errors(outbox.items)]}
+
+      true ->
+        %{outbox | dropped: outbox.dropped + outcome.count}
+    end
+  end
+
+  @doc "The calls since the last regular report."
+  @spec calls(t()) :: non_neg_integer()
+  def calls(outbox), do: sample(outbox.period[:summary]).calls
+
+  @doc "The outcomes in these items, whether they wait here or are on their way."
+  @spec outcomes([map()]) :: non_neg_integer()
+  def outcomes(items) do
+    kinds = [:successes, :failures, :slow, :ignored, :rejected]
+    Enum.sum(for item <- items, kind <- kinds, do: item.summary[kind] || 0)
+  end
+
+  @doc "Takes all items in order, each with the time at which it began."
+  @spec take(t(), View.t(), boolean(), stamp()) :: {[{stamp(), map()}], t()}
+  def take(outbox, view, regular?, cutoff) do
+    period = if regular? and view.report["rates"], do: period(outbox, view, cutoff)
+    items = if period, do: with_period(outbox.items, period), else: outbox.items
+    items = for item <- Enum.reverse(items), do: {item.began, to_wire(item, view.report)}
+    {items, %__MODULE__{period: if(not regular?, do: outbox.period)}}
+  end
+
+  defp release_errors(items) do
+    {newer, older} = Enum.split(items, @max_errors - 1)
+    newer ++ Enum.map(older, &release_error/1)
+  end
+
+  defp release_error(%{details: %{reason: %Reason{} = reason}} = item),
+    do: put_in(item.details.reason, Reason.text_at_once(reason))
+
+  defp release_error(item), do: item
+
+  defp continues?(item, outcome, view) do
+    ended? = view.report["retry_after"] && item.details[:retry_after_ms]
+
+    !ended? and (outcome.kind != :failures or item.rule in [:any, outcome.rule]) and
+      facts_fit?(item, outcome)
+  end
+
+  defp add_to_period(outbox, %{generation: same} = outcome, %{generation: same} = view, cutoff)
+       when outcome.kind in [:successes, :failures, :slow] and outcome.permit_id == nil do
+    period = period(outbox, view, cutoff) || item(outcome)
+    %{outbox | period: put(period, %{outcome | details: %{}})}
+  end
+
+  defp add_to_period(outbox, _outcome, _view, _cutoff), do: outbox
+
+  defp period(%{period: period}, view, cutoff),
+    do: if(period && period.generation == view.generation && period.began > cutoff, do: period)
+
+  defp with_period(items, period) do
+    case Enum.split_while(items, &(&1.generation != period.generation)) do
+      {newer, [last | older]} -> newer ++ [%{last | period: period} | older]
+      {_, []} -> [%{item(period) | period: period} | items]
+    end
+  end
+
+  defp item(%{generation: generation, permit_id: id}) do
+    [:summary, :classes, :results, :result_classes, :consecutive, :details]
+    |> Map.from_keys(%{})
+    |> Map.merge(%{generation: generation, permit_id: id, began: Clock.stamp()})
+    |> Map.merge(%{rule: :any, slow: false, period: nil, count: 0, facts: []})
+  end
+
+  defp append(item, outcome),
+    do: %{item | count: item.count + outcome.count} |> put(outcome) |> put_facts(outcome)
+
+  defp put_facts(item, %{kind: :failures, facts: %{} = facts, class: class} = outcome) do
+    if facts_fit?(item, outcome) do
+      key = facts_key(outcome)
+      {{_, old}, others} = List.keytake(item.facts, key, 0) || {{key, %{failures: 0}}, item.facts}
+      class = if is_map_key(item.result_classes, class), do: class, else: ""
+      entry = Map.merge(facts, %{class: class, failures: old.failures + outcome.count})
+      entry = if ms = outcome.duration_ms, do: Map.put(entry, :duration_ms, ms), else: entry
+      %{item | facts: [{key, entry} | others]}
+    else
+      item
+    end
+  end
+
+  defp put_facts(item, _outcome), do: item
+
+  defp facts_fit?(%{facts: [_ | _] = known}, %{kind: :failures, facts: %{}} = outcome) do
+    List.keymember?(known, facts_key(outcome), 0) or
+      (length(known) < @max_facts and
+         :erlang.external_size([outcome.facts | Enum.map(known, &elem(&1, 1))]) <=
+           @max_facts_bytes)
+  end
+
+  defp facts_fit?(_item, _outcome), do: true
+
+  defp facts_key(outcome), do: {outcome.class, Facts.key(outcome.facts)}
+
+  defp put(item, %{kind: kind} = outcome) when kind in [:successes, :failures] do
+    in_time = if outcome.was_slow, do: 0, else: outcome.count
+
+    %{
+      item
+      | summary: summarize(item.summary, kind, in_time),
+        classes: classify(item.classes, outcome.class, in_time),
+        results: summarize(item.results, kind, outcome.count),
+        result_classes: classify(item.result_classes, outcome.class, outcome.count),
+        consecutive: summarize(item.consecutive, kind, outcome.picked),
+        details: Map.merge(item.details, outcome.details),
+        rule: if(kind == :failures, do: outcome.rule, else: item.rule),
+        slow: item.slow or outcome.was_slow
+    }
+  end
+
+  defp put(item, %{kind: kind, count: count}),
+    do: %{item | summary: increase(item.summary, kind, count), slow: item.slow or kind == :slow}
+
+  defp summarize(summary, _kind, 0), do: summary
+
+  defp summarize(summary, :successes, count) do
+    summary = summary |> increase(:successes, count) |> Map.delete(:trailing_failures)
+    if summary[:failures], do: summary, else: increase(summary, :leading_successes, count)
+  end
+
+  defp summarize(summary, :failures, count) do
+    summary = summary |> increase(:failures, count) |> increase(:trailing_failures, count)
+    run = summary.trailing_failures
+    summary = Map.update(summary, :longest_failures, run, &max(&1, run))
+    if summary[:successes], do: summary, else: increase(summary, :leading_failures, count)
+  end
+
+  defp classify(classes, class, count) do
+    fits? = map_size(classes) < @max_classes or is_map_key(classes, class)
+    if class && count > 0 && fits?, do: increase(classes, class, count), else: classes
+  end
+
+  defp increase(counts, key, count), do: Map.update(counts, key, count, &(&1 + count))
+
+  defp to_wire(item, report) do
+    sample = &if(report["rates"], do: sample(item.period[&1]))
+    results = %{summary: item.results, classes: item.result_classes, sample: sample.(:results)}
+    facts = for {_key, entry} <- Enum.reverse(item.facts), do: entry
+
+    item
+    |> Map.take([:generation, :permit_id, :summary, :classes])
+    |> Map.put(:facts, if(facts != [], do: facts))
+    |> Map.put(:sample, sample.(:summary))
+    |> Map.put(:results, if(item.slow || item.period[:slow], do: results))
+    |> Map.put(
+      :consecutive,
+      if(report["share"] || item.consecutive != item.results, do: item.consecutive)
+    )
+    |> Map.merge(item.details)
+    |> Map.reject(fn {_, value} -> value == nil end)
+  end
+
+  defp sample(summary) do
+    [successes, failures, slow] =
+      for kind <- [:successes, :failures, :slow], do: summary[kind] || 0
+
+    %{calls: successes + failures + slow, failures: failures, slow: slow}
+  end
+end

@@ -1,0 +1,578 @@
+defmodule Brama.Admission.Recorder do
+  @moduledoc false
+  # Counts the outcomes of a circuit, and decides when they are reported and when calls wait.
+
+  alias Brama.{EventDispatcher, Log, Outcome}
+  alias Brama.Admission.{Gate, Load, OfflineBreaker, OfflineCalls, Outcomes, OwnBreaker}
+  alias Brama.Admission.{Running, State, View, Window, WorkQueue}
+  alias Brama.Base.{Clock, Name, Settings, Telemetry}
+  alias Brama.Session.{Cluster, Reporter}
+
+  defstruct [
+    # Calls wait until the outcome with the number `mark` is answered.
+    :hold,
+    # The reporter knows that an early report waits: :can_wait or :urgent.
+    :due,
+    # Outcomes from before this time count in the totals only.
+    :outdated,
+    # Until when a high rate causes no further report.
+    :rate_reported_until,
+    # The `Brama.Outcome.Reason` of the last failure while it has no text. The status has the text before it.
+    :unprepared,
+    # The failures of `Brama.Admission.Recorder.Repeats`, as one outcome.
+    :repeats,
+    :load,
+    outbox: %Outcomes{},
+    own: %OwnBreaker{},
+    offline: %OfflineCalls{},
+    # The calls of this VM in the current generation, for a policy with a rate.
+    window: %{},
+    # Consecutive failures by rule: how many, since when, and how many of them were not picked.
+    runs: %{},
+    # The share of picked successes, and how many precede the next pick.
+    picking: {1, 0},
+    next_success: false,
+    regular: false,
+    # Outcomes are numbered, so that a flush knows when it is done.
+    recorded: 0,
+    answered: 0
+  ]
+
+  @type t :: %__MODULE__{}
+
+  @rate_report_gap 100
+
+  @spec new() :: t()
+  def new, do: %__MODULE__{outdated: Clock.stamp()}
+
+  @doc "Records the failures of the fast path, and what callers have counted at the gate."
+  @spec collect(State.t()) :: State.t()
+  def collect(%{reports: %{repeats: %{} = repeats}} = circuit),
+    do: put_in(circuit.reports.repeats, nil) |> follow_own(repeats) |> store(repeats) |> collect()
+
+  def collect(%{gate: gate} = circuit),
+    do:
+      Enum.reduce(
+        [:successes, :ignored, :rejected],
+        circuit,
+        &collect(&2, gate, &1, Gate.take(gate, &1))
+      )
+
+  defp collect(circuit, _gate, _kind, 0), do: circuit
+
+  defp collect(circuit, gate, kind, count) do
+    outcome = %Outcome{kind: kind, count: count}
+
+    circuit
+    |> note(outcome, Gate.last_success(gate))
+    |> count_offline(outcome)
+    |> record(outcome, gate.epoch)
+  end
+
+  @doc "Updates the gate, and tells it which success cannot wait."
+  @spec publish(State.t()) :: State.t()
+  def publish(%{gate: old, view: view} = circuit) do
+    epoch = State.epoch(circuit)
+
+    if epoch == old.epoch do
+      admit = State.decision(circuit)
+
+      gate = %{
+        old
+        | admit: admit,
+          status: State.public_status(circuit, admit),
+          cause: State.cause(circuit, admit),
+          pause: circuit.pause,
+          place: Load.place(circuit.reports.load),
+          down: view.shedding[:down],
+          probing: Running.probing?(circuit),
+          options: circuit.options,
+          follows: circuit.follows,
+          retry_at: State.retry_at(circuit),
+          counts_at:
+            if(admit == :none and counts_rejection?(circuit), do: circuit.reports.own.probe_at)
+      }
+
+      gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
+      Gate.publish(gate, old, circuit.name)
+      if gate.every_ms != old.every_ms, do: WorkQueue.put_interval(circuit.name, gate.every_ms)
+      if gate.every_ms not in [nil, old.every_ms], do: Reporter.reschedule(gate.every_ms)
+      Gate.wake_at(gate, next_urgent_success(circuit))
+      %{circuit | gate: gate}
+    else
+      {count, gate} = Gate.renew(old, epoch)
+      %{circuit | gate: %{gate | admit: nil}} |> collect(old, :successes, count) |> publish()
+    end
+  end
+
+  defp next_urgent_success(%{reports: reports, view: %{report: report}} = circuit) do
+    timed? = circuit.breaker && circuit.breaker.rules[:rate]
+    every = report["every_calls"]
+
+    # A number is smaller than `nil`.
+    Enum.min([
+      if(reports.next_success || timed?, do: 1),
+      with(0 <- missing_calls(circuit), do: nil),
+      if(report["share"] && !reports.due, do: elem(reports.picking, 1) + 1),
+      if(every && !reports.regular, do: max(every - Outcomes.calls(reports.outbox), 1))
+    ])
+  end
+
+  @doc "Whether the next regular report must ask the circuit."
+  @spec waiting?(State.t()) :: boolean()
+  def waiting?(%{reports: %{outbox: outbox} = reports}) do
+    outbox.items != [] or outbox.period != nil or reports.due != nil or
+      reports.answered < reports.recorded
+  end
+
+  @doc "Whether this failure can open the breaker or begin a hold. In doubt, it can."
+  @spec can_stop_calls?(State.t(), Outcome.t()) :: boolean()
+  def can_stop_calls?(%{view: view, breaker: breaker} = circuit, outcome) do
+    %{rule: rule} = outcome = State.classify(circuit, outcome)
+
+    cond do
+      breaker ->
+        breaker.state != :open and OfflineBreaker.record(breaker, outcome).state == :open
+
+      circuit.reports.hold || view.admit == :none ->
+        false
+
+      view.admit != :all or (view.report["retry_after"] && outcome.details[:retry_after_ms]) ->
+        true
+
+      true ->
+        {count, _, _} = Map.get(circuit.reports.runs, rule, {0, nil, nil})
+        limit = View.hold_after(view, rule)
+        limit != nil and max(count, circuit.status.failure_count) + 1 >= limit
+    end
+  end
+
+  @doc "Records the end of one call, and tells subscribers. Returns its events for telemetry."
+  @spec finish(State.t(), Outcome.t(), tuple(), integer() | nil) ::
+          {[Telemetry.event()], State.t()}
+  def finish(circuit, outcome, epoch, started) do
+    %{kind: kind} = outcome = State.classify(circuit, outcome)
+    name = Map.get(%{successes: :success, failures: :failure}, kind, :ignored)
+
+    {events, circuit} =
+      if outcome.was_slow and (kind == :ignored or outcome.permit_id != nil) do
+        {[], circuit}
+      else
+        circuit
+        |> note(outcome, System.system_time(:millisecond))
+        |> note_offline(outcome, epoch, started)
+        |> count_offline(outcome)
+        |> record(outcome, epoch)
+        |> announce(name, outcome, circuit)
+      end
+
+    {events ++ [Telemetry.call(circuit.status, name, started)], circuit}
+  end
+
+  defp note(circuit, %{kind: :successes}, time),
+    do: put_in(circuit.status.last_success_time, time)
+
+  defp note(circuit, %{kind: :failures} = outcome, time) do
+    circuit = put_in(circuit.status.last_failure_time, time)
+
+    if circuit.gate.admit == :none,
+      do: circuit,
+      else: State.put_reason(circuit, outcome.reason, outcome.details[:reason], outcome.hidden)
+  end
+
+  defp note(circuit, _outcome, _time), do: circuit
+
+  defp note_offline(circuit, %{kind: :failures}, _epoch, _started) do
+    if circuit.reports.offline.generation || State.cut_off?(circuit),
+      do: update_in(circuit.reports.offline, &OfflineCalls.failure/1),
+      else: circuit
+  end
+
+  defp note_offline(
+         %{breaker: %{state: :half_open, generation: local}} = circuit,
+         %{kind: :successes},
+         {_, _, local},
+         started
+       )
+       when started != nil do
+    began = System.convert_time_unit(started, :native, :millisecond)
+
+    if State.cut_off?(circuit),
+      do: put_in(circuit.reports.offline.probe_began, began),
+      else: circuit
+  end
+
+  defp note_offline(circuit, _outcome, _epoch, _started), do: circuit
+
+  defp count_offline(%{reports: %{offline: %{probe_began: nil}}} = circuit, _outcome), do: circuit
+
+  defp count_offline(circuit, %{kind: :successes, was_slow: false, count: count}),
+    do: update_in(circuit.reports.offline, &OfflineCalls.successes(&1, count))
+
+  defp count_offline(circuit, _outcome), do: circuit
+
+  @doc "The view is current. Reports what the circuit has seen offline, also for a waiting flush."
+  @spec online(State.t()) :: State.t()
+  def online(%{reports: reports} = circuit) do
+    case OfflineCalls.online(reports.offline, circuit.view) do
+      %{generation: nil} ->
+        forget_offline(circuit)
+
+      offline ->
+        reports = %{reports | offline: offline, recorded: reports.recorded + 1}
+        parked = Enum.map(circuit.parked, &%{&1 | mark: reports.recorded})
+        request(%{circuit | reports: reports, parked: parked}, :urgent)
+    end
+  end
+
+  @spec forget_offline(State.t()) :: State.t()
+  def forget_offline(circuit), do: put_in(circuit.reports.offline, %OfflineCalls{})
+
+  @doc """
+  Tells subscribers of an outcome. One that changes the state has only the event of the transition.
+  With a cluster, the end of the hold shows whether it has.
+  """
+  @spec announce(State.t(), atom(), Outcome.t(), State.t()) :: {[Telemetry.event()], State.t()}
+  def announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
+
+  def announce(circuit, type, outcome, before) do
+    status = %{State.status(circuit) | reason: outcome.reason}
+    event = fn -> EventDispatcher.publish(type, status, status.state, outcome.metadata) end
+
+    cond do
+      circuit.local == :standalone and circuit.breaker.state != before.breaker.state ->
+        {[], circuit}
+
+      circuit.reports.hold && !before.reports.hold ->
+        {[], put_in(circuit.reports.hold.event, event)}
+
+      true ->
+        {event.(), circuit}
+    end
+  end
+
+  @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
+  def record(circuit, outcome, {cluster_id, generation, local_generation}) do
+    generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
+    outcome = %{outcome | generation: generation, picked: outcome.count}
+    circuit = follow_own(%{circuit | active_at: Clock.now()}, outcome)
+
+    local_probe? =
+      match?(%{state: :half_open, generation: ^local_generation}, circuit.breaker) and
+        outcome.kind in [:successes, :failures]
+
+    cond do
+      circuit.local == :standalone ->
+        circuit
+
+      # The node answers the failed probe of a suspended client with the next pause.
+      local_probe? and circuit.local == :suspended ->
+        circuit |> store(outcome) |> request(:urgent)
+
+      local_probe? ->
+        enqueue(circuit, %{outcome | generation: 0})
+
+      true ->
+        enqueue(circuit, outcome)
+    end
+    |> feed_breaker(outcome, local_generation)
+  end
+
+  defp feed_breaker(%{breaker: %{} = breaker} = circuit, outcome, generation)
+       when generation == breaker.generation or (generation == nil and breaker.state == :closed),
+       do: State.put_breaker(circuit, record_locally(circuit, outcome))
+
+  # Calls that could not wait for the first view count for the breaker that may follow.
+  defp feed_breaker(%{breaker: nil, view: %{admit: :missing}} = circuit, %{kind: kind}, nil)
+       when kind in [:successes, :failures],
+       do: update_in(circuit.status.failure_count, &if(kind == :failures, do: &1 + 1, else: 0))
+
+  defp feed_breaker(circuit, _outcome, _generation), do: circuit
+
+  defp record_locally(
+         %{breaker: %{state: :half_open, inherited: true}} = circuit,
+         %{kind: :failures} = outcome
+       ),
+       do:
+         circuit.breaker
+         |> OfflineBreaker.record(outcome)
+         |> OfflineBreaker.open(own_period(circuit))
+
+  defp record_locally(circuit, outcome), do: OfflineBreaker.record(circuit.breaker, outcome)
+
+  @doc "The length of an open period that begins now, by the breaker that this VM would have alone."
+  @spec own_period(State.t()) :: non_neg_integer() | :never
+  def own_period(circuit),
+    do: OwnBreaker.period(circuit.reports.own, circuit.view.offline, Clock.now())
+
+  @spec open_own(State.t()) :: State.t()
+  def open_own(circuit),
+    do: update_in(circuit.reports.own, &OwnBreaker.open(&1, circuit.view.offline, Clock.now()))
+
+  @doc "Counts a call that the circuit itself rejects for its own breaker."
+  @spec count_rejection(State.t()) :: State.t()
+  def count_rejection(circuit) do
+    if circuit.gate.admit != :share and counts_rejection?(circuit),
+      do: add_own(circuit, :rejected, 1),
+      else: circuit
+  end
+
+  defp counts_rejection?(%{view: view} = circuit),
+    do: view.admit != :missing and view.mode == nil and State.heard_mode(circuit) == nil
+
+  defp follow_own(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
+  defp follow_own(circuit, %{kind: :successes}), do: put_in(circuit.reports.own, %OwnBreaker{})
+
+  defp follow_own(circuit, %{kind: :failures, count: count}),
+    do: add_own(circuit, :failures, count)
+
+  defp follow_own(circuit, _outcome), do: circuit
+
+  defp add_own(%{view: view} = circuit, kind, calls),
+    do:
+      update_in(circuit.reports.own, &OwnBreaker.add(&1, kind, calls, view.offline, Clock.now()))
+
+  defp enqueue(%{view: view} = circuit, outcome) do
+    current? = outcome.generation == view.generation
+    probe? = outcome.permit_id != nil or outcome.kind in [:successes, :failures]
+
+    {circuit, outcome} =
+      cond do
+        current? and view.admit == :ask and probe? ->
+          {hold(circuit), outcome}
+
+        outcome.permit_id ->
+          {request(circuit, :urgent), outcome}
+
+        current? and view.admit == :all ->
+          circuit |> watch_rate(outcome) |> pick(outcome) |> judge()
+
+        true ->
+          {circuit, outcome}
+      end
+
+    store(circuit, outcome)
+  end
+
+  defp store(%{reports: reports, view: view} = circuit, outcome) do
+    outbox = Outcomes.add(reports.outbox, outcome, view, cutoff(circuit))
+
+    if outbox.dropped > 0 do
+      Log.warning("#{Name.describe(circuit.name)} drops outcomes: too many wait for the cluster")
+      Cluster.count_dropped(outbox.dropped)
+    end
+
+    circuit = %{
+      circuit
+      | reports: %{reports | outbox: %{outbox | dropped: 0}, recorded: reports.recorded + 1}
+    }
+
+    every = view.report["every_calls"]
+    full? = every && Outcomes.calls(circuit.reports.outbox) >= every
+    if full?, do: request(put_in(circuit.reports.regular, true), :can_wait), else: circuit
+  end
+
+  defp watch_rate(
+         %{view: %{report: %{"rates" => true}, offline: %{rate: rate} = rules}} = circuit,
+         outcome
+       )
+       when rate != nil and outcome.kind in [:successes, :failures] do
+    circuit =
+      update_in(circuit.reports.window, &Window.add(&1, rules, outcome.kind, outcome.count))
+
+    if missing_calls(circuit) == 0 and Clock.left(circuit.reports.rate_reported_until) in [nil, 0] do
+      until = Clock.deadline(@rate_report_gap)
+
+      request(
+        %{circuit | reports: %{circuit.reports | regular: true, rate_reported_until: until}},
+        :urgent
+      )
+    else
+      circuit
+    end
+  end
+
+  defp watch_rate(circuit, _outcome), do: circuit
+
+  defp missing_calls(%{view: %{offline: rules}} = circuit),
+    do: rules[:rate] && Window.missing_calls(circuit.reports.window, rules)
+
+  defp pick(%{view: %{report: %{"share" => share}}} = circuit, outcome)
+       when share != nil and outcome.kind in [:successes, :failures] do
+    circuit = draw(circuit)
+    {share, gap} = circuit.reports.picking
+    factor = max(circuit.view.report["failure_factor"] || 1, 1)
+
+    {picked, gap} =
+      case outcome.kind do
+        :successes -> picks(outcome.count, gap, share, 0)
+        :failures -> {if(:rand.uniform() < share * factor, do: 1, else: 0), gap}
+      end
+
+    circuit = put_in(circuit.reports.picking, {share, gap})
+    {if(picked > 0, do: request(circuit, :can_wait), else: circuit), %{outcome | picked: picked}}
+  end
+
+  defp pick(circuit, outcome), do: {circuit, outcome}
+
+  defp draw(%{reports: %{picking: {old, _}}} = circuit) do
+    share = min(circuit.view.report["share"] || 1, Cluster.get(:max_share))
+    if share == old, do: circuit, else: put_in(circuit.reports.picking, {share, gap(share)})
+  end
+
+  # Successes arrive in bulk. So this draws the gaps between picks, not a number for each call.
+  defp picks(calls, gap, _share, picked) when calls <= gap, do: {picked, gap - calls}
+  defp picks(calls, gap, share, picked), do: picks(calls - gap - 1, gap(share), share, picked + 1)
+
+  defp gap(share) when share >= 1, do: 0
+  defp gap(share), do: trunc(:math.log(:rand.uniform_real()) / :math.log(1 - max(share, 1.0e-12)))
+
+  defp judge({%{reports: reports} = circuit, %{kind: :successes} = outcome}) do
+    circuit = %{circuit | reports: %{reports | runs: %{}, next_success: false}}
+    {urgent_if(put_in(circuit.status.failure_count, 0), reports.next_success), outcome}
+  end
+
+  defp judge(
+         {%{reports: reports, view: %{report: report} = view} = circuit,
+          %{kind: :failures} = outcome}
+       ) do
+    {count, since, unpicked} = Map.get(reports.runs, outcome.rule, {0, Clock.now(), 0})
+    runs = Map.put(reports.runs, outcome.rule, {count + 1, since, unpicked + 1 - outcome.picked})
+    exact? = report["failures"] == true and report["share"] == nil
+
+    circuit = %{
+      circuit
+      | reports: %{reports | runs: runs, next_success: reports.next_success or exact?}
+    }
+
+    circuit = update_in(circuit.status.failure_count, &(&1 + 1))
+    limit = View.hold_after(view, outcome.rule)
+    # The cluster's count can be ahead of ours, for example after `Brama.close_circuit!/2`.
+    known = if exact? and view.classes == %{}, do: circuit.status.failure_count, else: 0
+
+    cond do
+      limit && !reports.hold && max(count + 1, known) >= limit ->
+        burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
+        circuit = if count + 1 >= limit, do: open_own(circuit), else: circuit
+        {hold(circuit), if(burst?, do: %{outcome | picked: unpicked + 1}, else: outcome)}
+
+      report["retry_after"] && outcome.details[:retry_after_ms] ->
+        {hold(circuit), outcome}
+
+      true ->
+        {urgent_if(circuit, report["failures"]), outcome}
+    end
+  end
+
+  defp judge({circuit, outcome}),
+    do: {urgent_if(circuit, outcome.kind == :slow and circuit.view.report["slow_calls"]), outcome}
+
+  defp urgent_if(circuit, urgent?), do: if(urgent?, do: request(circuit, :urgent), else: circuit)
+
+  defp hold(circuit) do
+    %{on_unreachable: setting, acquire_timeout: timeout} = Settings.get()
+    # The outcome that begins the hold is stored next.
+    hold = %{mark: circuit.reports.recorded + 1, until: Clock.deadline(timeout), event: nil}
+    needless? = circuit.breaker || circuit.reports.hold || circuit.view.mode || setting == :allow
+    request(if(needless?, do: circuit, else: put_in(circuit.reports.hold, hold)), :urgent)
+  end
+
+  @spec end_hold(State.t()) :: State.t()
+  def end_hold(circuit), do: %{circuit | reports: %{circuit.reports | hold: nil, runs: %{}}}
+
+  @doc "Forgets the calls of the last generation."
+  @spec restart(State.t()) :: State.t()
+  def restart(%{reports: reports} = circuit) do
+    own = if circuit.view.admit == :all, do: %OwnBreaker{}, else: reports.own
+    end_hold(%{circuit | reports: %{reports | window: %{}, rate_reported_until: nil, own: own}})
+  end
+
+  @doc "Drops the outcomes that wait, and counts them."
+  @spec give_up(State.t()) :: {non_neg_integer(), State.t()}
+  def give_up(%{reports: reports} = circuit),
+    do: {Outcomes.outcomes(reports.outbox.items), put_in(circuit.reports.outbox, %Outcomes{})}
+
+  @doc "Takes up what a view of the stream asks for."
+  @spec obey_stream(State.t()) :: State.t()
+  def obey_stream(circuit) do
+    asked? = circuit.view.report["next_success"] == true
+    draw(update_in(circuit.reports.next_success, &(&1 or asked?)))
+  end
+
+  @spec outdate(State.t()) :: State.t()
+  def outdate(circuit), do: put_in(circuit.reports.outdated, Clock.stamp())
+
+  @doc "Items that began before this time are too old to open the circuit."
+  @spec cutoff(State.t()) :: Outcomes.stamp()
+  def cutoff(circuit) do
+    age = max(circuit.view.offline[:window] || 10_000, 2 * Cluster.report_interval())
+    max(circuit.reports.outdated, {Clock.now() - age, 0})
+  end
+
+  @spec request(State.t(), :can_wait | :urgent) :: State.t()
+  def request(%{reports: %{due: due}} = circuit, urgency) do
+    urgent? = urgency == :urgent
+    if due == nil or (urgent? and due != :urgent), do: Reporter.due(self(), urgent?)
+    if due == :urgent, do: circuit, else: put_in(circuit.reports.due, urgency)
+  end
+
+  @spec flush(State.t()) :: State.t()
+  def flush(%{reports: %{outbox: outbox} = reports} = circuit) do
+    if outbox.items != [] || (outbox.period && circuit.view.report["rates"]),
+      do:
+        request(
+          %{circuit | reports: %{reports | regular: true, recorded: reports.recorded + 1}},
+          :urgent
+        ),
+      else: circuit
+  end
+
+  @doc "The circuit's part of a batch, or `nil`."
+  @spec take(State.t(), boolean()) :: {map() | nil, State.t()}
+  def take(%{reports: reports} = circuit, regular?) do
+    {items, outbox} =
+      Outcomes.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))
+
+    share = min(circuit.view.report["share"] || 0, Cluster.get(:max_share))
+    {seen_offline, offline} = OfflineCalls.take(reports.offline)
+    {items, load} = Load.state(reports.load, seen_offline ++ items, share)
+
+    part =
+      if reports.due || items != [] || reports.answered < reports.recorded do
+        wanted = State.wanted(circuit, :sync)
+
+        part = %{
+          pid: self(),
+          wanted: wanted,
+          items: items,
+          mark: reports.recorded,
+          due: reports.due
+        }
+
+        Map.put(part, :declares?, wanted.register != nil and not circuit.declaration.answered)
+      end
+
+    reports = %{reports | outbox: outbox, offline: offline, load: load, due: nil, regular: false}
+    {part, %{circuit | reports: reports}}
+  end
+
+  @doc "The outcomes up to `mark` are answered. `count` is the cluster's failure count after them."
+  @spec answered(State.t(), non_neg_integer(), non_neg_integer() | nil) :: State.t()
+  def answered(%{reports: %{hold: hold} = reports} = circuit, mark, count) do
+    count = (mark == reports.recorded && count) || circuit.status.failure_count
+
+    circuit = %{
+      circuit
+      | reports: %{reports | answered: mark},
+        status: %{circuit.status | failure_count: count}
+    }
+
+    if hold && mark >= hold.mark do
+      if hold.event, do: Telemetry.defer(hold.event.())
+      circuit = end_hold(circuit)
+      if circuit.local == :hold, do: State.follow_view(circuit), else: circuit
+    else
+      circuit
+    end
+  end
+end

@@ -1,0 +1,85 @@
+defmodule Brama.Admission.Registration do
+  @moduledoc false
+  # What this VM has told the cluster about the policy of a circuit, and what it has logged of the
+  # answers: "Register" in docs/internals/protocol.md.
+
+  alias Brama.{Log, Policy}
+  alias Brama.Admission.State
+  alias Brama.Base.Name
+
+  # `answered` says that the cluster has answered a registration since the circuit was missing.
+  # `found` is the policy of the first view. `noted` has the kinds of the notes in the log.
+  defstruct [:found, answered: false, noted: []]
+
+  @type t :: %__MODULE__{found: Policy.t() | nil, answered: boolean(), noted: [String.t()]}
+
+  # What a node before 0.8.0 drops without a word.
+  @new_options [:follow_deployment, :adaptive]
+
+  @doc "The field `register`. Only the first registration follows the deployment."
+  @spec message(State.t()) :: map()
+  def message(%{policy: policy, follows: follows} = circuit) do
+    wire = Policy.to_wire(policy)
+
+    %{
+      policy: if(follows or wire != %{}, do: wire),
+      metadata: circuit.metadata,
+      follow: follows and not circuit.declaration.answered
+    }
+  end
+
+  @doc "Completes a `WantedCircuit` for one attempt."
+  @spec with_age(map()) :: map()
+  def with_age(%{register: %{follow: true}} = wanted) do
+    age = System.monotonic_time() - :erlang.system_info(:start_time)
+    put_in(wanted.register[:process_age_ms], System.convert_time_unit(age, :native, :millisecond))
+  end
+
+  def with_age(wanted), do: wanted
+
+  @doc "Follows the views of the answer to `register`. A node before 0.8.0 has no `notes`."
+  @spec answer(State.t(), map(), [map()] | nil) :: State.t()
+  def answer(circuit, register, notes) do
+    answered? = circuit.view.admit != :missing and register.follow == circuit.follows
+    circuit = update_in(circuit.declaration.answered, &(&1 or answered?))
+    Enum.reduce(notes || notes_of_old_node(circuit, register), circuit, &log_once/2)
+  end
+
+  # Later registrations of a policy that follows do not say so, so `kept` means nothing.
+  defp log_once(%{"kind" => "kept"}, %{follows: true} = circuit), do: circuit
+
+  defp log_once(%{"kind" => kind, "text" => text}, %{declaration: %{noted: noted}} = circuit) do
+    if kind in noted do
+      circuit
+    else
+      Log.write(if(kind == "newer_process", do: :info, else: :warning), text)
+      put_in(circuit.declaration.noted, [kind | noted])
+    end
+  end
+
+  defp notes_of_old_node(circuit, register) do
+    name = Name.describe(circuit.name)
+
+    kept =
+      for {key, value} <- circuit.declaration.found || %{},
+          key not in @new_options and Map.get(circuit.policy, key, value) != value,
+          do: "#{key}: #{inspect(value)}"
+
+    declared = Map.put(Policy.to_wire(circuit.policy), "follow_deployment", register.follow)
+    dropped = Enum.filter(@new_options, &declared[Atom.to_string(&1)])
+
+    no_effect =
+      "#{name} does without #{Enum.join(dropped, " and ")}, because the node is older than " <>
+        "Brama 0.8.0. Upgrade the cluster to feature level 8"
+
+    differs =
+      "#{name} exists in the cluster and keeps #{Enum.join(kept, ", ")}. " <>
+        "To change it, use Brama.configure/2 or `brama configure`."
+
+    for {true, kind, text} <- [
+          {dropped != [], "feature_level", no_effect},
+          {kept != [], "differs", differs}
+        ],
+        do: %{"kind" => kind, "text" => text}
+  end
+end

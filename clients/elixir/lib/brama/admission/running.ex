@@ -1,0 +1,187 @@
+defmodule Brama.Admission.Running do
+  @moduledoc false
+  # The calls that a circuit monitors, and what the end of each call counts as.
+
+  alias Brama.{Outcome, Permit}
+  alias Brama.API.Call
+  alias Brama.Admission.{Decide, Gate, Load, Recorder, SlotOwner, State}
+  alias Brama.Admission.Siblings.Cancellations
+  alias Brama.Base.{Clock, Telemetry}
+  alias Brama.Outcome.Failure
+
+  # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
+  # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
+  # A probe has in `passed` the monitors of the overdue siblings that it has let pass.
+  defstruct [:nests_in, calls: %{}, probes: []]
+
+  @type t :: %__MODULE__{}
+
+  @spec track(State.t(), Permit.t(), Call.request()) :: State.t()
+  def track(circuit, permit, request) do
+    call = %{permit: permit, request: request, timer: time(permit), slow: false, passed: []}
+    circuit = put_in(circuit.running.calls[permit.monitor], call)
+
+    if permit.expires,
+      do: update_in(circuit.running.probes, &[permit.monitor | &1]),
+      else: circuit
+  end
+
+  @doc "A guarded call takes the probe of `available?`."
+  @spec adopt(State.t(), reference(), Call.request()) :: State.t()
+  def adopt(%{running: %{calls: calls}} = circuit, monitor, request)
+      when is_map_key(calls, monitor) do
+    %{permit: permit} = call = calls[monitor]
+    call = %{call | request: request, permit: %{permit | options: request.permit.options}}
+    put_in(circuit.running.calls[monitor], call)
+  end
+
+  def adopt(circuit, _monitor, _request), do: circuit
+
+  @doc """
+  Whether one of these processes is making a probe. A late one counts until its epoch ends. So do
+  the siblings that have passed beside it, because a rejection inside them would cancel it.
+
+  A `GenServer` that a probe calls has no such lineage. Once the rejection of such a call has ended
+  a probe, all calls count as inside the next ones.
+  """
+  @spec inside_probe?(State.t(), [pid()]) :: boolean()
+  def inside_probe?(%{running: running, gate: %{epoch: epoch}} = circuit, lineage) do
+    Enum.any?(probes(circuit), fn %{permit: permit} = probe ->
+      calls = [probe | Map.values(Map.take(running.calls, probe.passed))]
+      inside? = Enum.any?(calls, &(&1.request.via == :call and hd(&1.request.lineage) in lineage))
+      {current?, in_time?} = {permit.epoch == epoch, not Clock.passed?(permit.expires)}
+
+      (inside? and (current? or in_time?)) or
+        (running.nests_in == epoch and current? and in_time?)
+    end)
+  end
+
+  @spec probes(State.t()) :: [map()]
+  def probes(%{running: running}), do: Enum.map(running.probes, &running.calls[&1])
+
+  @doc "Whether a probe of `Brama.call/3` runs. The gate cannot tell which calls are inside it."
+  @spec probing?(State.t()) :: boolean()
+  def probing?(circuit), do: Enum.any?(probes(circuit), &(&1.request.via == :call))
+
+  defp time(%{slow_at: nil}), do: nil
+
+  defp time(permit),
+    do: Process.send_after(self(), {:slow, permit.monitor}, Clock.left(Permit.slow_at(permit)))
+
+  @doc "A monitored call has passed the limit for slow calls, unless the VM has stalled."
+  @spec slow(State.t(), reference()) :: State.t()
+  def slow(circuit, monitor) do
+    call = circuit.running.calls[monitor]
+
+    cond do
+      call == nil ->
+        circuit
+
+      Clock.passed?(Permit.slow_at(call.permit)) ->
+        count_slow(put_in(circuit.running.calls[monitor].slow, true), call.permit)
+
+      true ->
+        put_in(circuit.running.calls[monitor].timer, time(call.permit))
+    end
+  end
+
+  defp count_slow(circuit, permit),
+    do: Recorder.record(circuit, %Outcome{kind: :slow, permit_id: permit.id}, permit.epoch)
+
+  @doc "Records the end of a call, with an `ending` if it was cancelled. Returns events for telemetry."
+  @spec release(State.t(), Permit.t(), Outcome.t(), Cancellations.ending() | nil) ::
+          {[Telemetry.event()], State.t()}
+  def release(circuit, permit, outcome, ending \\ nil)
+
+  def release(circuit, %Permit{monitor: nil} = permit, outcome, _ending) do
+    slow? = Clock.passed?(Permit.slow_at(permit))
+    circuit = if slow?, do: count_slow(circuit, permit), else: circuit
+    finish(circuit, permit, %{outcome | was_slow: slow?})
+  end
+
+  def release(circuit, %Permit{monitor: monitor}, outcome, ending) do
+    case pop_in(circuit.running.calls[monitor]) do
+      {nil, circuit} ->
+        {[], circuit}
+
+      {%{permit: permit} = call, circuit} ->
+        Load.finish(permit, outcome)
+        Process.demonitor(monitor, [:flush])
+        if call.timer, do: Process.cancel_timer(call.timer)
+
+        {events, circuit} =
+          update_in(circuit.running.probes, &List.delete(&1, monitor))
+          |> finish(permit, %{outcome | was_slow: call.slow, permit_id: permit.id})
+
+        {events,
+         if(permit.expires, do: end_probe(circuit, permit, outcome, ending), else: circuit)}
+    end
+  end
+
+  defp end_probe(%{status: status} = circuit, permit, outcome, ending) do
+    circuit = Decide.free(circuit, permit, ending || outcome.kind)
+    own? = outcome.rejected_by == {status.scope, status.identifier}
+    if own?, do: put_in(circuit.running.nests_in, permit.epoch), else: circuit
+  end
+
+  defp finish(circuit, permit, outcome) do
+    paused? = Permit.paused?(permit)
+    if outcome.kind == :successes, do: Gate.note_success(circuit.gate)
+
+    # A success meanwhile shows that the places of a pool are held by calls that get answers.
+    excused? =
+      (outcome.class == "timeout" and Permit.delayed?(permit)) or
+        (outcome.pool_timeout and Gate.succeeded_since?(circuit.gate, permit.started))
+
+    ignored? = excused? or (paused? and permit.expires != nil)
+    outcome = if ignored?, do: %{outcome | kind: :ignored}, else: outcome
+    epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch
+
+    if permit.lender && State.classify(circuit, outcome).kind == :failures,
+      do: SlotOwner.count_failure(permit.lender)
+
+    Recorder.finish(circuit, outcome, epoch || State.epoch(circuit), permit.started)
+  end
+
+  @doc "The process of a monitored call has exited."
+  @spec down(State.t(), reference(), term()) :: State.t()
+  def down(circuit, monitor, reason) do
+    case circuit.running.calls[monitor] do
+      nil ->
+        circuit
+
+      %{permit: permit, request: %{via: :call, lineage: [pid | _], starter: starter}} ->
+        abandon(circuit, permit, Failure.of_exit(reason, pid, starter))
+
+      %{permit: permit, request: %{via: :acquire}} ->
+        abandon(circuit, permit, :cancelled)
+
+      # `available?` does not say that a call has begun.
+      %{permit: permit} ->
+        end_for_caller(circuit, permit, Outcome.new(:ignore), :cancelled)
+    end
+  end
+
+  @doc "Ends a call whose process has exited, for a cause of `Brama.Outcome.Failure.of_exit/3`."
+  @spec abandon(State.t(), Permit.t(), term()) :: State.t()
+  def abandon(circuit, permit, cause) do
+    limit = permit.options[:drop_limit]
+    late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
+    ending = if cause == :cancelled, do: if(late?, do: :dropped, else: :cancelled)
+    outcome = Outcome.abandoned(if ending == :dropped, do: :timeout, else: cause)
+    if permit.monitor == nil, do: Load.finish(permit, outcome)
+    end_for_caller(circuit, permit, Outcome.timed(outcome, permit), ending)
+  end
+
+  @spec cancel_probes(State.t()) :: State.t()
+  def cancel_probes(circuit) do
+    probes = for %{permit: permit} <- probes(circuit), permit.id, do: permit
+    Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Outcome.new(:ignore), nil))
+  end
+
+  defp end_for_caller(circuit, permit, outcome, ending) do
+    {events, circuit} = release(circuit, permit, outcome, ending)
+    Telemetry.defer(events)
+    circuit
+  end
+end

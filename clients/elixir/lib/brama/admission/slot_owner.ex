@@ -1,0 +1,53 @@
+defmodule Brama.Admission.SlotOwner do
+  @moduledoc false
+  # The outer call whose place an inner call shares: "Limit" in docs/internals/protocol.md.
+  #
+  # The table has a row for each failed inner call, so that successes write nothing. The rows of a
+  # call that has ended go with the next failure in its process, or with that process.
+
+  alias Brama.Admission.{Callers, Gate, Load}
+
+  @typedoc "The process of the call, that of its circuit, and its start."
+  @type t :: {pid(), pid(), integer()}
+
+  @max_failures 3
+
+  @spec create_table() :: :ets.table()
+  def create_table,
+    do: :ets.new(__MODULE__, [:named_table, :public, :duplicate_bag, read_concurrency: true])
+
+  @doc "The innermost call of these processes that lends its place."
+  @spec find(Gate.t(), [pid()]) :: t() | nil
+  def find(_gate, []), do: nil
+  def find(gate, [pid | rest]), do: among(Callers.calls_of(pid), pid, gate) || find(gate, rest)
+
+  defp among([], _pid, _gate), do: nil
+
+  defp among([{circuit, permit} | outer], pid, %{epoch: {cluster, generation, _}} = gate) do
+    lender = {pid, circuit, permit.started}
+
+    if circuit == gate.pid and Load.own_place?(permit) and
+         match?({^cluster, ^generation, _}, permit.epoch) and
+         failures(lender) < if(gate.down, do: 1, else: @max_failures),
+       do: lender,
+       else: among(outer, pid, gate)
+  end
+
+  @doc "An inner call of this lender has failed."
+  @spec count_failure(t()) :: term()
+  def count_failure({pid, _, _} = lender) do
+    if failures(lender) < @max_failures, do: :ets.insert(__MODULE__, lender)
+
+    # In this order, no row outlasts a process that exits meanwhile, and none of a new call is lost.
+    rows = :ets.lookup(__MODULE__, pid)
+    running = for {circuit, permit} <- Callers.calls_of(pid), do: {pid, circuit, permit.started}
+    for row <- rows, row not in running, do: :ets.delete_object(__MODULE__, row)
+  end
+
+  @doc "The process has exited, and `Brama.Admission.Callers` has dropped its calls."
+  @spec forget(pid()) :: true
+  def forget(pid), do: :ets.delete(__MODULE__, pid)
+
+  defp failures({pid, _, _} = lender),
+    do: Enum.count(:ets.lookup(__MODULE__, pid), &(&1 == lender))
+end

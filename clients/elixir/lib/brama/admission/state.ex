@@ -1,0 +1,708 @@
+defmodule Brama.Admission.State do
+  @moduledoc false
+  # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
+
+  alias Brama.{EventDispatcher, Log, Outcome, Policy, Status}
+  alias Brama.Admission.{Backup, Decide, Gate, HeardMode, Load, OfflineBreaker}
+  alias Brama.Admission.{OfflineCalls, Recorder, Registration, Running, View}
+  alias Brama.Base.{Clock, Name, Settings, Stalls, Text}
+  alias Brama.Outcome.Reason
+  alias Brama.Session.{Cluster, NodeSearch}
+
+  # A map of more than 32 keys is much slower, and this struct has reached that number.
+  defstruct [
+    :name,
+    :gate,
+    :status,
+    # What this VM registers the circuit with.
+    :policy,
+    :metadata,
+    :options,
+    :cluster_id,
+    # The tag of the view, if a stream has sent it.
+    :stream_tag,
+    :breaker,
+    # Why the breaker decides: :standalone, :offline, :missing, :suspended, :hold or :unanswered.
+    :local,
+    # The revision of the last suspension.
+    :suspension,
+    # Until when calls wait for a registration, and when a refused one is tried again.
+    :registering_until,
+    :refused_until,
+    # The `Brama.Error` of an invalid registration.
+    :refusal,
+    # The last pause of the VM, and until when calls wait for a view from after it.
+    :pause,
+    :stale_until,
+    # The type of the event for which a command waits.
+    :expected,
+    :active_at,
+    :reports,
+    :admission,
+    running: %Running{},
+    declaration: %Registration{},
+    # Whether the policy follows the deployment.
+    follows: false,
+    view: %View{},
+    # The last reasons of this VM, as `{text, term, what rejected callers get}`. The cluster's
+    # events come a little later.
+    reasons: [],
+    seen: 0,
+    offline: false,
+    watched: false,
+    unregistered: false,
+    # `Brama.register/2` was called, not only a guarded function.
+    declared: false,
+    # Requests that wait for a condition.
+    parked: []
+  ]
+
+  @type t :: %__MODULE__{}
+
+  @refusal_pause 10_000
+
+  # The codes INVALID_ARGUMENT and FAILED_PRECONDITION of gRPC.
+  @invalid [3, 9]
+
+  @spec new(Backup.t()) :: t()
+  def new(backup) do
+    circuit = %__MODULE__{name: backup.name, gate: Gate.new(), active_at: Clock.now()}
+
+    circuit = %{
+      circuit
+      | reports: Recorder.new(),
+        admission: Decide.new(),
+        pause: Stalls.last_pause()
+    }
+
+    circuit = declare(circuit, backup)
+
+    if Settings.get().standalone,
+      do: decide_locally(%{circuit | breaker: backup.breaker}, :standalone),
+      else:
+        %{circuit | cluster_id: Cluster.get(:id)}
+        |> set_offline(Cluster.get(:offline))
+        |> await_mode()
+  end
+
+  defp await_mode(circuit) do
+    wait = if circuit.offline and NodeSearch.hears_modes?(), do: Settings.get().acquire_timeout
+    put_in(circuit.admission.heard.awaited_until, Clock.deadline(wait))
+  end
+
+  @spec backup(t()) :: Backup.t()
+  def backup(circuit) do
+    breaker = if circuit.local == :standalone, do: circuit.breaker
+
+    struct!(
+      Backup,
+      Map.put(
+        Map.take(circuit, [:name, :status, :policy, :follows, :options, :declared]),
+        :breaker,
+        breaker
+      )
+    )
+  end
+
+  @doc "Registers the circuit, also if somebody has unregistered it."
+  @spec declare(t(), Backup.t()) :: t()
+  def declare(circuit, backup) do
+    fields = Map.take(backup, [:status, :policy, :follows, :options, :declared])
+    circuit = circuit |> Map.merge(fields) |> unanswered()
+
+    circuit = %{
+      circuit
+      | metadata: Text.metadata(backup.status.metadata),
+        refusal: nil,
+        refused_until: nil
+    }
+
+    circuit = follow_view(%{circuit | seen: 0, unregistered: false})
+    if Settings.get().standalone, do: circuit, else: register(circuit)
+  end
+
+  @doc "Lets the policy follow the deployment, if the circuit has begun without that choice."
+  @spec follow(t(), Backup.t()) :: t()
+  def follow(%{follows: false} = circuit, %{follows: true} = backup) do
+    circuit =
+      unanswered(%{circuit | follows: true, policy: Map.merge(circuit.policy, backup.policy)})
+
+    if Settings.get().standalone,
+      do: configure(circuit, %{}),
+      else: Recorder.request(circuit, :urgent)
+  end
+
+  def follow(circuit, _backup), do: circuit
+
+  defp unanswered(circuit), do: put_in(circuit.declaration.answered, false)
+
+  @spec register(t()) :: t()
+  def register(%{registering_until: nil} = circuit) do
+    until = Clock.deadline(Settings.get().acquire_timeout)
+    Recorder.request(%{circuit | registering_until: until}, :urgent)
+  end
+
+  def register(circuit), do: circuit
+
+  @doc "The `WantedCircuit` for a report or a stream."
+  @spec wanted(t(), :sync | :watch) :: map()
+  def wanted(circuit, :watch) do
+    tag = if not (circuit.offline or needs_view?(circuit)), do: circuit.stream_tag
+    %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag}
+  end
+
+  def wanted(circuit, :sync) do
+    paused? = circuit.unregistered or (Clock.left(circuit.refused_until) || 0) > 0
+    register = if not paused?, do: Registration.message(circuit)
+    tag = if circuit.view.admit != :missing and not needs_view?(circuit), do: circuit.view.tag
+    %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
+  end
+
+  # Even a view that has not changed settles these.
+  defp needs_view?(circuit),
+    do:
+      circuit.admission.heard.revision != nil or not OfflineCalls.empty?(circuit.reports.offline)
+
+  @doc "Outcomes count for the rules of the cluster and the breaker that have admitted their calls."
+  @spec epoch(t()) :: tuple()
+  def epoch(circuit),
+    do:
+      {circuit.cluster_id, circuit.view.generation, circuit.breaker && circuit.breaker.generation}
+
+  @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
+  def decision(%{admission: %{heard: %{awaited_until: until}}}) when until != nil, do: :stale
+  def decision(%{admission: %{heard: %{obeyed: true, mode: %{admit: admit}}}}), do: admit
+
+  def decision(%{breaker: nil, view: view} = circuit) do
+    cond do
+      circuit.stale_until -> :stale
+      circuit.reports.hold -> :hold
+      view.mode != nil and circuit.admission.heard.obeyed -> :all
+      view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
+      true -> view.admit
+    end
+  end
+
+  def decision(circuit) do
+    setting =
+      if circuit.offline or circuit.local in [:missing, :hold, :unanswered],
+        do: Settings.get().on_unreachable
+
+    cond do
+      mode?(circuit) -> circuit.view.admit
+      setting == :allow -> :all
+      setting == :reject or circuit.breaker.state == :open -> :none
+      circuit.breaker.state == :closed -> :all
+      true -> :local_probe
+    end
+  end
+
+  @doc "The cause of the rejections under this decision."
+  @spec cause(t(), atom()) :: Status.cause() | nil
+  def cause(_circuit, :all), do: nil
+  def cause(_circuit, :hold), do: :hold
+  def cause(_circuit, decision) when decision in [:stale, :missing], do: :offline
+  def cause(circuit, :share), do: if(circuit.view.shedding, do: :shedding, else: :ramp)
+
+  def cause(circuit, decision) do
+    cond do
+      heard_mode(circuit) -> :forced
+      circuit.view.mode && (circuit.breaker == nil or mode?(circuit)) -> :forced
+      circuit.local == :suspended -> :suspended
+      circuit.local not in [nil, :standalone] -> :offline
+      decision == :none -> :open
+      true -> :half_open
+    end
+  end
+
+  @doc "What the offline breaker would say now, for a call that cannot wait for a view."
+  @spec admits_alone?(t()) :: boolean()
+  def admits_alone?(%{view: %{admit: :missing}} = circuit) do
+    limit = offline_rules(circuit).max_attempts
+    setting = Settings.get().on_unreachable
+
+    setting == :allow or
+      (setting == :local and (limit == nil or circuit.status.failure_count < limit))
+  end
+
+  def admits_alone?(circuit), do: decision(follow_view(%{circuit | offline: true})) == :all
+
+  @spec retry_at(t()) :: Clock.deadline()
+  def retry_at(%{admission: %{heard: %{obeyed: true, mode: %{retry_at: at}}}}), do: at
+
+  def retry_at(circuit) do
+    if circuit.breaker && not mode?(circuit),
+      do: OfflineBreaker.open_until(circuit.breaker),
+      else: circuit.view.retry_at
+  end
+
+  @spec status(t()) :: Status.t()
+  def status(%{reports: %{unprepared: %{term: term}}} = circuit),
+    do: %{status_with_text(circuit) | reason: term}
+
+  def status(circuit), do: own_reason(status_with_text(circuit), circuit)
+
+  @doc "The status for the gate. Each call copies that, so it has an error's term only to reject."
+  @spec public_status(t(), atom()) :: Status.t()
+  def public_status(circuit, admit) do
+    own = status(circuit)
+    text = (heard_mode(circuit) || circuit.status).reason
+
+    cond do
+      is_atom(own.reason) and admit != :none ->
+        own
+
+      is_atom(own.reason) ->
+        Map.put(own, :reason_text, to_string(own.reason))
+
+      admit == :none ->
+        Map.merge(own, %{reason: elem(recall(circuit, text), 2), reason_text: text || ""})
+
+      true ->
+        %{own | reason: text}
+    end
+  end
+
+  defp status_with_text(%{admission: %{heard: %{obeyed: true, mode: %{} = mode}}} = circuit),
+    do: %{circuit.status | state: mode.state, reason: mode.reason}
+
+  defp status_with_text(%{breaker: breaker, status: status} = circuit) do
+    if breaker && not mode?(circuit) do
+      expiry =
+        if breaker.state == :open, do: OfflineBreaker.period(breaker), else: breaker.rules.expiry
+
+      %{status | state: breaker.state, failure_count: breaker.failures, expiry: expiry}
+    else
+      status
+    end
+  end
+
+  @doc "Replaces the text of a reason with the term that this VM has reported."
+  @spec own_reason(map(), t()) :: map()
+  def own_reason(status, circuit), do: %{status | reason: elem(recall(circuit, status.reason), 1)}
+
+  defp recall(circuit, text), do: List.keyfind(circuit.reasons, text, 0, {text, text, text})
+
+  @spec put_reason(t(), term(), Reason.t() | String.t() | nil, boolean()) :: t()
+  def put_reason(circuit, term, text, hidden? \\ false)
+
+  def put_reason(circuit, _term, %Reason{} = reason, _hidden?),
+    do: put_in(circuit.reports.unprepared, reason)
+
+  def put_reason(circuit, term, text, hidden?) do
+    circuit = put_in(circuit.reports.unprepared, nil)
+    remember(put_in(circuit.status.reason, text), {text, term}, hidden?)
+  end
+
+  @doc "The reporter has made the text of a reason."
+  @spec prepared(t(), Reason.t(), String.t()) :: t()
+  def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason, text),
+    do: put_reason(circuit, reason.term, text, reason.hidden)
+
+  def prepared(%{gate: %{admit: :none}} = circuit, _reason, _text), do: circuit
+  def prepared(circuit, reason, text), do: remember(circuit, {text, reason.term}, reason.hidden)
+
+  @spec remember(t(), {String.t() | nil, term()} | nil, boolean()) :: t()
+  def remember(circuit, reason, hidden? \\ false) do
+    new = for {text, term} <- List.wrap(reason), do: {text, term, shown(text, term, hidden?)}
+    %{circuit | reasons: new ++ Enum.take(circuit.reasons, 3)}
+  end
+
+  # Programs match on the term of a rejection, and show it to users. So it must have no secrets.
+  defp shown(text, term, hidden?) when hidden? or term == text, do: text
+  defp shown(_text, term, _hidden?) when is_binary(term), do: Text.redacted(term)
+  defp shown(text, term, _hidden?), do: if(Text.harmless?(term, text), do: term, else: text)
+
+  @doc "Applies the rule of a failure. Its names precede its class, unless that class is ignored."
+  @spec classify(t(), Outcome.t()) :: Outcome.t()
+  def classify(circuit, outcome) do
+    with classes when classes != %{} <- classes(circuit),
+         names = Enum.map(outcome.names, &if(is_atom(&1), do: inspect(&1), else: &1)),
+         names = if(classes[rule(classes, outcome.class)]["ignored"], do: [], else: names),
+         class = Enum.find(names, outcome.class, &(classes[&1] && !classes[&1]["implied"])),
+         rule when rule != nil <- rule(classes, class) do
+      kind = if classes[rule]["ignored"], do: :ignored, else: outcome.kind
+      %{outcome | kind: kind, class: class, rule: rule}
+    else
+      _ -> outcome
+    end
+  end
+
+  defp rule(classes, class) when is_map_key(classes, class), do: class
+
+  defp rule(classes, <<a, b, c>>) when a in ~c"45" and b in ?0..?9 and c in ?0..?9,
+    do: if(is_map_key(classes, <<a, "xx">>), do: <<a, "xx">>)
+
+  defp rule(_classes, _class), do: nil
+
+  defp classes(%{view: %{admit: :missing}, policy: %{policy: _} = policy} = circuit),
+    do: Map.merge(circuit.view.classes, Policy.classes(policy))
+
+  defp classes(circuit), do: circuit.view.classes
+
+  @doc "The mode of a node without a quorum, while that decides."
+  @spec heard_mode(t()) :: map() | nil
+  def heard_mode(%{admission: %{heard: heard}}), do: if(heard.obeyed, do: heard.mode)
+
+  @doc "Whether the local breaker decides because the cluster cannot."
+  @spec cut_off?(t()) :: boolean()
+  def cut_off?(circuit) do
+    (circuit.offline or circuit.local == :unanswered) and circuit.local != :suspended and
+      not mode?(circuit) and heard_mode(circuit) == nil
+  end
+
+  # Whether the mode of the view applies.
+  defp mode?(%{admission: %{heard: %{obeyed: true}}}), do: false
+  defp mode?(%{view: %{mode: mode}}), do: mode != nil and not Clock.passed?(mode.until)
+
+  # Time
+
+  @doc "Applies the deadlines that have passed."
+  @spec advance(t()) :: t()
+  def advance(%{admission: %{heard: %{revision: nil, awaited_until: nil}}} = circuit),
+    do: expire(circuit)
+
+  def advance(circuit) do
+    circuit = expire(circuit)
+    heard = HeardMode.advance(circuit.admission.heard)
+    alone? = circuit.offline or circuit.local == :missing
+    put_in(circuit.admission.heard, if(alone?, do: HeardMode.obey(heard), else: heard))
+  end
+
+  @doc "A wait for a view has run out, so the newest known mode decides."
+  @spec end_wait(t()) :: t()
+  def end_wait(circuit), do: update_in(circuit.admission.heard, &HeardMode.surveyed/1)
+
+  defp expire(%{breaker: nil} = circuit) do
+    cond do
+      over?(circuit.stale_until) ->
+        expire(end_wait(%{circuit | stale_until: nil}))
+
+      over?(circuit.registering_until) ->
+        decide_locally(circuit, :missing)
+
+      over?(circuit.reports.hold[:until]) ->
+        open_locally(circuit, :hold, Recorder.own_period(circuit))
+
+      Clock.passed?(circuit.admission.unanswered_at) ->
+        expire(open_locally(circuit, :unanswered, 0))
+
+      true ->
+        circuit
+    end
+  end
+
+  defp expire(circuit) do
+    circuit =
+      if circuit.view.mode && not mode?(circuit),
+        do: put_in(circuit.view.mode[:ended], true),
+        else: circuit
+
+    put_breaker(circuit, OfflineBreaker.expire(circuit.breaker))
+  end
+
+  # Nothing waits for the cluster while all nodes refuse connections.
+  defp over?(until), do: until != nil and (Clock.passed?(until) or Cluster.get(:down))
+
+  @doc "After a pause of the VM, calls wait for a view of a new stream."
+  @spec notice_pause(t()) :: t()
+  def notice_pause(%{pause: known} = circuit) do
+    case Stalls.last_pause() do
+      ^known ->
+        circuit
+
+      pause ->
+        until = if !circuit.breaker, do: Clock.deadline(Settings.get().acquire_timeout)
+        circuit = put_in(circuit.reports.runs, %{})
+        %{circuit | pause: pause, stale_until: until, stream_tag: nil}
+    end
+  end
+
+  @spec deadlines(t()) :: [Clock.deadline()]
+  def deadlines(%{breaker: nil} = circuit),
+    do: [
+      circuit.stale_until,
+      circuit.registering_until,
+      circuit.reports.hold[:until],
+      circuit.admission.unanswered_at,
+      if(circuit.gate.cause == :ramp, do: circuit.view.ramp[:until])
+    ]
+
+  def deadlines(%{view: %{mode: mode}} = circuit),
+    do: [OfflineBreaker.open_until(circuit.breaker), if(!mode[:ended], do: mode[:until])]
+
+  # The cluster
+
+  @spec set_offline(t(), boolean()) :: t()
+  def set_offline(%{breaker: nil} = circuit, true), do: follow_view(%{circuit | offline: true})
+
+  def set_offline(%{local: :offline, view: %{admit: :missing}} = circuit, false),
+    do: %{circuit | offline: false, local: :missing}
+
+  def set_offline(%{local: local, offline: true} = circuit, false)
+      when local in [:offline, :hold],
+      do: %{circuit | offline: false} |> Recorder.end_hold() |> follow_view() |> Recorder.online()
+
+  def set_offline(circuit, offline), do: %{circuit | offline: offline}
+
+  @spec set_cluster(t(), String.t()) :: t()
+  def set_cluster(%{cluster_id: old} = circuit, id) when old in [nil, id],
+    do: %{circuit | cluster_id: id}
+
+  def set_cluster(circuit, id) do
+    circuit = %{circuit | cluster_id: id, seen: 0, unregistered: false, suspension: nil}
+
+    %{circuit | view: %{circuit.view | revision: 0, tag: nil}}
+    |> unanswered()
+    |> Recorder.outdate()
+    |> Recorder.forget_offline()
+    |> Recorder.end_hold()
+  end
+
+  @doc "Takes the mode from a view of a node without a quorum."
+  @spec hear(t(), String.t(), map()) :: t()
+  def hear(circuit, cluster_id, wire) do
+    if circuit.cluster_id in [nil, cluster_id] and wire["error"] == nil,
+      do: update_in(circuit.admission.heard, &HeardMode.hear(&1, cluster_id, wire, circuit.view)),
+      else: circuit
+  end
+
+  @spec put_view(t(), map(), Cluster.source()) :: t()
+  def put_view(circuit, wire, source) do
+    {old, new} = {circuit.view, View.parse(wire)}
+    current? = new.revision >= old.revision or wire["error"] != nil
+    streamed? = source == :watch and new.admit != :missing
+    returns? = source != :sync and old.admit == :missing and circuit.seen > 0
+    circuit = if current?, do: circuit |> replace_view(new, wire) |> reconcile(), else: circuit
+    circuit = if returns?, do: follow_again(circuit), else: circuit
+    report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
+    tag = if source != :sync and current?, do: new.tag
+    circuit = if source == :sync, do: circuit, else: %{circuit | stale_until: nil}
+    circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
+    circuit = update_in(circuit.reports.load, &Load.follow(&1, circuit.view))
+    if streamed?, do: Recorder.obey_stream(%{circuit | watched: true}), else: circuit
+  end
+
+  # Settles what the circuit has learnt without a quorum.
+  defp reconcile(circuit) do
+    circuit =
+      update_in(circuit.admission.heard, &HeardMode.replace(&1, circuit.cluster_id, circuit.view))
+
+    # A view does not show that requests for permits get answers again.
+    if circuit.local == :unanswered and not circuit.offline,
+      do: circuit,
+      else: Recorder.online(circuit)
+  end
+
+  # The VM that has restored a missing circuit can be older than this one.
+  defp follow_again(%{follows: true, declaration: %{answered: false}, view: view} = circuit)
+       when view.admit != :missing,
+       do: Recorder.request(circuit, :urgent)
+
+  defp follow_again(circuit), do: circuit
+
+  defp replace_view(circuit, %{admit: :missing} = view, wire) do
+    circuit = if circuit.view.admit == :missing, do: circuit, else: forget_state(circuit)
+    circuit = unanswered(%{circuit | view: view, watched: false})
+
+    cond do
+      error = wire["error"] ->
+        message = "#{Name.describe(circuit.name)} is not shared: #{error["message"]}"
+        if message != (circuit.refusal && circuit.refusal.message), do: Log.warning(message)
+        Cluster.put(last_error: message)
+
+        refusal =
+          if error["code"] in @invalid,
+            do: %Brama.Error{reason: error["reason"], message: message}
+
+        decide_locally(
+          %{circuit | refusal: refusal, refused_until: Clock.deadline(@refusal_pause)},
+          :missing
+        )
+
+      wire["unregistered"] && circuit.seen > 0 ->
+        decide_locally(%{circuit | unregistered: true}, :missing)
+
+      true ->
+        circuit
+    end
+  end
+
+  defp replace_view(circuit, view, wire) do
+    changed? = view.generation != circuit.view.generation or view.mode != nil
+    status = Status.merge(circuit.status, wire["status"])
+    status = %{status | reason: view.reason || status.reason}
+    # The view can lack outcomes that this VM has counted already.
+    own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
+    found = if circuit.seen == 0, do: Policy.from_wire(wire["status"]["policy"])
+    circuit = update_in(circuit.declaration.found, &(found || &1))
+    if not Settings.get().stream, do: announce_change(circuit, status)
+
+    circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}
+    circuit = put_in(circuit.reports.unprepared, nil)
+
+    circuit = %{
+      circuit
+      | unregistered: false,
+        registering_until: nil,
+        refused_until: nil,
+        refusal: nil
+    }
+
+    circuit =
+      if changed?,
+        do: circuit |> Recorder.restart() |> Decide.end_unanswered() |> follow_view(),
+        else: circuit
+
+    circuit = if changed? and view.admit == :ask, do: Decide.delay(circuit), else: circuit
+    suspend(circuit, wire["suspension"])
+  end
+
+  # Without the stream of events, the views are the only source of transitions.
+  defp announce_change(%{status: %{state: previous}} = circuit, %{state: state} = status) do
+    if circuit.seen > 0 and state != previous,
+      do:
+        EventDispatcher.announce(
+          EventDispatcher.transition(state),
+          status |> own_reason(circuit) |> Status.after_transition(previous),
+          previous
+        )
+  end
+
+  defp forget_state(circuit) do
+    circuit = %{
+      circuit
+      | view: %View{},
+        status: %{circuit.status | state: :closed, failure_count: 0}
+    }
+
+    circuit |> Recorder.end_hold() |> Decide.end_unanswered() |> follow_view()
+  end
+
+  defp suspend(circuit, suspension) do
+    if suspension && suspension["revision"] != circuit.suspension &&
+         Enum.any?(Cluster.get(:sessions), &(&1 in suspension["sessions"])) do
+      %{circuit | suspension: suspension["revision"]}
+      |> put_reason(suspension["reason"], suspension["reason"])
+      |> Recorder.open_own()
+      |> open_locally(:suspended, suspension["remaining_ms"] || :never)
+    else
+      circuit
+    end
+  end
+
+  # The local breaker
+
+  @doc "Drops the breaker. Offline, a new one begins in the state of the view."
+  @spec follow_view(t()) :: t()
+  def follow_view(%{offline: false} = circuit), do: %{circuit | breaker: nil, local: nil}
+
+  def follow_view(%{view: view} = circuit) do
+    circuit = %{circuit | breaker: nil}
+
+    cond do
+      view.admit == :none and !view.mode ->
+        open_locally(circuit, :offline, Clock.left(view.retry_at) || :never)
+
+      view.admit == :ask or view.mode[:state] == :half_open ->
+        open_locally(circuit, :offline, 0)
+
+      circuit.reports.hold ->
+        open_locally(circuit, :offline, Recorder.own_period(circuit))
+
+      view.mode[:state] == :open ->
+        open_locally(circuit, :offline, nil)
+
+      true ->
+        decide_locally(circuit, :offline)
+    end
+  end
+
+  defp decide_locally(circuit, why) do
+    breaker = circuit.breaker || new_breaker(circuit)
+    %{circuit | breaker: breaker, local: why, registering_until: nil, stale_until: nil}
+  end
+
+  defp new_breaker(%{view: %{classes: classes}} = circuit) when classes == %{},
+    do: OfflineBreaker.new(offline_rules(circuit), circuit.status.failure_count)
+
+  # The count of the status mixes the classes.
+  defp new_breaker(circuit) do
+    runs = Map.new(circuit.reports.runs, fn {rule, {count, _, _}} -> {rule, count} end)
+    {failures, runs} = Map.pop(runs, nil, 0)
+    %{OfflineBreaker.new(offline_rules(circuit), failures) | runs: runs}
+  end
+
+  defp offline_rules(%{view: %{admit: :missing} = view, policy: policy} = circuit) do
+    rules = view.offline |> Map.merge(policy) |> with_classes(circuit)
+    if Settings.get().standalone, do: rules, else: Policy.offline(rules, policy)
+  end
+
+  defp offline_rules(%{view: view, status: status} = circuit),
+    do: view.offline |> Map.put(:probe_timeout, status.probe_timeout) |> with_classes(circuit)
+
+  defp with_classes(rules, circuit) do
+    view = %{circuit.view | classes: classes(circuit)}
+    limits = Map.new(view.classes, fn {class, _} -> {class, View.hold_after(view, class)} end)
+    Policy.effective(Map.put(rules, :classes, limits))
+  end
+
+  defp open_locally(circuit, why, expiry) do
+    circuit = decide_locally(circuit, why)
+    put_breaker(circuit, OfflineBreaker.open(%{circuit.breaker | inherited: true}, expiry))
+  end
+
+  @doc "Stores the breaker, and acts on its transition. `event` replaces the type of its event."
+  @spec put_breaker(t(), OfflineBreaker.t(), atom()) :: t()
+  def put_breaker(circuit, breaker, event \\ nil)
+
+  def put_breaker(%{breaker: %{generation: same}} = circuit, %{generation: same} = breaker, _),
+    do: %{circuit | breaker: breaker}
+
+  # A success or a deadline opens the breaker, so no caller has brought the text.
+  def put_breaker(
+        %{reports: %{unprepared: %{term: term} = reason}} = circuit,
+        %{state: :open} = breaker,
+        event
+      ),
+      do:
+        circuit
+        |> put_reason(term, Reason.text_at_once(reason), reason.hidden)
+        |> put_breaker(breaker, event)
+
+  def put_breaker(%{breaker: previous, status: status} = circuit, breaker, event) do
+    opened_at =
+      if breaker.state == :open, do: System.system_time(:millisecond), else: status.opened_at
+
+    circuit = %{circuit | breaker: breaker, status: %{status | opened_at: opened_at}}
+
+    case {circuit.local, breaker.state} do
+      {:standalone, state} ->
+        event = event || EventDispatcher.transition(state)
+        circuit = Recorder.publish(circuit)
+        status = Status.after_transition(status(circuit), previous.state)
+        EventDispatcher.announce(event, status, previous.state)
+        circuit
+
+      {:suspended, :closed} ->
+        circuit |> Recorder.end_hold() |> follow_view()
+
+      {_, :closed} ->
+        Recorder.outdate(circuit)
+
+      _ ->
+        circuit
+    end
+  end
+
+  @spec configure(t(), Policy.t()) :: t()
+  def configure(%{local: :standalone} = circuit, changes) do
+    circuit = %{circuit | policy: Map.merge(circuit.policy, changes)}
+    status = Map.merge(circuit.status, Policy.effective(circuit.policy))
+    %{circuit | breaker: %{circuit.breaker | rules: offline_rules(circuit)}, status: status}
+  end
+
+  # A change by hand must not become a part of the policy that the deployment declares.
+  def configure(%{follows: true} = circuit, _changes), do: circuit
+  def configure(circuit, changes), do: %{circuit | policy: Map.merge(circuit.policy, changes)}
+end

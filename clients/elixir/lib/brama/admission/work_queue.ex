@@ -1,0 +1,44 @@
+defmodule Brama.Admission.WorkQueue do
+  @moduledoc false
+  # What the reporter needs for a regular report, so that idle circuits cost it nothing.
+  #
+  # A circuit adds itself while it has something to report. A caller adds it with the first outcome
+  # that it counts at the gate. If that caller is killed in between, the next cleanup finds the
+  # outcome.
+
+  @intervals Module.concat(__MODULE__, Intervals)
+
+  @spec create_tables() :: :ets.table()
+  def create_tables do
+    :ets.new(__MODULE__, [:named_table, :public, write_concurrency: true])
+    :ets.new(@intervals, [:named_table, :public])
+  end
+
+  @doc "The next regular report must ask this circuit."
+  @spec add(pid()) :: true
+  def add(circuit) do
+    :ets.insert(__MODULE__, {circuit})
+  rescue
+    # The application has stopped during the call.
+    ArgumentError -> true
+  end
+
+  @doc "Removes the circuits. The caller must then ask each of them."
+  @spec take() :: [pid()]
+  def take, do: for({pid} <- :ets.tab2list(__MODULE__), :ets.delete(__MODULE__, pid), do: pid)
+
+  @doc "Sets the limit that a circuit has for the interval of regular reports. `nil`: none."
+  @spec put_interval(Brama.Base.Name.t(), pos_integer() | nil) :: true
+  def put_interval(name, nil), do: :ets.delete(@intervals, name)
+  def put_interval(name, ms), do: :ets.insert(@intervals, {name, ms})
+
+  @spec intervals() :: [pos_integer()]
+  def intervals, do: :ets.select(@intervals, [{{:_, :"$1"}, [], [:"$1"]}])
+
+  @doc "Forgets a circuit that is removed."
+  @spec delete(Brama.Base.Name.t(), pid()) :: true
+  def delete(name, circuit) do
+    put_interval(name, nil)
+    :ets.delete(__MODULE__, circuit)
+  end
+end

@@ -1,0 +1,281 @@
+defmodule Brama.API.Call do
+  @moduledoc false
+  # The part of a guarded call that runs in the calling process. Successes of a closed circuit and
+  # rejections of an open one need only the gate. All else asks the circuit's process.
+
+  alias Brama.{ConnectionManager, Decorator, EventDispatcher, Outcome, Permit, Status}
+  alias Brama.API.Deadline
+  alias Brama.Admission.{Callers, Gate, Load, SlotOwner}
+  alias Brama.Base.{CallOptions, Clock, Name, Stalls, Telemetry}
+  alias Brama.Outcome.Unseen
+  alias Brama.Session.Circuit
+
+  @typedoc "The function of `Brama` that asks for admission."
+  @type via :: :call | :acquire | :available
+
+  @typedoc """
+  What the circuit's process knows of a caller. `lineage` is the caller, and the processes for which
+  it is a task.
+  """
+  @type request :: %{
+          :via => via(),
+          :permit => Permit.t(),
+          :lineage => [pid()],
+          :starter => pid() | nil,
+          optional(atom()) => term()
+        }
+
+  @spec run(Brama.id(), (-> term()), keyword()) :: term()
+  def run(identifier, fun, opts) do
+    asked = System.monotonic_time()
+
+    case acquire(identifier, opts, :call, asked) do
+      {:ok, permit} -> guard(permit, fun, opts[:error_handler])
+      {:error, status} -> fall_back(opts[:fallback], status, {identifier, opts, asked})
+    end
+  end
+
+  defp fall_back(fallback, status, _call) when fallback in [nil, false], do: {:error, status}
+
+  # A fallback that fails can cancel a probe, as the rejection itself would.
+  defp fall_back(fallback, %{state: :half_open} = status, call) do
+    rejected_at = Clock.now()
+
+    try do
+      tap(fallback.(status), &if(error?(&1), do: fallback_failed(call, rejected_at)))
+    catch
+      kind, cause ->
+        fallback_failed(call, rejected_at)
+        :erlang.raise(kind, cause, __STACKTRACE__)
+    end
+  end
+
+  defp fall_back(fallback, status, _call), do: fallback.(status)
+
+  defp fallback_failed({identifier, opts, asked}, rejected_at) do
+    with %Gate{} = gate <- Gate.lookup(Name.new(identifier, opts)) do
+      request = request(permit(gate, opts, asked), :call)
+      Circuit.call(gate.pid, {:fallback_failed, request, rejected_at}, :ok)
+    end
+  end
+
+  defp guard(permit, fun, own_handler) do
+    error_handler = own_handler || (&Decorator.default_error_handler/1)
+    outer = Callers.enter(permit)
+
+    try do
+      case Deadline.run(fun, permit.options[:timeout]) do
+        {:ok, result} ->
+          {result, outcome(judge(result, error_handler, permit), permit)}
+
+        :timeout ->
+          {{:error, :timeout}, Outcome.new({:failure, :timeout, class: :timeout})}
+      end
+    catch
+      kind, cause ->
+        Callers.leave(outer)
+        finish(permit, Outcome.raised(kind, cause, __STACKTRACE__, permit.options))
+        :erlang.raise(kind, cause, __STACKTRACE__)
+    else
+      {result, outcome} ->
+        Callers.leave(outer)
+        finish(permit, outcome)
+        Unseen.check(result, permit.gate.status)
+        if !own_handler, do: Unseen.check_response(result, permit.gate.status)
+        result
+    end
+  end
+
+  # The default handler ignores results that it does not know. If it did so for a probe, a healthy
+  # dependency would never close its circuit.
+  defp judge(result, handler, permit) do
+    verdict = handler.(result)
+
+    if verdict == :ignore and permit.expires != nil and
+         handler in [&Decorator.default_error_handler/1, &Brama.HTTP.error_handler/1] and
+         not error?(result),
+       do: :success,
+       else: verdict
+  end
+
+  # A rate limiter says `:deny`, a pool `:full` and a fuse `:blown`, without calling the dependency.
+  defp error?(result) when tuple_size(result) > 0,
+    do: elem(result, 0) in [:error, :exit, :EXIT, :deny]
+
+  defp error?(result),
+    do: result in [:error, :timeout, :ignore, :full, :blown] or is_exception(result)
+
+  @spec acquire(Brama.id(), keyword(), via()) :: {:ok, Permit.t()} | {:error, Status.t()}
+  def acquire(identifier, opts, via),
+    do: acquire(identifier, opts, via, System.monotonic_time())
+
+  defp acquire(identifier, opts, via, asked) do
+    name = Name.new(identifier, opts)
+
+    gate = Gate.lookup(name)
+
+    if gate && (gate.follows or opts[:follow_deployment] != true) do
+      admit(permit(gate, opts, asked), take_permit(name), via)
+    else
+      case ConnectionManager.start_circuit(identifier, opts, :call) do
+        {:error, error} -> raise error
+        {:running, pid, %{follows: true} = backup} -> Circuit.call(pid, {:follow, backup}, :ok)
+        _ -> :ok
+      end
+
+      with {:ok, permit} <- acquire(identifier, opts, via, asked),
+           do: {:ok, %{permit | started: System.monotonic_time()}}
+    end
+  end
+
+  @spec available?(Name.t()) :: boolean()
+  def available?(name) do
+    with %Gate{} = gate <- Gate.lookup(name),
+         {:ok, permit} <-
+           admit(permit(gate, [], System.monotonic_time()), take_permit(name), :available) do
+      Process.put({__MODULE__, name}, permit)
+      if permit.place && !permit.monitor, do: Callers.hold(name, %{permit | gate: nil})
+      true
+    else
+      _ -> false
+    end
+  end
+
+  @doc "Ends the call that `available?/1` has admitted, or else reports one of the current epoch."
+  @spec report(Name.t(), Outcome.verdict()) :: :ok | {:error, :not_found}
+  def report(name, verdict) do
+    case {Gate.lookup(name), take_permit(name)} do
+      {nil, _} ->
+        {:error, :not_found}
+
+      {%Gate{pid: pid} = gate, %Permit{gate: %Gate{pid: pid}} = permit} ->
+        release(renew(permit, gate), verdict)
+
+      {gate, _} ->
+        release(%Permit{gate: gate, options: gate.options}, verdict)
+    end
+  end
+
+  # Programs call `available?/1` without a report, so an old permit can belong to another call. That
+  # must not keep this one from counting in a circuit that is closed again.
+  defp renew(%Permit{monitor: nil, nested: false} = permit, %Gate{admit: :all} = gate)
+       when permit.epoch != gate.epoch,
+       do: %{permit | gate: gate, epoch: gate.epoch, slow_at: nil}
+
+  defp renew(permit, _gate), do: permit
+
+  @spec release(Permit.t(), Outcome.verdict()) :: :ok
+  def release(permit, verdict), do: finish(permit, outcome(verdict, permit))
+
+  # `Brama.HTTP` does not know the circuit. Only an adaptive one has places.
+  defp outcome({:failure, _, [response: :forbidden]}, %{gate: %{place: nil}}),
+    do: Outcome.new(:success)
+
+  defp outcome(verdict, permit), do: Outcome.new(verdict, permit.options)
+
+  defp finish(%Permit{gate: gate} = permit, outcome) do
+    if permit.monitor == nil, do: Load.finish(permit, outcome)
+
+    plain? =
+      permit.monitor == nil and gate.admit == :all and not permit.nested and
+        outcome.metadata == %{} and not Clock.passed?(permit.slow_at)
+
+    Telemetry.execute(
+      cond do
+        plain? and outcome.kind == :successes and Gate.count_success(gate) ->
+          status = %{gate.status | failure_count: 0, last_success_time: Gate.last_success(gate)}
+
+          EventDispatcher.publish(:success, status, status.state) ++
+            [Telemetry.call(status, :success, permit.started)]
+
+        plain? and outcome.kind == :ignored ->
+          Gate.count(gate, :ignored)
+          [Telemetry.call(gate.status, :ignored, permit.started)]
+
+        true ->
+          tell_circuit(gate.pid, %{permit | gate: nil}, Outcome.timed(outcome, permit))
+      end
+    )
+  end
+
+  defp tell_circuit(pid, permit, outcome) do
+    with :needs_text <- Circuit.call(pid, {:release, permit, outcome}, []),
+         do: Circuit.call(pid, {:release, permit, Outcome.prepare(outcome)}, [])
+  end
+
+  @doc "Drops what `available?/1` has left in this process."
+  @spec forget(Name.t()) :: :ok
+  def forget(name), do: name |> take_permit() |> cancel()
+
+  defp take_permit(name) do
+    with %Permit{place: {_, _}} = permit <- Process.delete({__MODULE__, name}),
+         do: tap(permit, fn _ -> Callers.hold(name, nil) end)
+  end
+
+  defp cancel(%Permit{monitor: monitor} = permit) when monitor != nil,
+    do: release(permit, :ignore)
+
+  defp cancel(%Permit{} = permit), do: Load.finish(permit, nil)
+  defp cancel(_), do: :ok
+
+  defp permit(gate, opts, asked) do
+    now = :erlang.convert_time_unit(asked, :native, :millisecond)
+
+    %Permit{
+      gate: gate,
+      epoch: gate.epoch,
+      asked_at: now,
+      started: asked,
+      lender: gate.place && SlotOwner.find(gate, Callers.lineage()),
+      slow_at: gate.slow_ms && now + gate.slow_ms,
+      fallback: gate.admit != :all and is_function(opts[:fallback]),
+      options: CallOptions.merge(gate.options, opts)
+    }
+  end
+
+  # A process that has a probe and asks again keeps it.
+  defp admit(%{gate: gate} = permit, %Permit{expires: expires} = probe, via)
+       when expires != nil do
+    if {probe.gate.pid, probe.epoch} == {gate.pid, gate.epoch} and gate.admit != :none and
+         not Clock.passed?(expires) do
+      Circuit.call(gate.pid, {:adopt, probe.monitor, request(permit, via)}, :ok)
+      {:ok, %{probe | options: permit.options}}
+    else
+      cancel(probe)
+      admit(permit, nil, via)
+    end
+  end
+
+  # No call has followed `available?/1`, or this is that call.
+  defp admit(permit, %Permit{place: {_, _}} = held, via) do
+    cancel(held)
+    admit(%{permit | paid: via != :available}, nil, via)
+  end
+
+  defp admit(%{gate: gate} = permit, _held, via) do
+    with {:error, status} <- decide(gate, permit, via) do
+      Telemetry.execute([Telemetry.call(status, :rejected, nil)])
+      {:error, status}
+    end
+  end
+
+  defp decide(gate, permit, via) do
+    final? = not gate.probing and gate.pause == Stalls.last_pause(permit.asked_at)
+
+    cond do
+      final? and gate.admit == :all and not Gate.tracks?(gate, via) ->
+        {:ok, Load.begin(permit, gate.place)}
+
+      final? and gate.admit == :none and not Clock.passed?(min(gate.retry_at, gate.counts_at)) ->
+        Gate.reject(gate, gate.retry_at && max(Clock.left(gate.retry_at), 1))
+
+      true ->
+        Circuit.call(gate.pid, {:admit, request(permit, via)}, {:ok, permit})
+    end
+  end
+
+  defp request(permit, via) do
+    lineage = Callers.lineage()
+    %{via: via, permit: %{permit | gate: nil}, lineage: lineage, starter: Callers.starter()}
+  end
+end

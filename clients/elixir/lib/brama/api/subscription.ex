@@ -1,0 +1,130 @@
+defmodule Brama.API.Subscription do
+  @moduledoc false
+  # One subscription. Its process runs the subscriber's filter, which so cannot delay or fail a call.
+  #
+  # The registry has it under the circuits and the kinds of events that it wants, so an event costs
+  # nothing for the subscribers of others. Without a filter, events go straight to the subscriber.
+  use GenServer, restart: :temporary
+
+  alias Brama.Base.{Mailbox, Name}
+
+  @aliases %{
+    registration: :connection_registered,
+    circuit_half_opened: :expiry,
+    connection_removed: :cleanup
+  }
+  @on_request ~w(condition_change condition_updated suspension_started suspension_ended
+                 wrong_requests_started wrong_requests_ended)a
+  @last_events_timeout 100
+
+  @spec start_link({pid(), map()}) :: GenServer.on_start()
+  def start_link(args), do: GenServer.start_link(__MODULE__, args)
+
+  # The partition of a registry that was killed keeps its name for a moment.
+  @spec start_registry(non_neg_integer()) :: Supervisor.on_start()
+  def start_registry(retries) do
+    with {:error, _} when retries > 0 <-
+           Registry.start_link(keys: :duplicate, name: Brama.Subscribers) do
+      Process.sleep(5)
+      start_registry(retries - 1)
+    end
+  end
+
+  @doc "Stops the subscription. Its filter has a short time for the events so far."
+  @spec stop(pid()) :: :ok
+  def stop(pid) do
+    if Registry.keys(Brama.Subscribers, pid) == [],
+      do: :ok,
+      else: GenServer.stop(pid, :normal, @last_events_timeout)
+  catch
+    :exit, _ ->
+      _ = DynamicSupervisor.terminate_child(Brama.Subscriptions, pid)
+      :ok
+  end
+
+  @doc "Sends an event. That of a `:foreign` circuit goes only to those that name it or its scope."
+  @spec notify(atom(), map(), :own | :foreign) :: :ok
+  def notify(type, about, origin) do
+    scopes = if about.scope == nil, do: [nil], else: [nil, Name.part(about.scope)]
+
+    for connection <- [nil, Name.part(about.connection) || "nil"],
+        scope <- scopes,
+        origin == :own or connection != nil or scope != nil,
+        {_, {owner, wanted, backlog}} <- lookup({topic(type), connection, scope}),
+        name = name(type, about.data, wanted) do
+      event = Map.merge(about, %{event: name, timestamp: Brama.Base.Clock.now()})
+
+      if backlog,
+        do: Mailbox.push(backlog, {:event, event}, "the filter of a subscription"),
+        else: send(owner, {:brama_event, event})
+    end
+
+    :ok
+  end
+
+  defp lookup(key) do
+    Registry.lookup(Brama.Subscribers, key)
+  rescue
+    # The registry is restarting.
+    ArgumentError -> []
+  end
+
+  # Outcomes are frequent, so they have topics of their own.
+  defp topic(type), do: if(type in [:success, :failure], do: type, else: :other)
+
+  @impl true
+  def init({owner, opts}) do
+    Process.monitor(owner)
+    {:ok, _} = Registry.register(Brama.Subscribers, owner, opts)
+    backlog = opts[:filter] && Mailbox.new()
+    topics = MapSet.new(List.wrap(opts[:events] || [:success, :failure, :other]), &topic/1)
+
+    for topic <- topics do
+      key = {topic, Name.part(opts[:connection]), Name.part(opts[:scope])}
+      Registry.register(Brama.Subscribers, key, {owner, opts[:events], backlog})
+    end
+
+    {:ok, %{owner: owner, filter: opts[:filter], backlog: backlog}}
+  end
+
+  @impl true
+  def handle_info({:DOWN, _, :process, owner, _}, %{owner: owner} = state),
+    do: {:stop, :normal, state}
+
+  def handle_info({:event, event}, state) do
+    Mailbox.done(state.backlog)
+    if passes?(state.filter, event), do: send(state.owner, {:brama_event, event})
+    {:noreply, state}
+  end
+
+  def handle_info(_message, state), do: {:noreply, state}
+
+  # The registry would notice the exit only after `stop/1` has returned.
+  @impl true
+  def terminate(_reason, _state) do
+    for key <- Registry.keys(Brama.Subscribers, self()),
+        do: Registry.unregister(Brama.Subscribers, key)
+  end
+
+  # An event has the name by which the subscriber has asked for it. Only those that ask get the
+  # events of the cluster that are no transition and no removal.
+  defp name(type, _data, nil) when type in @on_request, do: nil
+  defp name(type, _data, nil), do: type
+
+  defp name(type, data, wanted) do
+    change = if data[:previous_state] != data[:new_state], do: :state_change
+    condition = if data[:condition] && type != :condition_updated, do: :condition_change
+    Enum.find([type, @aliases[type], change, condition], &(&1 in List.wrap(wanted)))
+  end
+
+  defp passes?(filter, event) do
+    filter.(event)
+  catch
+    kind, cause ->
+      Brama.Log.warning(
+        "a subscription's filter failed: " <> Exception.format_banner(kind, cause)
+      )
+
+      false
+  end
+end

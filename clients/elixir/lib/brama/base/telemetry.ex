@@ -1,0 +1,77 @@
+defmodule Brama.Base.Telemetry do
+  @moduledoc false
+  # Calls `:telemetry`, if the application has it.
+  #
+  # Handlers are the program's code, and can block or call `Brama`. So they run in the caller that
+  # an event is about, or else in this process, for which nothing waits.
+  use GenServer
+
+  alias Brama.Base.Mailbox
+  alias Brama.Session.Cluster
+
+  # The registered name is public, so it does not follow the module's name.
+  @name Brama.Telemetry
+
+  @typedoc "The arguments of `:telemetry.execute/3`."
+  @type event :: {[atom()], map(), map()}
+
+  # Telemetry is no dependency, so nothing else orders its start before the first event.
+  @spec find() :: :ok
+  def find do
+    _ = Application.ensure_all_started(:telemetry)
+    :persistent_term.put(__MODULE__, if(Code.ensure_loaded?(:telemetry), do: :telemetry))
+  end
+
+  @spec start_link(term()) :: GenServer.on_start()
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
+
+  @doc "The event for the end of a call that was admitted at the monotonic time `started`."
+  @spec call(map(), :success | :failure | :ignored | :rejected, integer() | nil) :: event()
+  def call(status, outcome, started) do
+    {[:brama, :call, :stop],
+     %{duration: if(started, do: System.monotonic_time() - started, else: 0)},
+     %{connection: status.identifier, scope: status.scope, outcome: outcome}}
+  end
+
+  @spec connectivity(boolean()) :: event()
+  def connectivity(online),
+    do:
+      {[:brama, :cluster, :connectivity], %{system_time: System.system_time()}, %{online: online}}
+
+  @doc "Runs the handlers in the calling process."
+  @spec execute([event()]) :: :ok
+  def execute(events) do
+    if telemetry = :persistent_term.get(__MODULE__) do
+      for {name, measurements, metadata} <- events,
+          do: telemetry.execute(name, measurements, metadata)
+    end
+
+    :ok
+  end
+
+  @doc "Runs the handlers later, in the order of the events."
+  @spec defer([event()]) :: :ok
+  def defer(events) do
+    if events != [] && :persistent_term.get(__MODULE__),
+      do: Mailbox.push(Cluster.get(:telemetry), {__MODULE__, events}, "a telemetry handler")
+
+    :ok
+  end
+
+  @impl true
+  def init(nil) do
+    backlog = Mailbox.new()
+    Cluster.put(telemetry: backlog)
+    {:ok, backlog}
+  end
+
+  @impl true
+  def handle_info({__MODULE__, events}, backlog) do
+    Mailbox.done(backlog)
+    execute(events)
+    {:noreply, backlog}
+  end
+
+  # What a handler has left behind.
+  def handle_info(_message, backlog), do: {:noreply, backlog}
+end

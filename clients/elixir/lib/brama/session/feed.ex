@@ -1,0 +1,124 @@
+defmodule Brama.Session.Feed do
+  @moduledoc false
+  # Follows the cluster's transitions, conditions and removals, and resumes after its cursor on any
+  # node. Views cannot replace this: they skip states.
+  #
+  # A node refuses the names of later releases, so the feed drops one group of `newer` names after
+  # the other. Without any, the conditions follow from the transitions.
+  use Task, restart: :permanent
+
+  alias Brama.{EventDispatcher, Log, Status}
+  alias Brama.Admission.Gate
+  alias Brama.Base.{Clock, Name, Settings}
+  alias Brama.Session.Cluster
+  alias Brama.Transport.{HTTP, Nodes}
+
+  @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
+            connection_unregistered connection_removed)a
+  @wrong_requests ~w(wrong_requests_started wrong_requests_ended)a
+  @subtypes ~w(condition_updated suspension_started suspension_ended)a ++ @wrong_requests
+  # The names of 0.12.0, of 0.11.0 and of 0.10.0.
+  @newer [@wrong_requests, @subtypes -- @wrong_requests, [:condition_change]]
+  @by_name Map.new(@types ++ @subtypes, &{Atom.to_string(&1), &1})
+  @first_message 2_000
+  # Nodes send their progress every 3 seconds by default.
+  @silence 7_000
+
+  @spec start_link(term()) :: {:ok, pid()}
+  def start_link(_) do
+    Cluster.put(feed_by: Clock.deadline(Settings.get().acquire_timeout))
+
+    Task.start_link(__MODULE__, :run, [
+      %{from: [], node: 0, failures: 0, until: nil, newer: @newer}
+    ])
+  end
+
+  @doc "Waits for the first cursor, but only in the first `acquire_timeout` of the application."
+  @spec await_start() :: :ok
+  def await_start do
+    if Clock.left(Cluster.get(:feed_by)) in [nil, 0] or Cluster.get(:down) do
+      :ok
+    else
+      Process.sleep(2)
+      await_start()
+    end
+  end
+
+  @spec run(map()) :: no_return()
+  def run(state) do
+    groups = [:state_change | Enum.concat(state.newer)]
+    query = URI.encode_query(state.from ++ for(type <- groups ++ @types, do: {:events, type}))
+
+    state = %{state | until: Clock.deadline(@first_message)}
+
+    {error, state} =
+      HTTP.stream(
+        Nodes.at(state.node, state.until),
+        "/v1/events?" <> query,
+        nil,
+        state,
+        &handle/2
+      )
+
+    Cluster.put(feed_live: false)
+
+    cond do
+      error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] ->
+        Log.warning("subscribers may have missed events: #{error.message}")
+        run(%{state | from: [from: "oldest"]})
+
+      error.status == 400 and state.newer != [] ->
+        run(%{state | newer: tl(state.newer)})
+
+      true ->
+        Cluster.back_off(error, state.failures + 1)
+        run(%{state | node: state.node + 1, failures: state.failures + 1, newer: @newer})
+    end
+  end
+
+  defp handle(%{"progress" => %{"has_quorum" => false}}, state), do: %{state | until: nil}
+
+  defp handle(%{"cursor" => cursor} = message, state) do
+    Cluster.put(feed_by: nil, feed_live: true)
+
+    if message["event"]["name"],
+      do: forward(Map.put(message["event"], :derives_condition, state.newer == []))
+
+    failures = if state.from == [from: "after:" <> cursor], do: state.failures, else: 0
+
+    %{
+      state
+      | from: [from: "after:" <> cursor],
+        failures: failures,
+        until: Clock.deadline(@silence)
+    }
+  end
+
+  defp handle(_message, state), do: state
+
+  # A mode that changes what clients obey has the event of that transition.
+  defp forward(event) do
+    {scope, identifier} = name = Name.from_wire(event["name"])
+    {previous, new} = {event["previous_state"], event["new_state"]}
+    changed? = previous != nil and new not in [nil, previous]
+
+    other =
+      if changed?, do: EventDispatcher.transition(Status.state(new)), else: :condition_change
+
+    type = @by_name[event["subtype"]] || @by_name[event["type"]] || other
+    previous = if type in [:condition_change | @subtypes], do: new || previous, else: previous
+    event = Map.put(event, "previous_state", previous)
+
+    if gate = Gate.lookup(name) do
+      send(gate.pid, {:event, type, event})
+    else
+      status =
+        Status.after_event(
+          %{identifier: identifier, scope: scope, metadata: event["metadata"]},
+          event
+        )
+
+      EventDispatcher.announce_foreign(type, status, Status.state(previous))
+    end
+  end
+end

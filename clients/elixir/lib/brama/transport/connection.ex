@@ -1,0 +1,69 @@
+defmodule Brama.Transport.Connection do
+  @moduledoc false
+  # A passive TCP or TLS connection, with deadlines.
+
+  alias Brama.Base.{Clock, Settings}
+
+  @type t :: {:gen_tcp | :ssl, term()}
+
+  # A header can have 64 KiB.
+  @max_line 66 * 1024
+  @options [:binary, active: false, nodelay: true, send_timeout: 2_000, send_timeout_close: true] ++
+             [packet_size: @max_line]
+
+  @spec connect(Brama.Transport.Nodes.t(), integer()) :: {:ok, t()} | {:error, term()}
+  def connect(%{address: nil}, _until), do: {:error, :nxdomain}
+
+  def connect(%{address: address} = node, until) do
+    family = if tuple_size(address) == 4, do: :inet, else: :inet6
+    {transport, tls} = if node.scheme == "https", do: {:ssl, tls(node.host)}, else: {:gen_tcp, []}
+    Brama.Transport.Nodes.await(node, :connection)
+
+    with {:ok, socket} <-
+           transport.connect(address, node.port, [family | @options] ++ tls, Clock.left(until)),
+         do: {:ok, {transport, socket}}
+  catch
+    # For example a system without certificates.
+    _kind, cause -> {:error, cause}
+  end
+
+  defp tls(host) do
+    # The certificate must have this name, or else the address.
+    name =
+      case :inet.parse_address(to_charlist(host)) do
+        {:ok, _} -> []
+        {:error, _} -> [server_name_indication: to_charlist(host)]
+      end
+
+    files = Settings.get().tls
+    roots = if files[:cacertfile], do: [], else: [cacerts: :public_key.cacerts_get()]
+    wildcards = [match_fun: :public_key.pkix_verify_hostname_match_fun(:https)]
+
+    [verify: :verify_peer, customize_hostname_check: wildcards, log_level: :error] ++
+      name ++ roots ++ files
+  end
+
+  @spec write(t(), iodata()) :: :ok | {:error, term()}
+  def write({transport, socket}, data), do: transport.send(socket, data)
+
+  @doc "Reads one packet of a type of `:erlang.decode_packet/3`. `length` is for `:raw`."
+  @spec read(t(), atom(), non_neg_integer(), integer()) :: {:ok, term()} | {:error, term()}
+  def read({transport, socket}, packet, length, until) do
+    options = if transport == :ssl, do: :ssl, else: :inet
+
+    with :ok <- options.setopts(socket, packet: packet),
+         do: transport.recv(socket, length, Clock.left(until))
+  end
+
+  @spec give(t(), pid()) :: :ok | {:error, term()}
+  def give({transport, socket}, pid), do: transport.controlling_process(socket, pid)
+
+  @spec close(t()) :: term()
+  def close({:ssl, socket}), do: :ssl.close(socket, 0)
+
+  def close({:gen_tcp, socket}) do
+    # Otherwise it waits for a frozen node to take the unsent data.
+    _ = :inet.setopts(socket, linger: {true, 0})
+    :gen_tcp.close(socket)
+  end
+end
