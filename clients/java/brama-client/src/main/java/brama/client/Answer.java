@@ -1,5 +1,7 @@
 package brama.client;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
 import java.io.FileNotFoundException;
 import java.time.Duration;
 import java.util.ArrayList;

@@ -2,11 +2,14 @@ package brama.client;
 
 /** Spreads the times to retry of shed calls: "Shedding" in protocol.md. Needs the gate's lock. */
 final class Backlog {
+  /** The time to retry with older nodes, which send none. */
+  private static final long DEFAULT_WAIT = 100 * Clock.MILLI;
+
   private long end = -Clock.NEVER;
 
   /** Returns the advice for one more rejected call. {@code rejection} is that of the view. */
   long retryAt(Json rejection, long now) {
-    long wait = Clock.millis(rejection, "retry_after_ms", Decide.RETRY_SOON);
+    long wait = Clock.millis(rejection, "retry_after_ms", DEFAULT_WAIT);
     long spacing = Clock.millis(rejection, "spacing_ms", 0);
     if (spacing <= 0) {
       return now + wait;

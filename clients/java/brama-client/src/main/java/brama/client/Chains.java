@@ -52,7 +52,7 @@ final class Chains {
   }
 
   private void visit(Throwable error, @Nullable ChainLink outer) {
-    if (++visited > MAX_ERRORS || path.size() >= FailureKind.MAX_CAUSES) {
+    if (++visited > MAX_ERRORS || path.size() >= Throwables.MAX_CAUSES) {
       reachedLimit = true;
       return;
     }

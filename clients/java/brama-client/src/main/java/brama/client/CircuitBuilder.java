@@ -10,17 +10,17 @@ import org.jspecify.annotations.Nullable;
 
 /** The options of a circuit. See {@link BramaClient#circuitBuilder}. */
 public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
-  private final Function<CircuitBuilder, Circuit> factory;
+  private final Function<CircuitOptions, Circuit> factory;
   CircuitName name;
-  @Nullable Policy policy;
-  @Nullable Boolean followDeployment;
-  Map<String, String> metadata = Map.of();
-  @Nullable Duration timeout;
-  @Nullable Predicate<Throwable> ignore;
-  @Nullable Predicate<Throwable> accept;
-  @Nullable Function<Object, @Nullable Failure> judgeResult;
+  private @Nullable Policy policy;
+  private @Nullable Boolean followDeployment;
+  private Map<String, String> metadata = Map.of();
+  private @Nullable Duration timeout;
+  private @Nullable Predicate<Throwable> ignore;
+  private @Nullable Predicate<Throwable> accept;
+  private @Nullable Function<Object, @Nullable Failure> judgeResult;
 
-  CircuitBuilder(String identifier, Function<CircuitBuilder, Circuit> factory) {
+  CircuitBuilder(String identifier, Function<CircuitOptions, Circuit> factory) {
     this.name = new CircuitName("", requireNonNull(identifier));
     this.factory = factory;
   }
@@ -93,6 +93,13 @@ public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
    * @throws IllegalArgumentException if the name is invalid
    */
   public Circuit build() {
-    return factory.apply(this);
+    var declaration =
+        new Registration.Declaration(
+            policy == null ? null : policy.json(), followDeployment, metadata);
+    return factory.apply(new CircuitOptions(name, declaration, rules(), timeout));
+  }
+
+  Classifier.Rules rules() {
+    return new Classifier.Rules(ignore, accept, judgeResult, failureRules());
   }
 }

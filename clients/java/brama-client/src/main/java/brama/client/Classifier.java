@@ -11,14 +11,20 @@ import java.util.function.Function;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
-/** Turns results and errors into outcomes, by the options of a circuit and of its client. */
+/**
+ * Applies the program's rules to a result or an error: "Errors that are ignored" in protocol.md.
+ */
 final class Classifier {
-  final Context context;
+  /** The rules that a program has given to one circuit. Each is null if it is not set. */
+  record Rules(
+      @Nullable Predicate<Throwable> ignore,
+      @Nullable Predicate<Throwable> accept,
+      @Nullable Function<Object, @Nullable Failure> judgeResult,
+      FailureRules failures) {}
 
-  /** Keeps the gate from being forgotten. Each handle and each call has a judge. */
-  Gates.@Nullable Use use;
-
-  private final CircuitName name;
+  private final Log log;
+  private final Unseen unseen;
+  private final boolean typeOnlyReasons;
   private final long dropLimit;
   private final @Nullable Predicate<Throwable> ignore;
   private final @Nullable Predicate<Throwable> accept;
@@ -26,64 +32,51 @@ final class Classifier {
   private final @Nullable Function<Throwable, @Nullable String> reason;
   private final @Nullable Function<Throwable, @Nullable String> classify;
 
-  Classifier(Context context, CircuitBuilder options) {
-    Settings settings = context.settings;
-    Duration limit = options.dropLimit != null ? options.dropLimit : settings.dropLimit;
-    this.context = context;
-    name = options.name;
+  Classifier(Rules rules, Settings settings, Log log, Unseen unseen) {
+    FailureRules failures = rules.failures().over(settings.failureRules);
+    Duration limit = failures.dropLimit();
+    this.log = log;
+    this.unseen = unseen;
+    typeOnlyReasons = settings.typeOnlyReasons;
     dropLimit = limit == null ? NEVER : Checks.nanos(limit);
-    ignore = options.ignore;
-    accept = options.accept;
-    judgeResult = options.judgeResult;
-    reason = options.reason != null ? options.reason : settings.reason;
-    classify = options.classify != null ? options.classify : settings.classify;
+    ignore = rules.ignore();
+    accept = rules.accept();
+    judgeResult = rules.judgeResult();
+    reason = failures.reason();
+    classify = failures.classify();
   }
 
-  void endWithResult(Ticket ticket, @Nullable Object result, Results kind) {
-    if (kind != Results.HTTP) {
-      noteIfUnseen(result, kind);
-    }
-    Cause cause = null;
+  /** Returns the failure that a result stands for, or null for a success. */
+  @Nullable Cause failureOf(@Nullable Object result, Results kind, boolean adaptive) {
     if (judgeResult != null && result != null) {
-      Failure failure =
-          context.log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
-      cause = failure == null ? null : describe(failure, result);
+      Failure failure = log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
+      return failure == null ? null : describe(failure, result);
     } else if (kind == Results.HTTP && result != null) {
-      cause = context.log.guard("an HttpResponse", () -> classifyResponse(ticket, result));
+      return log.guard("an HttpResponse", () -> classifyResponse(result, adaptive));
     }
-    ticket.end(cause == null ? Outcome.SUCCESS : Outcome.FAILURE, cause);
+    return null;
   }
 
-  void noteIfUnseen(@Nullable Object result, Results kind) {
-    if (kind != Results.PLAIN && result != null && (judgeResult == null || !kind.isResponse())) {
-      context.unseen.note(name, result, kind);
-    }
-  }
-
-  private @Nullable Cause classifyResponse(Ticket ticket, Object response) {
-    Failure failure =
-        ticket.gate.report.load()
-            ? Results.failureOrQuotaOf(response)
-            : Results.failureOf(response);
+  private @Nullable Cause classifyResponse(Object response, boolean adaptive) {
+    Failure failure = adaptive ? Results.failureOrQuotaOf(response) : Results.failureOf(response);
     return failure == null ? null : withFacts(describe(failure), response);
   }
 
-  Outcome endWithError(Ticket ticket, Throwable thrown) {
-    Throwable error = FailureKind.unwrap(thrown);
-    FailureKind kind = ticket.kindOf(error);
-    if (kind == FailureKind.CANCELLED) {
-      return ticket.cancel();
-    } else if (kind == FailureKind.CALLER) {
-      if (isRejectedInside(ticket, error)) {
-        ticket.gate.probes.widen();
-      }
-      return ticket.ignore();
-    } else if (holds("ignore", ignore, error)) {
-      return ticket.ignore();
+  /** Warns if the failures of such a result do not count. The warning names the {@code source}. */
+  void noteIfUnseen(Object source, @Nullable Object result, Results kind) {
+    if (kind != Results.PLAIN && result != null && (judgeResult == null || !kind.isResponse())) {
+      unseen.note(source, result, kind);
     }
-    return holds("accept", accept, error)
-        ? ticket.succeed()
-        : ticket.end(Outcome.FAILURE, describe(error, kind, ticket.gate.view));
+  }
+
+  /** Returns whether the program says that the error is not about the dependency. */
+  boolean ignores(Throwable error) {
+    return holds("ignore", ignore, error);
+  }
+
+  /** Returns whether the program counts the error as a success. */
+  boolean accepts(Throwable error) {
+    return holds("accept", accept, error);
   }
 
   /** Returns the failure that a cancellation after this time is, if any. */
@@ -96,23 +89,23 @@ final class Classifier {
   }
 
   /** A rule for the error's type comes first, unless its status or {@code timeout} is ignored. */
-  Cause describe(Throwable error, FailureKind kind, View view) {
+  Cause describe(Throwable error, FailureKind kind, ClassRules rules) {
     String type = FailureKind.typeOf(error);
     int status = HttpErrors.statusOf(error);
     String chosen = choose("classify", classify, error);
     String errorClass = kind == FailureKind.TIMEOUT ? Failure.TIMEOUT : FailureKind.classOf(error);
-    if (status != 0 && view.hasStatedRule(String.valueOf(status))) {
+    if (status != 0 && rules.hasStatedRule(String.valueOf(status))) {
       errorClass = String.valueOf(status);
     }
     if (chosen != null) {
       errorClass = Reason.className(chosen);
-    } else if (view.classes.containsKey(type) && !view.ignores(errorClass)) {
+    } else if (rules.hasRule(type) && !rules.ignores(errorClass)) {
       errorClass = type;
     }
     boolean isTimeout =
         chosen == null ? kind == FailureKind.TIMEOUT : chosen.equals(Failure.TIMEOUT);
     String text = choose("reason", reason, error);
-    Facts facts = chosen != null ? null : Chains.inError(error, !context.settings.typeOnlyReasons);
+    Facts facts = chosen != null ? null : Chains.inError(error, !typeOnlyReasons);
     return text != null
         ? new Cause("", text, errorClass, null, isTimeout, facts)
         : new Cause(type, textOf(error, status), errorClass, null, isTimeout, facts);
@@ -120,10 +113,10 @@ final class Classifier {
 
   /** Libraries put the body of a response into the message, and wrappers repeat that. */
   private String textOf(Throwable error, int status) {
-    if (context.settings.typeOnlyReasons) {
+    if (typeOnlyReasons) {
       return "";
     }
-    String message = HttpErrors.isFromParser(error) ? "" : FailureKind.messageOf(error);
+    String message = HttpErrors.isFromParser(error) ? "" : Throwables.messageOf(error);
     return status != 0 && (message.isEmpty() || HttpErrors.canQuoteBody(error, message))
         ? "HTTP status " + status
         : message;
@@ -131,8 +124,7 @@ final class Classifier {
 
   Cause describe(Failure failure) {
     String errorClass = Reason.className(requireNonNullElse(failure.errorClass(), ""));
-    String text =
-        context.settings.typeOnlyReasons ? errorClass : requireNonNullElse(failure.reason(), "");
+    String text = typeOnlyReasons ? errorClass : requireNonNullElse(failure.reason(), "");
     Duration wait = failure.retryAfter();
     return new Cause("", text, errorClass, wait == null || Checks.nanos(wait) == 0 ? null : wait);
   }
@@ -140,7 +132,7 @@ final class Classifier {
   /** A class that the program has chosen wins over the facts of the result. */
   Cause describe(Failure failure, Object result) {
     Cause cause = describe(failure);
-    return cause.errorClass().isEmpty() || HttpResponses.isOwn(failure, result)
+    return cause.errorClass().isEmpty() || Responses.isOwn(failure, result)
         ? withFacts(cause, result)
         : cause;
   }
@@ -149,30 +141,12 @@ final class Classifier {
     return cause.with(Chains.inResult(result, cause.retryAfter()));
   }
 
-  void tell(Outcome outcome, long duration) {
-    var hook = context.settings.onCall;
-    if (hook != null) {
-      context.log.run("onCall", () -> hook.onCall(name, outcome, Duration.ofNanos(duration)));
-    }
-  }
-
-  /** Returns whether a probe ends with a rejection by its own circuit. */
-  boolean isRejectedInside(Ticket ticket, Throwable error) {
-    return ticket.isProbe() && FailureKind.find(error, this::isOwnRejection) != null;
-  }
-
-  private boolean isOwnRejection(Throwable error) {
-    return error instanceof RejectedException rejected
-        && rejected.rejection().circuit().equals(name);
-  }
-
   private boolean holds(String option, @Nullable Predicate<Throwable> filter, Throwable error) {
-    return filter != null
-        && Objects.equals(context.log.guard(option, () -> filter.test(error)), true);
+    return filter != null && Objects.equals(log.guard(option, () -> filter.test(error)), true);
   }
 
   private @Nullable String choose(
       String option, @Nullable Function<Throwable, @Nullable String> chooser, Throwable error) {
-    return chooser == null ? null : context.log.guard(option, () -> chooser.apply(error));
+    return chooser == null ? null : log.guard(option, () -> chooser.apply(error));
   }
 }

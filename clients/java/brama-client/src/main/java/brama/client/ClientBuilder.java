@@ -8,7 +8,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
-import org.jspecify.annotations.Nullable;
 
 /** The settings of a client. Each one wins over its variable. */
 public final class ClientBuilder extends FailureOptions<ClientBuilder> {
@@ -26,28 +25,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
     void onCall(CircuitName circuit, Outcome outcome, Duration duration);
   }
 
-  Map<String, String> variables = System.getenv();
-  @Nullable List<String> endpoints;
-  @Nullable Boolean standalone;
-  @Nullable Boolean stream;
-  @Nullable Path ca;
-  @Nullable Path cert;
-  @Nullable Path key;
-  @Nullable SSLContext sslContext;
-  @Nullable String token;
-  @Nullable Path tokenFile;
-  @Nullable String service;
-  @Nullable Duration timeout;
-  Duration acquireTimeout = Duration.ofSeconds(1);
-  @Nullable Boolean typeOnlyReasons;
-  @Nullable Boolean warnUnseen;
-  boolean followDeployment;
-  Duration reportInterval = Duration.ofSeconds(1);
-  Duration unreachableAfter = Duration.ofSeconds(3);
-  Unreachable onUnreachable = Unreachable.LOCAL;
-  boolean flushAtExit = true;
-  @Nullable CallListener onCall;
-  Consumer<Boolean> onConnectivity = online -> {};
+  private final ClientOptions options = new ClientOptions();
 
   ClientBuilder() {}
 
@@ -58,86 +36,86 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
 
   /** Reads the variables {@code BRAMA_*} from this map, and not from the environment. */
   public ClientBuilder variables(Map<String, String> variables) {
-    this.variables = Map.copyOf(variables);
+    options.variables = Map.copyOf(variables);
     return this;
   }
 
   /** Names the nodes as {@code host:port} or {@code https://host:port}, also with commas. */
   public ClientBuilder endpoints(String... endpoints) {
-    this.endpoints = List.of(endpoints);
+    options.endpoints = List.of(endpoints);
     return this;
   }
 
   /** Sets whether the client works without a cluster, with a simple breaker for each circuit. */
   public ClientBuilder standalone(boolean on) {
-    standalone = on;
+    options.standalone = on;
     return this;
   }
 
   /** Sets whether a stream brings the states. Turn it off behind proxies that buffer. */
   public ClientBuilder stream(boolean on) {
-    stream = on;
+    options.stream = on;
     return this;
   }
 
   /** Turns TLS on, with the CA in this PEM file. New connections read all files again. */
   public ClientBuilder ca(Path file) {
-    ca = file;
+    options.ca = file;
     return this;
   }
 
   /** Sets the PEM files of a client certificate and of its key in PKCS #8, PKCS #1 or SEC 1. */
   public ClientBuilder certificate(Path cert, Path key) {
-    this.cert = cert;
-    this.key = key;
+    options.cert = cert;
+    options.key = key;
     return this;
   }
 
   /** Turns TLS on, with this context in the place of the PEM files. */
   public ClientBuilder sslContext(SSLContext context) {
-    sslContext = context;
+    options.sslContext = context;
     return this;
   }
 
   /** Sets a token with the role {@code report}. */
   public ClientBuilder token(String token) {
-    this.token = token;
+    options.token = token;
     return this;
   }
 
   /** Sets a file with the token, which can be replaced at any time. It wins over a token. */
   public ClientBuilder tokenFile(Path file) {
-    tokenFile = file;
+    options.tokenFile = file;
     return this;
   }
 
   /** Names the program for the nodes. The default is its main class, or its jar. */
   public ClientBuilder service(String service) {
-    this.service = service;
+    options.service = service;
     return this;
   }
 
   /** Sets whether declared policies replace those that older processes of the service declared. */
   public ClientBuilder followDeployment(boolean on) {
-    followDeployment = on;
+    options.followDeployment = on;
     return this;
   }
 
   /** Sets the limit for requests, {@code flush} and {@code close}. The default is 5 s. */
   public ClientBuilder timeout(Duration timeout) {
-    this.timeout = Checks.positive("timeout", timeout);
+    options.timeout = Checks.positive("timeout", timeout);
     return this;
   }
 
   /** Sets the longest wait of a call. The default is 1 s. */
   public ClientBuilder acquireTimeout(Duration timeout) {
-    acquireTimeout = Checks.positive("acquireTimeout", timeout);
+    options.acquireTimeout = Checks.positive("acquireTimeout", timeout);
     return this;
   }
 
   /** Sets whether the reason of a failure is only the type of its error. */
   public ClientBuilder typeOnlyReasons(boolean on) {
-    typeOnlyReasons = on;
+    options.typeOnlyReasons = on;
     return this;
   }
 
@@ -146,49 +124,49 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
    * the stream of a model, and of a status from 500 that counts as a success. It does by default.
    */
   public ClientBuilder warnUnseen(boolean on) {
-    warnUnseen = on;
+    options.warnUnseen = on;
     return this;
   }
 
   /** Sets how long outcomes wait that cannot change a decision. The default is 1 s. */
   public ClientBuilder reportInterval(Duration interval) {
-    reportInterval = Checks.positive("reportInterval", interval);
+    options.reportInterval = Checks.positive("reportInterval", interval);
     return this;
   }
 
   /** Sets the time without a node after which the client is offline. The default is 3 s. */
   public ClientBuilder unreachableAfter(Duration time) {
-    unreachableAfter = Checks.positive("unreachableAfter", time);
+    options.unreachableAfter = Checks.positive("unreachableAfter", time);
     return this;
   }
 
   /** Sets what decides offline, and about circuits that the cluster refuses. */
   public ClientBuilder onUnreachable(Unreachable choice) {
-    onUnreachable = requireNonNull(choice);
+    options.onUnreachable = requireNonNull(choice);
     return this;
   }
 
   /** Sets whether a shutdown hook of the JVM reports the last outcomes. It does by default. */
   public ClientBuilder flushAtExit(boolean on) {
-    flushAtExit = on;
+    options.flushAtExit = on;
     return this;
   }
 
   /** Sets a hook for each outcome. It runs in the caller, and its exceptions are logged. */
   public ClientBuilder onCall(CallListener listener) {
-    onCall = listener;
+    options.onCall = listener;
     return this;
   }
 
   /** Sets a hook that learns in the background whether the client is online. */
   public ClientBuilder onConnectivity(Consumer<Boolean> listener) {
-    onConnectivity = listener;
+    options.onConnectivity = listener;
     return this;
   }
 
   /** Returns whether an option or a variable names endpoints, or makes the client standalone. */
   public boolean isConfigured() {
-    return Settings.isStandalone(this) || !Settings.endpointsOf(this).isEmpty();
+    return Settings.isConfigured(options);
   }
 
   /**
@@ -198,6 +176,16 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
    *     has no endpoints and is not standalone
    */
   public BramaClient build() {
-    return new Client(new Settings(this)).start();
+    return assemble().start();
+  }
+
+  /** Returns a client whose threads are not started. */
+  Client assemble() {
+    var constructors = new Constructors();
+    return new Client(new ClientRuntime(settings(), constructors), constructors);
+  }
+
+  Settings settings() {
+    return new Settings(options, failureRules(), new ReasonRedactor());
   }
 }

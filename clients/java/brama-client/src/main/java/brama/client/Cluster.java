@@ -25,24 +25,24 @@ final class Cluster {
   private static final String OLD_NODE =
       ", because the node is older than Brama 0.8.0. Upgrade the cluster to feature level 8";
 
-  private final Context context;
+  private final ClientRuntime runtime;
   private final ReentrantLock lock = new ReentrantLock();
   private final AtomicReference<String> instance = new AtomicReference<>("");
 
-  Cluster(Context context) {
-    this.context = context;
+  Cluster(ClientRuntime runtime) {
+    this.runtime = runtime;
   }
 
   /** Returns the fields that each request has. */
   Json envelope(long timeout) {
     String id = instance.updateAndGet(known -> known.isEmpty() ? ThisProcess.randomId() : known);
     Json client =
-        Json.of("instance", id, "service", context.settings.service, "host", ThisProcess.HOST);
+        Json.of("instance", id, "service", runtime.settings.service, "host", ThisProcess.HOST);
     client
         .put("pid", ThisProcess.PID)
         .put("version", "java/" + VERSION)
-        .put("dropped_outcomes", context.dropped.get());
-    return Json.of("client", client, "cluster_id", context.clusterId)
+        .put("dropped_outcomes", runtime.status.dropped.get());
+    return Json.of("client", client, "cluster_id", runtime.gateContext.clusterId)
         .put("timeout_ms", Math.max(timeout / MILLI * 19 / 20, 1));
   }
 
@@ -58,7 +58,7 @@ final class Cluster {
       boolean registers,
       Consumer<Json> fields,
       long limit) {
-    long timeout = Math.min(limit, context.attemptTimeout());
+    long timeout = Math.min(limit, runtime.pace.attemptTimeout());
     Json request = envelope(timeout);
     var registered = new HashMap<Gate, Json>();
     Supplier<@Nullable Json> body =
@@ -78,13 +78,13 @@ final class Cluster {
         };
     Json response = connection.requestAnywhere(SYNC, body, timeout);
     if (response.has("warning")) {
-      context.log.warn("the cluster warns", response.text("warning", ""));
+      runtime.log.warn("the cluster warns", response.text("warning", ""));
     }
     int results = response.list("results").size();
     int permits = response.list("permits").size();
     if (results != request.list("items").size() || permits != request.list("acquire").size()) {
-      throw new ClusterException(
-          connection.node.endpoint() + ": the answer lacks its results", ClusterException.UNKNOWN);
+      throw runtime.exceptions.cluster(
+          connection.node.endpoint() + ": the answer lacks its results", Exceptions.UNKNOWN);
     } else if (response.is("has_quorum")) {
       apply(response, false);
       onNotes(response, registered);
@@ -100,7 +100,8 @@ final class Cluster {
 
   /** Reads all views of a feed from one node, and returns whether that has a quorum. */
   boolean inquire(Connection connection, Feed feed) {
-    Json response = connection.request(SYNC, () -> feed.request(false), context.attemptTimeout());
+    Json response =
+        connection.request(SYNC, () -> feed.request(false), runtime.pace.attemptTimeout());
     if (response.is("has_quorum")) {
       apply(response, false);
     } else {
@@ -111,17 +112,17 @@ final class Cluster {
 
   /** Takes the modes of a message without a quorum. */
   void hearModes(Json response) {
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     String id = response.object("header").text("cluster_id", "");
-    context.warmUp.onAnswer(response);
+    runtime.network.warmUp.onAnswer(response);
     lock.lock();
     try {
-      if (!context.clusterId.isEmpty() && !context.clusterId.equals(id)) {
+      if (!runtime.gateContext.clusterId.isEmpty() && !runtime.gateContext.clusterId.equals(id)) {
         return;
       }
-      context.noQuorumAt = now;
+      runtime.gateContext.noQuorumAt = now;
       for (Json view : response.objects("views")) {
-        Gate gate = context.gates.get(view.name());
+        Gate gate = runtime.gates.get(view.name());
         if (gate != null && !view.has("error")) {
           gate.change(() -> gate.heard.hear(view, id, now));
         }
@@ -129,39 +130,40 @@ final class Cluster {
     } finally {
       lock.unlock();
     }
-    context.feeds.forEach(feed -> feed.search.wake());
+    runtime.feeds.forEach(feed -> feed.search.wake());
   }
 
   /** Takes the views of a message with a quorum. */
   void apply(Json response, boolean streamed) {
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     String id = response.object("header").text("cluster_id", "");
     Json pace = response.object("pace");
-    context.warmUp.onAnswer(response);
+    runtime.network.warmUp.onAnswer(response);
     lock.lock();
     try {
-      boolean replaced = !context.clusterId.isEmpty() && !context.clusterId.equals(id);
-      context.clusterId = id;
+      boolean replaced =
+          !runtime.gateContext.clusterId.isEmpty() && !runtime.gateContext.clusterId.equals(id);
+      runtime.gateContext.clusterId = id;
       if (replaced) {
-        context.log.write(
+        runtime.log.write(
             Level.WARNING, "the cluster was replaced by " + id + "; circuits are registered again");
-        context.changeAll(Gate::onNewCluster);
+        runtime.changeAll(Gate::onNewCluster);
       }
-      if (context.maxShare != pace.number("max_share", 1)) {
-        context.maxShare = pace.number("max_share", 1);
-        context.gates.values().forEach(Gate::refresh);
+      if (runtime.pace.maxShare != pace.number("max_share", 1)) {
+        runtime.pace.maxShare = pace.number("max_share", 1);
+        runtime.gates.values().forEach(Gate::refresh);
       }
-      if (streamed || !context.settings.stream) {
+      if (streamed || !runtime.settings.stream) {
         long spread = Clock.millis(pace, "spread_ms", 0);
-        context.pace = Clock.millis(pace, "report_ms", 0);
-        context.extraTime = spread >= CROWDED ? 2 * spread : 0;
+        runtime.pace.report = Clock.millis(pace, "report_ms", 0);
+        runtime.pace.extraTime = spread >= CROWDED ? 2 * spread : 0;
       }
       for (Json view : response.objects("views")) {
         if (view.has("error")) {
-          context.refused(
+          runtime.status.refused(
               "the cluster refuses " + view.name(), view.object("error").text("message", ""));
         }
-        Gate gate = context.gates.get(view.name());
+        Gate gate = runtime.gates.get(view.name());
         if (gate != null) {
           gate.change(() -> gate.onView(view, streamed, now));
         }
@@ -173,7 +175,7 @@ final class Cluster {
 
   private void onNotes(Json response, Map<Gate, Json> registered) {
     for (Json note : response.objects("policy_notes")) {
-      Gate gate = context.gates.get(note.name());
+      Gate gate = runtime.gates.get(note.name());
       if (gate != null) {
         note(gate, note.text("kind", ""), note.text("text", ""));
       }
@@ -197,8 +199,8 @@ final class Cluster {
 
   private void note(Gate gate, String kind, String text) {
     if (gate.get(() -> gate.registration.takeNote(kind))) {
-      context.lastError = kind.equals("refused") ? text : context.lastError;
-      context.log.write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
+      runtime.status.lastError = kind.equals("refused") ? text : runtime.status.lastError;
+      runtime.log.write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
     }
   }
 }

@@ -5,12 +5,16 @@ import org.jspecify.annotations.Nullable;
 
 /** The cluster has refused a request, or has not answered. A guarded call never throws this. */
 public final class ClusterException extends RuntimeException {
-  static final String UNKNOWN = "OUTCOME_UNKNOWN";
-  static final String NOT_CONNECTED = "NOT_CONNECTED";
 
   private static final long serialVersionUID = 1;
   private static final Set<String> NOT_APPLIED =
-      Set.of(NOT_CONNECTED, "NO_LEADER", "NO_ROOM", "OVERLOADED", "STOPPING", "TOO_MANY_SESSIONS");
+      Set.of(
+          Exceptions.NOT_CONNECTED,
+          "NO_LEADER",
+          "NO_ROOM",
+          "OVERLOADED",
+          "STOPPING",
+          "TOO_MANY_SESSIONS");
 
   private final String reason;
   private final int status;
@@ -19,10 +23,6 @@ public final class ClusterException extends RuntimeException {
     super(message, cause);
     this.reason = reason;
     this.status = status;
-  }
-
-  ClusterException(String message, String reason) {
-    this(message, reason, 0, null);
   }
 
   /** Returns a reason of errors.proto such as {@code NO_LEADER}, or {@code NOT_CONNECTED}. */

@@ -20,16 +20,16 @@ import org.jspecify.annotations.Nullable;
  * client without a cluster answers them from its gates.
  */
 final class Commands {
-  private final Context context;
+  private final ClientRuntime runtime;
   private final Connection connection;
 
-  Commands(Context context) {
-    this.context = context;
-    connection = new Connection(context, context.nodes.home);
+  Commands(ClientRuntime runtime) {
+    this.runtime = runtime;
+    connection = new Connection(runtime.network, runtime.network.nodes.home);
   }
 
   CompletableFuture<Snapshot> register(Gate gate) {
-    return context.isAlone()
+    return runtime.status.isAlone()
         ? CompletableFuture.completedFuture(snapshot(gate))
         : submit(() -> snapshot(gate), deadline -> register(gate, deadline));
   }
@@ -44,13 +44,13 @@ final class Commands {
               false,
               left -> {
                 gate.change(gate.registration::insist);
-                return context.cluster.views(connection, List.of(gate), true, left);
+                return runtime.cluster.views(connection, List.of(gate), true, left);
               });
     } catch (ClusterException error) {
       if (!error.isTemporary() || error.status() == 401) {
         throw error;
       }
-      context.requester.register(gate);
+      runtime.requester.register(gate);
     }
     for (Json view : response.objects("views")) {
       Json error = view.object("error");
@@ -67,7 +67,7 @@ final class Commands {
   }
 
   CompletableFuture<Status> status(Gate gate) {
-    return context.standalone
+    return runtime.status.standalone
         ? CompletableFuture.completedFuture(gate.get(() -> ownStatus(gate)))
         : submit(null, deadline -> statusOf(send(gate, "", null, deadline)));
   }
@@ -105,7 +105,7 @@ final class Commands {
 
   /** Sends {@code open}, {@code close}, {@code reset} or {@code mode}. */
   CompletableFuture<Snapshot> change(Gate gate, String command, Json body) {
-    if (context.standalone) {
+    if (runtime.status.standalone) {
       gate.change(() -> changeLocally(gate, command, body, Clock.read()));
       return CompletableFuture.completedFuture(snapshot(gate));
     }
@@ -117,14 +117,14 @@ final class Commands {
     try {
       attempt(deadline, true, false, views(gate, false));
     } catch (ClusterException error) {
-      context.explain(error); // The command has worked, and the stream brings its view.
+      runtime.network.explain(error); // The command has worked, and the stream brings its view.
     }
-    context.threads.awaitListeners(deadline);
+    runtime.threads.awaitListeners(deadline);
     return snapshot(gate);
   }
 
   private Function<Long, Json> views(Gate gate, boolean registers) {
-    return left -> context.cluster.views(connection, List.of(gate), registers, left);
+    return left -> runtime.cluster.views(connection, List.of(gate), registers, left);
   }
 
   private static void changeLocally(Gate gate, String command, Json body, long now) {
@@ -148,7 +148,7 @@ final class Commands {
 
   /** Before the request, the cluster gets the circuit and the outcomes so far. */
   private Json send(Gate gate, String command, @Nullable Json body, long deadline) {
-    context.reporter.flush(deadline, false);
+    runtime.reporter.flush(deadline, false);
     if (gate.view.isMissing()) {
       attempt(deadline, true, true, views(gate, true));
     }
@@ -159,8 +159,9 @@ final class Commands {
         body == null,
         true,
         left -> {
-          connection.use(connection.failures == 0 ? context.nodes.preferred : connection.node);
-          long timeout = body == null ? Math.min(left, context.attemptTimeout()) : left;
+          connection.use(
+              connection.failures == 0 ? runtime.network.nodes.preferred : connection.node);
+          long timeout = body == null ? Math.min(left, runtime.pace.attemptTimeout()) : left;
           Json answer = connection.request(path, () -> body, timeout);
           connection.failures = 0;
           return answer;
@@ -186,8 +187,8 @@ final class Commands {
         }
         connection.failOver(error, deadline);
         if (Clock.read() >= deadline
-            || context.closed
-            || (!untilDeadline && context.nodes.allFailedSince(began))) {
+            || runtime.status.closed
+            || (!untilDeadline && runtime.network.nodes.allFailedSince(began))) {
           throw error;
         }
       }
@@ -198,23 +199,23 @@ final class Commands {
   private <T> CompletableFuture<T> submit(
       @Nullable Supplier<T> fallback, Function<Long, T> request) {
     var result = new CompletableFuture<T>();
-    long timeout = context.settings.timeout;
+    long timeout = runtime.settings.timeout;
     long deadline = Clock.read() + timeout;
-    Executor callers = context.threads.callers;
+    Executor callers = runtime.threads.callers;
     Runnable expire =
         () -> {
           if (fallback != null) {
             result.complete(fallback.get());
           } else {
-            String text = requireNonNullElse(context.lastError, "no answer in time");
-            result.completeExceptionally(new ClusterException(text, ClusterException.UNKNOWN));
+            String text = requireNonNullElse(runtime.status.lastError, "no answer in time");
+            result.completeExceptionally(runtime.exceptions.cluster(text, Exceptions.UNKNOWN));
           }
         };
     // Nothing can end the lookup of a name, so the timer keeps the limit then.
-    Runnable cancel = context.threads.after(timeout + Clock.TICK, () -> callers.execute(expire));
+    Runnable cancel = runtime.threads.after(timeout + Stalls.TICK, () -> callers.execute(expire));
     Guard.whenDone(result, (value, error) -> cancel.run());
     try {
-      context.threads.commands.execute(
+      runtime.threads.commands.execute(
           () -> {
             try {
               if (!result.isDone() && Clock.read() < deadline) {
@@ -227,7 +228,8 @@ final class Commands {
           });
     } catch (RejectedExecutionException full) {
       result.completeExceptionally(
-          new ClusterException("too many requests wait in this client", "OVERLOADED", 0, full));
+          runtime.exceptions.cluster(
+              "too many requests wait in this client", "OVERLOADED", 0, full));
     }
     return result;
   }
@@ -236,8 +238,8 @@ final class Commands {
     return gate.get(() -> gate.snapshot(Clock.read()));
   }
 
-  private static ClusterException refusal(Gate gate, String message, String reason) {
-    return new ClusterException(
+  private ClusterException refusal(Gate gate, String message, String reason) {
+    return runtime.exceptions.cluster(
         "the cluster refuses " + gate.name + ": " + message, reason, 400, null);
   }
 }

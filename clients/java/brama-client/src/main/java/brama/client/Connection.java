@@ -36,7 +36,7 @@ final class Connection {
   /** How long a stream may be silent. */
   long silence;
 
-  private final Context context;
+  private final Network network;
   private final Signal closing = new Signal();
   private volatile boolean closed;
   private volatile @Nullable TimedSocket socket;
@@ -53,10 +53,10 @@ final class Connection {
   private long usedAt;
   private String token = "";
 
-  Connection(Context context, Node node) {
-    this.context = context;
+  Connection(Network network, Node node) {
+    this.network = network;
     this.node = node;
-    context.connections.add(this);
+    network.connections.add(this);
   }
 
   void use(Node next) {
@@ -68,16 +68,18 @@ final class Connection {
 
   /** Chooses the next node, and pauses after each round, but not beyond {@code deadline}. */
   void failOver(ClusterException error, long deadline) {
-    Nodes nodes = context.nodes;
+    Nodes nodes = network.nodes;
     if (moved) {
       moved = false;
       failures = 0;
       return;
     }
-    context.explain(error);
+    network.explain(error);
     // If all clients of a crowded node left it during an election, they would overload the next.
     boolean stays =
-        context.extraTime > 0 && error.reason().equals("NO_LEADER") && node.equals(nodes.streaming);
+        network.pace.extraTime > 0
+            && error.reason().equals("NO_LEADER")
+            && node.equals(nodes.streaming);
     use(stays ? node : nodes.after(node));
     int round = stays ? 1 : nodes.all().size();
     int count = failures + 1;
@@ -106,7 +108,7 @@ final class Connection {
       usedAt = Clock.read();
       return answer;
     } catch (IOException | IllegalArgumentException error) {
-      throw broken(error, ClusterException.UNKNOWN);
+      throw broken(error, Exceptions.UNKNOWN);
     } finally {
       stopWatchdog.run();
     }
@@ -118,7 +120,7 @@ final class Connection {
     movable = true;
     try {
       if (failures == 0) {
-        use(context.nodes.preferred);
+        use(network.nodes.preferred);
       }
       return request(path, body, timeout);
     } finally {
@@ -128,7 +130,7 @@ final class Connection {
 
   /** Sends the next attempt to the preferred node, and ends one that waits for another node. */
   void onMove() {
-    if (!node.equals(context.nodes.preferred)) {
+    if (!node.equals(network.nodes.preferred)) {
       failures = 0;
       if (movable) {
         moved = true;
@@ -147,7 +149,7 @@ final class Connection {
   ClusterException stream(
       String path, Supplier<@Nullable Json> body, BiConsumer<String, Json> reader) {
     try {
-      Http link = exchange(path, body, context.attemptTimeout());
+      Http link = exchange(path, body, network.pace.attemptTimeout());
       var fields = new HashMap<String, String>();
       for (String line = link.readUntil('\n');
           line != null && !isClosed();
@@ -167,7 +169,7 @@ final class Connection {
       }
       throw new EOFException("the stream has ended");
     } catch (IOException | IllegalArgumentException error) {
-      return broken(error, ClusterException.UNKNOWN);
+      return broken(error, Exceptions.UNKNOWN);
     } catch (ClusterException error) {
       return error;
     } finally {
@@ -176,19 +178,19 @@ final class Connection {
   }
 
   ClusterException noQuorum() {
-    return new ClusterException(node.endpoint() + ": the node has no quorum", "NO_LEADER");
+    return network.exceptions.cluster(node.endpoint() + ": the node has no quorum", "NO_LEADER");
   }
 
   /** Fails the running request, and all later ones. */
   void close() {
     closed = true;
-    context.connections.remove(this);
+    network.connections.remove(this);
     closing.raise();
     shut(socket);
   }
 
   boolean isClosed() {
-    return closed || context.closed;
+    return closed || network.status.closed;
   }
 
   private Http exchange(String path, Supplier<@Nullable Json> body, long timeout)
@@ -203,13 +205,13 @@ final class Connection {
     } catch (IOException | IllegalArgumentException error) {
       // A node can close an idle connection at any time, which says nothing against it.
       if (used == null && !isClosed() && !moved) {
-        context.nodes.note(node, !isSilence(error));
+        network.nodes.note(node, !isSilence(error));
       }
-      throw broken(error, link == null ? ClusterException.NOT_CONNECTED : ClusterException.UNKNOWN);
+      throw broken(error, link == null ? Exceptions.NOT_CONNECTED : Exceptions.UNKNOWN);
     }
-    context.nodes.note(node, false);
+    network.nodes.note(node, false);
     if (status != 200) {
-      context.warmUp.end();
+      network.warmUp.end();
       usedAt = Clock.read();
       throw problem(requireNonNull(link.readUntil(-1)), status);
     }
@@ -232,7 +234,7 @@ final class Connection {
 
   private Http connect(long timeout) throws IOException {
     reloadToken();
-    var raw = new TimedSocket(context);
+    var raw = new TimedSocket(network);
     socket = raw;
     limit(MAX_HANDSHAKE);
     if (isClosed()) {
@@ -240,8 +242,8 @@ final class Connection {
     } else if (movable && moved) {
       throw new IOException("another node has answered");
     }
-    InetAddress address = context.nodes.resolve(node);
-    http = new Http(raw, node.endpoint(), address, context.settings.credentials, timeout);
+    InetAddress address = network.nodes.resolve(node);
+    http = new Http(raw, node.endpoint(), address, network.credentials.tls, timeout);
     return http;
   }
 
@@ -250,7 +252,7 @@ final class Connection {
     Socket raw = socket;
     stopWatchdog.run();
     expiresAt = Clock.read() + time;
-    stopWatchdog = context.threads.after(time, () -> shut(raw));
+    stopWatchdog = network.threads.after(time, () -> shut(raw));
   }
 
   private void disconnect() {
@@ -273,16 +275,16 @@ final class Connection {
   private boolean reloadToken() {
     String previous = token;
     try {
-      String read = context.settings.credentials.token();
+      String read = network.credentials.token();
       token = read.isEmpty() ? previous : read;
     } catch (IllegalArgumentException error) {
-      context.log.warn("the client keeps its token", String.valueOf(error.getMessage()));
+      network.log.warn("the client keeps its token", String.valueOf(error.getMessage()));
     }
     return !token.equals(previous);
   }
 
   private boolean isSilence(Exception error) {
-    return FailureKind.find(error, SocketTimeoutException.class::isInstance) != null
+    return Throwables.find(error, SocketTimeoutException.class::isInstance) != null
         || (Clock.read() >= expiresAt && !(error instanceof UnknownHostException));
   }
 
@@ -290,8 +292,8 @@ final class Connection {
     disconnect();
     boolean silent = isSilence(error);
     String text =
-        node.endpoint() + ": " + (silent ? "no answer in time" : FailureKind.textOf(error));
-    return new ClusterException(text, reason, 0, silent ? null : error);
+        node.endpoint() + ": " + (silent ? "no answer in time" : network.redactor.describe(error));
+    return network.exceptions.cluster(text, reason, 0, silent ? null : error);
   }
 
   private ClusterException problem(String text, int status) {
@@ -302,10 +304,12 @@ final class Connection {
       // The errors of proxies are no JSON. Their pages of HTML explain nothing.
       boolean explains = !text.isBlank() && !text.strip().startsWith("<");
       problem =
-          Json.of("detail", explains ? "HTTP status " + status + ": " + Reason.clean(text) : null);
+          Json.of(
+              "detail",
+              explains ? "HTTP status " + status + ": " + network.redactor.clean(text) : null);
     }
     String message = node.endpoint() + ": " + problem.text("detail", "HTTP status " + status);
-    return new ClusterException(
+    return network.exceptions.cluster(
         message,
         problem.text("reason", ""),
         status != 0 ? status : (int) problem.integer("status", 0),

@@ -1,147 +1,53 @@
 package brama.client;
 
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNull;
-import static java.util.Objects.requireNonNullElse;
 
 import brama.client.Settings.Endpoint;
-import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.security.GeneralSecurityException;
-import java.security.KeyStore;
-import java.security.PrivateKey;
-import java.security.cert.Certificate;
-import java.security.cert.CertificateFactory;
 import java.util.List;
-import java.util.Map;
-import java.util.Objects;
-import java.util.concurrent.locks.ReentrantLock;
-import java.util.regex.Matcher;
-import java.util.stream.Stream;
-import javax.net.ssl.KeyManager;
-import javax.net.ssl.KeyManagerFactory;
-import javax.net.ssl.SSLContext;
-import javax.net.ssl.TrustManager;
-import javax.net.ssl.TrustManagerFactory;
-import org.jspecify.annotations.Nullable;
 
-/** Reads the token and the PEM files. All failures are an {@link IllegalArgumentException}. */
+/** What proves the client's identity. All failures are an {@link IllegalArgumentException}. */
 final class Credentials {
-  private final @Nullable Path ca;
-  private final @Nullable Path cert;
-  private final @Nullable Path key;
-  private final @Nullable Path tokenFile;
-  private final @Nullable SSLContext context;
-  private final String token;
-  private final ReentrantLock lock = new ReentrantLock();
+  final Tls tls;
 
-  /** The context of the files, with their content. Making one takes a cold JVM a long time. */
-  private Map.@Nullable Entry<List<String>, SSLContext> made;
+  private final Settings settings;
 
-  Credentials(ClientBuilder options) {
-    ca = file(options, options.ca, "CA");
-    cert = file(options, options.cert, "CERT");
-    key = file(options, options.key, "KEY");
-    tokenFile =
-        options.token != null ? options.tokenFile : file(options, options.tokenFile, "TOKEN_FILE");
-    token = requireNonNullElse(options.token, Settings.variable(options, "TOKEN", ""));
-    context = options.sslContext;
+  /** Checks that the files can be used, and that no secret goes over a plain connection. */
+  Credentials(Settings settings) {
+    this.settings = settings;
+    tls = new Tls(settings);
+    if (!settings.endpoints.isEmpty()) {
+      check(settings.endpoints);
+    }
   }
 
-  boolean wantsTls() {
-    return ca != null || context != null;
-  }
-
-  void check(List<Endpoint> endpoints) {
+  private void check(List<Endpoint> endpoints) {
     String advice = " needs an encrypted connection: set BRAMA_CA, or use https://";
     Checks.require(
         token().isEmpty() || endpoints.stream().allMatch(Endpoint::keepsSecrets),
         "a token" + advice);
     if (endpoints.stream().anyMatch(Endpoint::tls)) {
-      requireNonNull(tls());
+      requireNonNull(tls.context());
     } else {
-      Checks.require(cert == null, "a certificate" + advice);
+      Checks.require(settings.cert == null, "a certificate" + advice);
     }
   }
 
   String token() {
-    String text = (tokenFile == null ? token : read(tokenFile)).strip();
+    String text = (settings.tokenFile == null ? settings.token : read(settings.tokenFile)).strip();
     Checks.require(
         text.matches("[ -~]*"), "the token must be one line, as `brama token create` prints it");
     return text;
   }
 
-  /** Never the default context of the JVM, in which other code can have turned checks off. */
-  SSLContext tls() {
-    if (context != null) {
-      return context;
-    }
-    List<Path> files = Stream.of(ca, cert, key).filter(Objects::nonNull).toList();
-    List<String> content = files.stream().map(Credentials::read).toList();
-    lock.lock();
-    try {
-      if (made == null || !made.getKey().equals(content)) {
-        SSLContext tls = SSLContext.getInstance("TLS");
-        tls.init(cert == null ? null : identity(cert), ca == null ? null : trust(ca), null);
-        made = Map.entry(content, tls);
-      }
-      return made.getValue();
-    } catch (GeneralSecurityException | IOException error) {
-      throw new IllegalArgumentException(
-          "cannot use the PEM files " + files + ": " + error.getMessage(), error);
-    } finally {
-      lock.unlock();
-    }
-  }
-
-  private static TrustManager[] trust(Path file) throws GeneralSecurityException, IOException {
-    KeyStore store = emptyStore("PKCS12");
-    for (Certificate certificate : certificates(file)) {
-      store.setCertificateEntry("ca" + store.size(), certificate);
-    }
-    var factory = TrustManagerFactory.getInstance("PKIX");
-    factory.init(store);
-    return factory.getTrustManagers();
-  }
-
-  private KeyManager[] identity(Path file) throws GeneralSecurityException, IOException {
-    Matcher pem = PrivateKeys.find(read(requireNonNullElse(key, file)));
-    Certificate[] chain = certificates(file);
-    PrivateKey secret = PrivateKeys.read(pem, chain[0].getPublicKey());
-    // The store is only in memory, and PKCS12 would derive a key for each connection.
-    KeyStore store = emptyStore("JKS");
-    store.setKeyEntry("client", secret, new char[0], chain);
-    var factory = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
-    factory.init(store, new char[0]);
-    return factory.getKeyManagers();
-  }
-
-  private static KeyStore emptyStore(String type) throws GeneralSecurityException, IOException {
-    KeyStore store = KeyStore.getInstance(type);
-    store.load(null, null);
-    return store;
-  }
-
-  private static Certificate[] certificates(Path file) throws GeneralSecurityException {
-    var pem = new ByteArrayInputStream(PrivateKeys.removeFrom(read(file)).strip().getBytes(UTF_8));
-    var found = CertificateFactory.getInstance("X.509").generateCertificates(pem);
-    Checks.require(!found.isEmpty(), file + " has no certificate");
-    return found.toArray(new Certificate[0]);
-  }
-
-  private static String read(Path file) {
+  static String read(Path file) {
     try {
       return Files.readString(file, ISO_8859_1);
     } catch (IOException error) {
       throw new IllegalArgumentException("cannot read a file of the credentials: " + error, error);
     }
-  }
-
-  private static @Nullable Path file(ClientBuilder options, @Nullable Path chosen, String name) {
-    String variable = Settings.variable(options, name, "");
-    return chosen != null || variable.isEmpty() ? chosen : Path.of(variable);
   }
 }

@@ -59,7 +59,7 @@ final class Databases {
   /** Returns the first word of a reply of Redis, or why DynamoDB has cancelled a transaction. */
   static List<String> codesOf(Throwable error) {
     if (IS_OF_REDIS.get(error.getClass())) {
-      Matcher code = REDIS_CODE.matcher(FailureKind.messageOf(error));
+      Matcher code = REDIS_CODE.matcher(Throwables.messageOf(error));
       return code.lookingAt() ? List.of(code.group()) : List.of();
     } else if (Shapes.part(error, "cancellationreasons") instanceof List<?> reasons) {
       return reasons.stream()

@@ -16,11 +16,9 @@ final class Deadline {
   private boolean ended;
   private @Nullable Outcome counted;
 
-  Deadline(Ticket ticket, Classifier classifier, long timeout) {
+  Deadline(Ticket ticket, Classifier classifier, Threads threads, long timeout) {
     this.ticket = ticket;
-    cancel =
-        classifier.context.threads.after(
-            timeout, () -> expire(classifier.timeout("timed out after ", timeout)));
+    cancel = threads.after(timeout, () -> expire(classifier.timeout("timed out after ", timeout)));
   }
 
   private void expire(Cause failure) {

@@ -11,13 +11,13 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /** Delivers the events of the cluster to a listener, and resumes on any node. */
-final class EventStream implements Subscription {
+final class EventStream implements Subscription, GateContext.Subscriber {
   private static final long SILENCE = 7 * SECOND;
 
   /** Proxies limit the line of a request. With more names, the client filters the events. */
   private static final int MAX_NAMES_LENGTH = 4000;
 
-  private final Context context;
+  private final ClientRuntime runtime;
   private final EventFilter filter;
   private final Consumer<Event> listener;
   private final Connection connection;
@@ -26,24 +26,24 @@ final class EventStream implements Subscription {
   private volatile @Nullable ClusterException refusal;
   private @Nullable String from;
 
-  EventStream(Context context, EventFilter filter, Consumer<Event> listener) {
-    this.context = context;
+  EventStream(ClientRuntime runtime, EventFilter filter, Consumer<Event> listener) {
+    this.runtime = runtime;
     this.filter = filter;
     this.listener = requireNonNull(listener);
-    connection = new Connection(context, context.nodes.preferred);
+    connection = new Connection(runtime.network, runtime.network.nodes.preferred);
     from = filter.after() == null ? null : "after:" + filter.after();
   }
 
   Subscription start() {
-    context.subscriptions.add(this);
-    if (!context.isAlone()) {
-      context.threads.start("subscription", this::run);
-      answered.await(Clock.read() + context.settings.timeout);
+    runtime.gateContext.subscriptions.add(this);
+    if (!runtime.status.isAlone()) {
+      runtime.threads.start("subscription", this::run);
+      answered.await(Clock.read() + runtime.settings.timeout);
       ClusterException error = refusal;
       if (error != null) {
         throw error;
       } else if (!started) {
-        context.log.write(Level.WARNING, "the subscription begins when the cluster answers");
+        runtime.log.write(Level.WARNING, "the subscription begins when the cluster answers");
       }
     }
     return this;
@@ -51,12 +51,12 @@ final class EventStream implements Subscription {
 
   @Override
   public void close() {
-    context.subscriptions.remove(this);
+    runtime.gateContext.subscriptions.remove(this);
     connection.close();
   }
 
-  /** Takes a transition of a standalone client. */
-  void offer(CircuitName name, Snapshot before, Snapshot after) {
+  @Override
+  public void offer(CircuitName name, Snapshot before, Snapshot after) {
     String type =
         switch (after.state()) {
           case OPEN -> "circuit_opened";
@@ -74,7 +74,7 @@ final class EventStream implements Subscription {
           .put("previous_state", Json.nameOf(before.state()))
           .put("new_state", Json.nameOf(after.state()))
           .put("condition", changes ? condition : null);
-      context.threads.tell(() -> deliver(event, ""));
+      runtime.threads.tell(() -> deliver(event, ""));
     }
   }
 
@@ -89,7 +89,7 @@ final class EventStream implements Subscription {
       } else if (error.isTemporary()) {
         connection.failOver(error, NEVER);
       } else {
-        context.refused("a subscription has ended", String.valueOf(error.getMessage()));
+        runtime.status.refused("a subscription has ended", String.valueOf(error.getMessage()));
         refusal = error;
         close();
       }
@@ -130,8 +130,8 @@ final class EventStream implements Subscription {
     var event =
         new Event(data.text("type", ""), data.has("name") ? data.name() : null, cursor, data.map());
     if ((event.circuit() == null || chooses(filter.circuits(), event.circuit()))
-        && context.subscriptions.contains(this)) {
-      context.log.run("the listener of a subscription", () -> listener.accept(event));
+        && runtime.gateContext.subscriptions.contains(this)) {
+      runtime.log.run("the listener of a subscription", () -> listener.accept(event));
     }
   }
 

@@ -8,12 +8,7 @@ import java.net.MalformedURLException;
 import java.net.SocketException;
 import java.net.URISyntaxException;
 import java.util.List;
-import java.util.concurrent.CompletionException;
-import java.util.concurrent.ExecutionException;
-import java.util.function.Predicate;
 import java.util.regex.Pattern;
-import java.util.stream.Stream;
-import org.jspecify.annotations.Nullable;
 
 /**
  * Whom an error is about. The client has no dependencies, so it knows the errors of libraries by
@@ -25,8 +20,6 @@ enum FailureKind {
   CANCELLED,
   /** A mistake of the caller, trouble in its process, or a rejection by a circuit. */
   CALLER;
-
-  static final int MAX_CAUSES = 16;
 
   private static final Pattern REQUEST_BUILDERS =
       Pattern.compile(
@@ -91,7 +84,7 @@ enum FailureKind {
    * only {@code othersSucceeded} during the call excuses the timeout of a pool.
    */
   static FailureKind of(Throwable error, boolean othersSucceeded) {
-    Throwable cause = find(error, each -> ofOne(each, othersSucceeded) != DEPENDENCY);
+    Throwable cause = Throwables.find(error, each -> ofOne(each, othersSucceeded) != DEPENDENCY);
     return cause == null ? DEPENDENCY : ofOne(cause, othersSucceeded);
   }
 
@@ -102,9 +95,10 @@ enum FailureKind {
       return CALLER;
     } else if (isTimeoutOfOkHttp(error)) {
       return TIMEOUT;
-    } else if (error instanceof IOException && "Canceled".equals(messageOf(error))) {
+    } else if (error instanceof IOException && "Canceled".equals(Throwables.messageOf(error))) {
       return CANCELLED; // OkHttp
-    } else if (error instanceof SocketException && "Closed by interrupt".equals(messageOf(error))) {
+    } else if (error instanceof SocketException
+        && "Closed by interrupt".equals(Throwables.messageOf(error))) {
       return CANCELLED; // a virtual thread
     }
     return ALL.get(BY_TYPE.get(error.getClass()));
@@ -124,38 +118,12 @@ enum FailureKind {
 
   /** Returns whether the error or a cause is a timeout, or another error of the network. */
   static boolean lacksAnswer(Throwable error) {
-    return find(error, each -> isTimeout(each) || isOfNetwork(each)) != null;
+    return Throwables.find(error, each -> isTimeout(each) || isOfNetwork(each)) != null;
   }
 
   private static boolean isTimeoutOfOkHttp(Throwable error) {
     return error instanceof InterruptedIOException
-        && messageOf(error).matches("timeout|deadline reached");
-  }
-
-  /** Returns the first match among the error and its causes. */
-  static @Nullable Throwable find(Throwable error, Predicate<Throwable> wanted) {
-    try {
-      Throwable cause = error;
-      for (int i = 0; cause != null && i < MAX_CAUSES; i++, cause = cause.getCause()) {
-        if (wanted.test(cause)) {
-          return cause;
-        }
-      }
-      return null;
-    } catch (Throwable broken) {
-      return null;
-    }
-  }
-
-  /** Returns the error without the wrappers of futures. */
-  static Throwable unwrap(Throwable error) {
-    return isWrapper(error)
-        ? requireNonNullElse(find(error, each -> !isWrapper(each)), error)
-        : error;
-  }
-
-  private static boolean isWrapper(Throwable error) {
-    return error instanceof CompletionException || error instanceof ExecutionException;
+        && Throwables.messageOf(error).matches("timeout|deadline reached");
   }
 
   static String typeOf(Throwable error) {
@@ -168,15 +136,7 @@ enum FailureKind {
 
   /** Returns the type and the message, without secrets. */
   static String textOf(Throwable error) {
-    return new Cause(typeOf(error), messageOf(error), "", null).reason();
-  }
-
-  static String messageOf(Throwable error) {
-    try {
-      return requireNonNullElse(error.getMessage(), "");
-    } catch (Throwable broken) {
-      return "";
-    }
+    return new Cause(typeOf(error), Throwables.messageOf(error), "", null).reason();
   }
 
   /** Returns whether a pool has refused at once or, if {@code orTimedOut}, after a wait. */
@@ -189,13 +149,16 @@ enum FailureKind {
       case "SQLTransientConnectionException" -> // HikariCP. With a cause, it cannot connect.
           orTimedOut
               && error.getCause() == null
-              && messageOf(error).contains("Connection is not available");
+              && Throwables.messageOf(error).contains("Connection is not available");
       case "PoolExhaustedException" -> // Tomcat
-          messageOf(error).contains(orTimedOut ? ": Pool empty" : "NoWait: Pool empty");
+          Throwables.messageOf(error).contains(orTimedOut ? ": Pool empty" : "NoWait: Pool empty");
       case "NoSuchElementException" -> // Commons Pool, in Jedis and DBCP
-          (messageOf(error).equals("Pool exhausted")
-                  || (orTimedOut && messageOf(error).startsWith("Timeout waiting for idle")))
-              && frames(error).limit(1).anyMatch(frame -> frame.contains("commons.pool2."));
+          (Throwables.messageOf(error).equals("Pool exhausted")
+                  || (orTimedOut
+                      && Throwables.messageOf(error).startsWith("Timeout waiting for idle")))
+              && Throwables.frames(error)
+                  .limit(1)
+                  .anyMatch(frame -> frame.contains("commons.pool2."));
       default -> false;
     };
   }
@@ -205,11 +168,7 @@ enum FailureKind {
     return (error instanceof URISyntaxException
             || error instanceof MalformedURLException
             || (error instanceof IllegalArgumentException
-                && frames(error).limit(5).anyMatch(REQUEST_BUILDERS.asPredicate())))
-        && frames(error).limit(20).noneMatch(frame -> frame.contains("Redirect"));
-  }
-
-  static Stream<String> frames(Throwable error) {
-    return Stream.of(error.getStackTrace()).map(at -> at.getClassName() + " " + at.getMethodName());
+                && Throwables.frames(error).limit(5).anyMatch(REQUEST_BUILDERS.asPredicate())))
+        && Throwables.frames(error).limit(20).noneMatch(frame -> frame.contains("Redirect"));
   }
 }

@@ -11,13 +11,17 @@ import org.jspecify.annotations.Nullable;
  * @param <B> the builder
  */
 public abstract sealed class FailureOptions<B> permits ClientBuilder, CircuitBuilder {
-  @Nullable Function<Throwable, @Nullable String> reason;
-  @Nullable Function<Throwable, @Nullable String> classify;
-  @Nullable Duration dropLimit;
+  private @Nullable Function<Throwable, @Nullable String> reason;
+  private @Nullable Function<Throwable, @Nullable String> classify;
+  private @Nullable Duration dropLimit;
 
   FailureOptions() {}
 
   abstract B self();
+
+  FailureRules failureRules() {
+    return new FailureRules(reason, classify, dropLimit);
+  }
 
   /** Chooses the reason of a failure, which still loses its secrets. Null leaves the choice. */
   public B reason(Function<Throwable, @Nullable String> reason) {

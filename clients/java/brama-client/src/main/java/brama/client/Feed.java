@@ -11,10 +11,10 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /** Keeps the views of up to {@link #MAX_CIRCUITS} circuits current, and knows when it does not. */
-abstract class Feed {
+abstract class Feed implements ViewSource {
   static final int MAX_CIRCUITS = 1000;
 
-  final Context context;
+  final ClientRuntime runtime;
   final Set<Gate> gates = ConcurrentHashMap.newKeySet();
 
   /** Counts the gates that have come and gone. */
@@ -31,20 +31,24 @@ abstract class Feed {
 
   private final AtomicBoolean offline = new AtomicBoolean();
 
-  Feed(Context context) {
-    this.context = context;
-    search = new NodeSearch(context, this);
-    offlineAt = Clock.read() + context.settings.unreachableAfter;
+  Feed(ClientRuntime runtime) {
+    this.runtime = runtime;
+    search = new NodeSearch(runtime, this);
+    offlineAt = Clock.read() + runtime.settings.unreachableAfter;
+  }
+
+  @Override
+  public final long offlineAt() {
+    return offlineAt;
+  }
+
+  @Override
+  public final void searchNodes(long wait) {
+    search.need(wait);
   }
 
   /** Runs one round of the feed's task. */
   abstract void step();
-
-  /** A call needs a view. Returns until when it waits for a more current one. Takes no lock. */
-  abstract long need(long now);
-
-  /** Returns until when calls need not ask {@link #need}. */
-  abstract long freshUntil();
 
   /** The process has stood still. The gates are refreshed afterwards. */
   abstract void resume();
@@ -54,8 +58,8 @@ abstract class Feed {
 
   /** This node has answered with a quorum, so attempts that wait for another one come here. */
   void moveTo(Nodes.Node node) {
-    context.nodes.preferred = node;
-    context.connections.forEach(Connection::onMove);
+    runtime.network.nodes.preferred = node;
+    runtime.network.connections.forEach(Connection::onMove);
   }
 
   /** Returns whether a call would wait for a view. */
@@ -70,7 +74,7 @@ abstract class Feed {
             .limit(MAX_CIRCUITS)
             .map(
                 gate -> gate.get(() -> gate.registration.wanted(withTags && gate.streamed, false)));
-    return context.cluster.envelope(context.attemptTimeout()).put("circuits", wanted.toList());
+    return runtime.cluster.envelope(runtime.pace.attemptTimeout()).put("circuits", wanted.toList());
   }
 
   final void add(Gate gate) {
@@ -89,31 +93,31 @@ abstract class Feed {
   /** Notices that the feed has gone offline. */
   final void tick(long now) {
     if (now >= offlineAt && !offline.getAndSet(true)) {
-      String choice = Json.nameOf(context.settings.onUnreachable);
-      context.log.warn(
+      String choice = Json.nameOf(runtime.settings.onUnreachable);
+      runtime.log.warn(
           "deciding without the cluster (" + choice + ")",
-          requireNonNullElse(context.lastError, "no answer"));
+          requireNonNullElse(runtime.status.lastError, "no answer"));
       gates.forEach(Gate::refresh);
     }
   }
 
   /** The views are old, which is not the fault of the cluster. It gets its full time to answer. */
   final void awaitViews(long now) {
-    awaitUntil = now + context.settings.acquireTimeout;
-    offlineAt = now + context.settings.unreachableAfter;
+    awaitUntil = now + runtime.settings.acquireTimeout;
+    offlineAt = now + runtime.settings.unreachableAfter;
   }
 
   final void onCurrent(Nodes.Node node) {
     if (offline.getAndSet(false)) {
-      context.log.write(Level.INFO, "the cluster decides again, through " + node.endpoint());
+      runtime.log.write(Level.INFO, "the cluster decides again, through " + node.endpoint());
     }
-    context.nodes.preferred = node;
+    runtime.network.nodes.preferred = node;
     awaitUntil = 0;
     if (offlineAt != NEVER) {
       search.end();
       offlineAt = NEVER;
-      context.noQuorumAt = -NEVER;
-      context.connections.forEach(Connection::onMove);
+      runtime.gateContext.noQuorumAt = -NEVER;
+      runtime.network.connections.forEach(Connection::onMove);
       // A view whose tag is unchanged does not come again.
       gates.forEach(gate -> gate.change(gate.offlineCalls::onOnline));
     }
@@ -122,7 +126,7 @@ abstract class Feed {
   /** {@code since} is when the node was last expected to answer. */
   final void onLost(long since) {
     if (offlineAt == NEVER) {
-      offlineAt = since + context.settings.unreachableAfter + context.extraTime;
+      offlineAt = since + runtime.settings.unreachableAfter + runtime.pace.extraTime;
       forgetStream();
       search.wake();
     }

@@ -5,6 +5,7 @@ import static brama.client.Clock.NEVER;
 import brama.client.View.Admit;
 import brama.client.View.Reporting;
 import java.lang.System.Logger.Level;
+import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -21,29 +22,20 @@ import org.jspecify.annotations.Nullable;
  * never waits, runs no code of the program, and takes no lock of another gate.
  */
 final class Gate {
-  /** Calls wait for the report of a run of failures that can open the circuit. */
-  static final class Hold {
-    final long until;
-    final String reason;
-    boolean sent;
-
-    Hold(long until, String reason) {
-      this.until = until;
-      this.reason = reason;
-    }
-  }
 
   /** The origin of the calls from {@code since} on, and that of earlier ones. */
   private record Era(Origin origin, long since, Origin before) {}
 
   final CircuitName name;
-  final Context context;
+  final GateContext context;
   final RejectionLog.Entry rejections;
   final Lane lane = new Lane(this::refresh);
   final RunningCalls running = new RunningCalls();
   final Load load = new Load();
   final Registration registration = new Registration(this);
-  final Decide decider = new Decide(this);
+  final Permits permits = new Permits(this);
+  final Advice advice = new Advice();
+  final Backlog backlog = new Backlog();
   final Probes probes = new Probes(this);
   final Recorder recorder = new Recorder(this);
   final HeardMode heard = new HeardMode(this);
@@ -52,7 +44,7 @@ final class Gate {
   final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
   /** Null for a client without a cluster. */
-  volatile @Nullable Feed feed;
+  volatile @Nullable ViewSource feed;
 
   /** Whether the program has had a handle. */
   volatile boolean declared;
@@ -95,7 +87,7 @@ final class Gate {
   private Snapshot announced = new Snapshot(State.CLOSED, Mode.NORMAL, 0, null, null, 0, 1, false);
   private @Nullable CompletableFuture<Boolean> nextChange;
 
-  Gate(Context context, CircuitName name) {
+  Gate(GateContext context, CircuitName name) {
     this.context = context;
     this.name = name;
     rejections = new RejectionLog.Entry(name);
@@ -146,7 +138,7 @@ final class Gate {
     if (now >= dueAt || lane.hasSuccesses()) {
       change(
           () -> {
-            decider.returnOldPermit(now);
+            permits.returnOldPermit(now);
             recorder.ringAlarm(now);
           });
     }
@@ -161,6 +153,14 @@ final class Gate {
     return time >= current.since ? current.origin : current.before;
   }
 
+  /** Runs the program's hook {@code onCall}. The caller must not have the lock. */
+  void tell(Outcome outcome, long duration) {
+    var hook = context.settings.onCall;
+    if (hook != null) {
+      context.log.run("onCall", () -> hook.onCall(name, outcome, Duration.ofNanos(duration)));
+    }
+  }
+
   // All further methods need the lock.
 
   CompletableFuture<Boolean> nextChange() {
@@ -171,8 +171,8 @@ final class Gate {
   }
 
   boolean isOffline(long now) {
-    Feed source = feed;
-    return source == null || now >= source.offlineAt;
+    ViewSource source = feed;
+    return source == null || now >= source.offlineAt();
   }
 
   /** Returns whether neither the cluster nor a mode decides about this circuit. */
@@ -189,10 +189,10 @@ final class Gate {
         local == null ? view.mode : Mode.NORMAL,
         Math.max(view.generation, 0),
         local == null ? view.reason : local.reason,
-        Decide.timeUntil(retryAt, now),
+        Clock.timeUntil(retryAt, now),
         recorder.failureCount(),
         local == null ? view.admittedShare(now) : 1,
-        local == null && !context.isAlone());
+        local == null && !context.status.isAlone());
   }
 
   void onView(Json message, boolean fromStream, long now) {
@@ -200,7 +200,7 @@ final class Gate {
       report = Reporting.of(message.object("report"));
       streamed = fromStream;
       recorder.reportNextSuccess |= report.nextSuccess();
-      context.reporter.reportWithin(report.every());
+      context.uplink.reportWithin(report.every());
     }
     if (message.integer("revision", 0) >= revision) {
       revision = message.integer("revision", 0);
@@ -231,7 +231,7 @@ final class Gate {
   }
 
   void setView(Json message, long now) {
-    View next = new View(message, registration.policy(), context.standalone, now);
+    View next = new View(message, registration.policy(), context.status.standalone, now);
     Origin origin = new Origin(next.generation, next.isMissing() ? "" : context.clusterId);
     boolean isNew = !origin.equals(origin());
     if (isNew || next.modeUntil != 0) {
@@ -240,19 +240,20 @@ final class Gate {
       suspended = false;
       unansweredAt = NEVER;
       // Otherwise all clients of a large fleet would ask for a permit at once.
-      decider.askAt = next.admit == Admit.ASK ? now + Clock.between(0, 1, context.extraTime) : 0;
+      permits.askAt =
+          next.admit == Admit.ASK ? now + Clock.between(0, 1, context.pace.extraTime) : 0;
     }
     if (isNew && next.admit == Admit.ALL) {
       own.close();
     }
     if (isNew && next.admit != Admit.ASK) {
-      decider.advice.reset();
+      advice.reset();
     }
     if (isNew) {
       recorder.forgetCalls();
       era = new Era(origin, now, origin().generation() < 0 ? Origin.NO_VIEW : Origin.TOTALS);
     }
-    if (next.mode != view.mode && next.mode != Mode.NORMAL && !context.standalone) {
+    if (next.mode != view.mode && next.mode != Mode.NORMAL && !context.status.standalone) {
       context.log.write(
           Level.WARNING,
           "the circuit "
@@ -263,7 +264,7 @@ final class Gate {
     }
     view = next;
     load.follow(message.object("limit"), now);
-    decider.returnOldPermit(now);
+    permits.returnOldPermit(now);
   }
 
   void endHold() {
@@ -273,7 +274,7 @@ final class Gate {
 
   void onReported() {
     if (probes.onReported()) {
-      decider.askAt = 0; // The place of the probe is free.
+      permits.askAt = 0; // The place of the probe is free.
     }
     if (hold != null && hold.sent) {
       endHold();
@@ -304,7 +305,7 @@ final class Gate {
     boolean local =
         lacksCluster(now)
             || suspended
-            || (hold != null && (now >= hold.until || context.nodes.unreachable));
+            || (hold != null && (now >= hold.until || context.uplink.isUnreachable()));
     if (!local) {
       breaker = null;
       return;
@@ -323,11 +324,11 @@ final class Gate {
   /** Opens or closes the lane, and tells the listeners. */
   private void publish(long now) {
     chooseBreaker(now);
-    Feed source = feed;
+    ViewSource source = feed;
     OfflineBreaker local = breaker;
     boolean healthy =
         local != null
-            ? context.standalone && local.state == State.CLOSED
+            ? context.status.standalone && local.state == State.CLOSED
             : source != null
                 && hold == null
                 && !view.isMissing()
@@ -345,13 +346,13 @@ final class Gate {
     } else if (open != null) {
       lane.set(null);
     }
-    long next = Math.min(decider.permitUntil(), recorder.alarmAt);
+    long next = Math.min(permits.permitUntil(), recorder.alarmAt);
     if (local != null) {
       next = Math.min(next, local.retryAt);
     } else if (hold != null) {
       next = Math.min(next, hold.until);
     }
-    if (rejections.rejects() && decider.admitsAll(now)) {
+    if (rejections.rejects() && Decide.admitsAll(this, now)) {
       context.rejections.note(rejections, null, "", now);
     } else if (rejections.rejects() && view.rampUntil() > now) {
       next = Math.min(next, view.rampUntil()); // No view announces its end.
@@ -362,7 +363,7 @@ final class Gate {
       dueAt = next;
     }
     if (announced.state() != (local == null ? view.state : local.state)
-        || announced.shared() != (local == null && !context.isAlone())
+        || announced.shared() != (local == null && !context.status.isAlone())
         || announced.mode() != (local == null ? view.mode : Mode.NORMAL)) {
       announce(announced, snapshot(now));
     }
@@ -370,7 +371,7 @@ final class Gate {
 
   private void onEntered(State state) {
     if (state != State.HALF_OPEN) {
-      decider.advice.reset();
+      advice.reset();
     }
     if (state == State.CLOSED) {
       probes.onClosed();
@@ -391,7 +392,7 @@ final class Gate {
             }
           });
     }
-    if (context.standalone && before.state() != after.state()) {
+    if (context.status.standalone && before.state() != after.state()) {
       context.subscriptions.forEach(subscription -> subscription.offer(name, before, after));
     }
   }

@@ -32,6 +32,7 @@ final class Gates {
 
   private static final class Entry {
     final Gate gate;
+    final @Nullable Feed feed;
     volatile WeakReference<@Nullable Use> use = new WeakReference<>(null);
 
     /** The number of gates that were created when the program last asked for this one. */
@@ -39,18 +40,19 @@ final class Gates {
 
     volatile boolean released;
 
-    Entry(Gate gate) {
+    Entry(Gate gate, @Nullable Feed feed) {
       this.gate = gate;
+      this.feed = feed;
     }
   }
 
-  private final Context context;
+  private final ClientRuntime runtime;
   private final Map<CircuitName, Entry> entries = new ConcurrentHashMap<>();
   private final ReentrantLock lock = new ReentrantLock();
   private final AtomicLong created = new AtomicLong();
 
-  Gates(Context context) {
-    this.context = context;
+  Gates(ClientRuntime runtime) {
+    this.runtime = runtime;
   }
 
   @Nullable Gate get(CircuitName name) {
@@ -104,7 +106,7 @@ final class Gates {
             && entry.use.refersTo(null)
             && gate.listeners.isEmpty()
             && (age > KEPT_IN_TROUBLE || gate.get(() -> isDispensable(gate, entry.released)))) {
-          forget(gate);
+          forget(entry);
         }
       }
     } finally {
@@ -114,17 +116,18 @@ final class Gates {
 
   private boolean isDispensable(Gate gate, boolean released) {
     Snapshot now = gate.snapshot(Clock.read());
-    return (context.standalone || gate.recorder.outcomes.isEmpty())
+    return (runtime.status.standalone || gate.recorder.outcomes.isEmpty())
         && (released || (now.state() == State.CLOSED && now.failureCount() == 0));
   }
 
-  private void forget(Gate gate) {
+  private void forget(Entry entry) {
+    Gate gate = entry.gate;
     entries.remove(gate.name);
-    Feed feed = gate.feed;
-    if (feed != null) {
-      feed.remove(gate);
-      context.requester.forget(gate);
-      context.drop(context.reporter.forget(gate), "the program uses too many circuits");
+    // A gate loses its feed when the client closes.
+    if (entry.feed != null && gate.feed != null) {
+      entry.feed.remove(gate);
+      runtime.requester.forget(gate);
+      runtime.status.drop(runtime.reporter.forget(gate), "the program uses too many circuits");
     }
   }
 
@@ -140,8 +143,8 @@ final class Gates {
     if (created.incrementAndGet() % KEPT == 0) {
       forgetUnused();
     }
-    var entry = new Entry(new Gate(context, name));
-    Feed feed = context.isAlone() ? null : context.feedWithRoom();
+    Feed feed = runtime.status.isAlone() ? null : runtime.feedWithRoom();
+    var entry = new Entry(new Gate(runtime.gateContext, name), feed);
     // Calls find the gate with its feed, and its first view finds the gate.
     entry.gate.feed = feed;
     entries.put(name, entry);

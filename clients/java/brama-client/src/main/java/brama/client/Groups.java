@@ -25,9 +25,9 @@ final class Groups {
 
   /** Returns whether a member is a cancellation or a rejection. A nested group is neither. */
   static boolean isLeftOut(Throwable member) {
-    return FailureKind.find(member, Groups::isGroup) == null
+    return Throwables.find(member, Groups::isGroup) == null
         && (FailureKind.of(member) == FailureKind.CANCELLED
-            || FailureKind.find(member, Groups::isRejection) != null);
+            || Throwables.find(member, Groups::isRejection) != null);
   }
 
   /** Reactor, RxJava and Mutiny use this name. */
@@ -45,6 +45,6 @@ final class Groups {
   private static boolean isDiagnostic(Throwable entry) {
     return FailureKind.typeOf(entry).endsWith("OnAssemblyException")
         || (entry.getClass() == Exception.class
-            && FailureKind.messageOf(entry).startsWith("#block"));
+            && Throwables.messageOf(entry).startsWith("#block"));
   }
 }

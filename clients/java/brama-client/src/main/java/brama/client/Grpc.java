@@ -38,18 +38,18 @@ final class Grpc {
     if (!error.getClass().getName().startsWith("io.grpc.Status")) {
       return null;
     }
-    Matcher code = CODE.matcher(FailureKind.messageOf(error));
+    Matcher code = CODE.matcher(Throwables.messageOf(error));
     return code.find() ? code.group() : null;
   }
 
   /** Servers and proxies send the same code, and both they and the caller can choose any text. */
   static boolean isCancelledByCaller(Throwable error) {
-    String message = FailureKind.messageOf(error);
+    String message = Throwables.messageOf(error);
     return BY_THE_CALLER.matcher(message).lookingAt()
         || (message.startsWith("CANCELLED: ")
             && !BY_THE_LIBRARY.matcher(message).find()
             && isMadeInThisProcess(error)
-            && FailureKind.frames(error).limit(5).noneMatch(BLOCKING_STUBS.asPredicate())
+            && Throwables.frames(error).limit(5).noneMatch(BLOCKING_STUBS.asPredicate())
             && !FailureKind.lacksAnswer(error));
   }
 

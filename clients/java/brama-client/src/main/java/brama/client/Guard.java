@@ -3,7 +3,6 @@ package brama.client;
 import static brama.client.Clock.NEVER;
 import static java.util.Objects.requireNonNull;
 
-import brama.client.Decide.Caller;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -12,15 +11,17 @@ import org.jspecify.annotations.Nullable;
 
 /** A handle of a circuit: runs the program's calls through its gate. */
 final class Guard implements Circuit {
+  private final Client client;
   private final Gate gate;
-  private final Context context;
-  private final Classifier classifier;
+  private final ClientRuntime runtime;
+  private final Handle handle;
   private final long timeout;
 
-  Guard(Gate gate, Classifier classifier, @Nullable Duration timeout) {
+  Guard(Client client, Gate gate, Handle handle, @Nullable Duration timeout) {
+    this.client = client;
     this.gate = gate;
-    this.context = gate.context;
-    this.classifier = classifier;
+    this.runtime = client.runtime;
+    this.handle = handle;
     this.timeout = timeout == null ? NEVER : Checks.nanos(timeout);
   }
 
@@ -31,20 +32,23 @@ final class Guard implements Circuit {
 
   @Override
   public Circuit withTimeout(Duration limit) {
-    return new Guard(gate, classifier, Checks.positive("timeout", limit));
+    return new Guard(client, gate, handle, Checks.positive("timeout", limit));
   }
 
   @Override
   public <T extends @Nullable Object, E extends Throwable> T call(Work<T, E> work) throws E {
     requireNonNull(work);
     var ticket = (Ticket) acquire();
-    Deadline deadline = timeout == NEVER ? null : new Deadline(ticket, classifier, timeout);
+    Deadline deadline =
+        timeout == NEVER
+            ? null
+            : new Deadline(ticket, handle.classifier(), runtime.threads, timeout);
     T result;
     try {
       result = ticket.inside(work);
     } catch (Throwable error) {
       if (deadline != null && deadline.end()) {
-        throw new CallTimeoutException(timeout, error);
+        throw runtime.exceptions.timeout(timeout, error);
       }
       ticket.endWith(error);
       throw error;
@@ -54,10 +58,10 @@ final class Guard implements Circuit {
       endLater(ticket, (CompletionStage<?>) result, deadline);
     } else if (deadline == null || !deadline.end()) {
       if (kind == Results.PENDING) {
-        classifier.noteIfUnseen(result, kind);
+        ticket.noteIfUnseen(result, kind);
         ticket.ignore();
       } else {
-        classifier.endWithResult(ticket, result, kind);
+        ticket.endWithResult(result, kind);
       }
     }
     return result;
@@ -81,7 +85,7 @@ final class Guard implements Circuit {
       Work<? extends CompletionStage<T>, ?> work) {
     requireNonNull(work);
     var result = new CompletableFuture<T>();
-    var caller = newCaller(context.clock.now(), timeout);
+    var caller = newCaller(runtime.stalls.now(), timeout);
     CompletableFuture<Admission> admitted = admitAsync(caller);
     if (!admitted.isDone()) {
       whenDone(result, (value, error) -> admitted.cancel(false));
@@ -90,7 +94,7 @@ final class Guard implements Circuit {
         admitted,
         (admission, error) -> {
           if (admission instanceof Rejection rejection) {
-            result.completeExceptionally(caller.exception(rejection));
+            result.completeExceptionally(exception(caller, rejection));
           } else if (admission instanceof Ticket ticket) {
             start(ticket, work, result);
           }
@@ -101,7 +105,7 @@ final class Guard implements Circuit {
   private <T extends @Nullable Object> void start(
       Ticket ticket, Work<? extends CompletionStage<T>, ?> work, CompletableFuture<T> result) {
     if (timeout != NEVER) {
-      Runnable cancel = context.threads.after(timeout, () -> expire(ticket, result));
+      Runnable cancel = runtime.threads.after(timeout, () -> expire(ticket, result));
       whenDone(
           result,
           (value, error) -> {
@@ -124,7 +128,7 @@ final class Guard implements Circuit {
           if (error == null) {
             result.complete(value);
           } else {
-            result.completeExceptionally(FailureKind.unwrap(error));
+            result.completeExceptionally(Throwables.unwrap(error));
           }
         });
     // The caller can end the result, by `cancel` or `orTimeout`.
@@ -146,19 +150,19 @@ final class Guard implements Circuit {
 
   private void expire(Ticket ticket, CompletableFuture<?> result) {
     Outcome outcome =
-        ticket.count(Outcome.FAILURE, classifier.timeout("timed out after ", timeout));
+        ticket.count(Outcome.FAILURE, handle.classifier().timeout("timed out after ", timeout));
     if (outcome != null) {
-      context.threads.callers.execute(
+      runtime.threads.callers.execute(
           () -> {
             ticket.tell(outcome);
-            result.completeExceptionally(new CallTimeoutException(timeout, null));
+            result.completeExceptionally(runtime.exceptions.timeout(timeout, null));
           });
     }
   }
 
   private void end(Ticket ticket, @Nullable Object value, @Nullable Throwable error) {
     if (error == null) {
-      classifier.endWithResult(ticket, value, Results.of(value));
+      ticket.endWithResult(value, Results.of(value));
     } else {
       ticket.endWith(error);
     }
@@ -177,7 +181,7 @@ final class Guard implements Circuit {
 
   @Override
   public Call acquire() {
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     Ticket ticket = takeLane(now);
     if (ticket != null) {
       return ticket;
@@ -188,7 +192,7 @@ final class Guard implements Circuit {
       if (rejection.state() == State.HALF_OPEN) {
         gate.change(gate.probes::onThrown);
       }
-      throw caller.exception(rejection);
+      throw exception(caller, rejection);
     }
     ticket = (Ticket) admission;
     if (ticket.probe) {
@@ -208,25 +212,32 @@ final class Guard implements Circuit {
   }
 
   private Admission admit(long deadline) {
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     Ticket ticket = takeLane(now);
     return ticket != null ? ticket : await(newCaller(now, deadline));
   }
 
   private Caller newCaller(long now, long deadline) {
-    return new Caller(classifier, now, deadline, timeout, outer());
+    return new Caller(handle, now, deadline, timeout, outer());
   }
 
   private @Nullable Ticket outer() {
     return gate.report.load() ? Scope.outerCall(gate) : null;
   }
 
+  private RejectedException exception(Caller caller, Rejection rejection) {
+    return caller.cause.isState()
+        ? new RejectedException(rejection)
+        : runtime.exceptions.rejected(rejection, caller.cause.name(), caller.explanation);
+  }
+
+  /** The fast path: an open lane is the cached result of {@link Decide#decide}. */
   private @Nullable Ticket takeLane(long now) {
     Lane.Open lane = gate.lane.open;
     if (lane == null || now >= lane.until()) {
       return null;
     }
-    var ticket = new Ticket(gate, classifier, lane.origin(), now, lane.view().slow);
+    var ticket = new Ticket(gate, handle, lane.origin(), now, lane.view().slow);
     gate.load.begin(ticket, timeout, outer());
     if (ticket.slow > 0) {
       gate.running.add(ticket);
@@ -235,7 +246,7 @@ final class Guard implements Circuit {
   }
 
   private Admission await(Caller caller) {
-    for (long now = caller.askedAt; ; now = context.clock.now()) {
+    for (long now = caller.askedAt; ; now = runtime.stalls.now()) {
       Admission answer = decide(caller, now);
       if (answer != null) {
         return answer;
@@ -251,7 +262,7 @@ final class Guard implements Circuit {
 
   @Override
   public CompletableFuture<Admission> admitAsync() {
-    return admitAsync(newCaller(context.clock.now(), timeout));
+    return admitAsync(newCaller(runtime.stalls.now(), timeout));
   }
 
   private CompletableFuture<Admission> admitAsync(Caller caller) {
@@ -271,13 +282,14 @@ final class Guard implements Circuit {
     Admission answer = decide(caller, now);
     if (answer == null) {
       var woken = new CompletableFuture<Boolean>();
-      Runnable cancel = context.threads.after(caller.until - now, () -> woken.complete(true));
+      Runnable cancel = runtime.threads.after(caller.until - now, () -> woken.complete(true));
       whenDone(requireNonNull(caller.change), (changed, error) -> woken.complete(true));
       whenDone(
           woken,
           (value, error) -> {
             cancel.run();
-            context.threads.callers.execute(() -> decideAsync(caller, context.clock.now(), result));
+            runtime.threads.callers.execute(
+                () -> decideAsync(caller, runtime.stalls.now(), result));
           });
     } else if (!result.complete(answer) && answer instanceof Call call) {
       call.forget();
@@ -285,17 +297,17 @@ final class Guard implements Circuit {
   }
 
   private @Nullable Admission decide(Caller caller, long now) {
-    Admission answer = gate.<@Nullable Admission>get(now, () -> gate.decider.decide(caller, now));
+    Admission answer = gate.<@Nullable Admission>get(now, () -> Decide.decide(gate, caller, now));
     if (answer instanceof Rejection) {
-      classifier.tell(Outcome.REJECTED, 0);
+      gate.tell(Outcome.REJECTED, 0);
     }
     return answer;
   }
 
   @Override
   public Call pastCall(Duration duration) {
-    long began = context.clock.now() - Checks.nanos(duration);
-    var ticket = new Ticket(gate, classifier, gate.originAt(began), began, gate.view.slow);
+    long began = runtime.stalls.now() - Checks.nanos(duration);
+    var ticket = new Ticket(gate, handle, gate.originAt(began), began, gate.view.slow);
     if (gate.report.load()) {
       ticket.isStray = !Scope.isInsideCall(gate);
       ticket.slotOwner = Scope.outerCall(gate);
@@ -310,29 +322,29 @@ final class Guard implements Circuit {
     // The adapter asks several times for each call, and a lane without an end needs no clock.
     if (lane != null
         && lane.snapshot() != null
-        && (lane.until() == NEVER || context.clock.now() < lane.until())) {
+        && (lane.until() == NEVER || runtime.stalls.now() < lane.until())) {
       return lane.snapshot();
     }
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     return gate.get(now, () -> gate.snapshot(now));
   }
 
   @Override
   public void countRejected() {
-    gate.change(gate.decider::countOutsideRejection);
-    classifier.tell(Outcome.REJECTED, 0);
+    gate.change(() -> Decide.countOutsideRejection(gate));
+    gate.tell(Outcome.REJECTED, 0);
   }
 
   @Override
   public void reportNow() {
-    if (!context.isAlone()) {
-      context.reporter.hurry(gate, false, true);
+    if (!runtime.status.isAlone()) {
+      runtime.reporter.hurry(gate, false, true);
     }
   }
 
   @Override
   public void release() {
-    context.gates.release(gate.name);
+    runtime.gates.release(gate.name);
   }
 
   @Override
@@ -343,35 +355,35 @@ final class Guard implements Circuit {
 
   @Override
   public CompletableFuture<Snapshot> register() {
-    return context.commands.register(gate);
+    return client.commands.register(gate);
   }
 
   @Override
   public CompletableFuture<Status> status() {
-    return context.commands.status(gate);
+    return client.commands.status(gate);
   }
 
   @Override
   public CompletableFuture<Snapshot> open(@Nullable String reason, @Nullable Duration expiry) {
     Json time = expiry == null ? null : Json.of("ms", millis("expiry", expiry));
-    return context.commands.change(gate, "open", Json.of("reason", reason, "expiry", time));
+    return client.commands.change(gate, "open", Json.of("reason", reason, "expiry", time));
   }
 
   @Override
   public CompletableFuture<Snapshot> close(@Nullable String reason) {
-    return context.commands.change(gate, "close", Json.of("reason", reason));
+    return client.commands.change(gate, "close", Json.of("reason", reason));
   }
 
   @Override
   public CompletableFuture<Snapshot> reset() {
-    return context.commands.change(gate, "reset", Json.of());
+    return client.commands.change(gate, "reset", Json.of());
   }
 
   @Override
   public CompletableFuture<Snapshot> setMode(
       Mode mode, @Nullable String reason, @Nullable Duration duration) {
     Long time = duration == null ? null : millis("duration", duration);
-    return context.commands.change(
+    return client.commands.change(
         gate, "mode", Json.of("mode", Json.nameOf(mode), "reason", reason, "duration_ms", time));
   }
 

@@ -40,14 +40,14 @@ final class Http {
   private boolean keepsAlive;
 
   /** Connects. Each wait for the node in here ends after {@code timeout}. */
-  Http(Socket raw, Endpoint endpoint, InetAddress address, Credentials credentials, long timeout)
+  Http(Socket raw, Endpoint endpoint, InetAddress address, Tls tls, long timeout)
       throws IOException {
     int millis = (int) Math.max(timeout / Clock.MILLI, 1);
     raw.setTcpNoDelay(true);
     raw.setSoTimeout(millis);
     raw.connect(new InetSocketAddress(address, endpoint.port()), millis);
     this.endpoint = endpoint;
-    socket = endpoint.tls() ? encrypt(raw, endpoint, credentials.tls()) : raw;
+    socket = endpoint.tls() ? encrypt(raw, endpoint, tls.context()) : raw;
     socket.setSoTimeout(0);
     in = new BufferedInputStream(socket.getInputStream());
     out = socket.getOutputStream();

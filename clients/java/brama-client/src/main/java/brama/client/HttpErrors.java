@@ -41,18 +41,18 @@ final class HttpErrors {
 
   /** Returns the first status among the error and its causes, or 0. */
   static int statusOf(Throwable error) {
-    return statusIn(FailureKind.find(error, each -> statusIn(each, 3) != 0), 3);
+    return statusIn(Throwables.find(error, each -> statusIn(each, 3) != 0), 3);
   }
 
   /** Returns whether the message of an error with a status can have the body of a response. */
   static boolean canQuoteBody(Throwable error, String message) {
-    return FailureKind.find(error, each -> HAS_RESPONSE.get(each.getClass())) != null
+    return Throwables.find(error, each -> HAS_RESPONSE.get(each.getClass())) != null
         || !(isLiteral(message) || hasNoAnswerAsCause(error));
   }
 
   /** An error with a status is an answer, even if its name is that of a timeout. */
   private static boolean hasNoAnswerAsCause(Throwable error) {
-    return FailureKind.find(error, each -> statusOf(each) == 0 && FailureKind.lacksAnswer(each))
+    return Throwables.find(error, each -> statusOf(each) == 0 && FailureKind.lacksAnswer(each))
         != null;
   }
 
@@ -67,7 +67,7 @@ final class HttpErrors {
 
   /** Returns whether the message can quote a body, although the error has no status. */
   static boolean isFromParser(Throwable error) {
-    return FailureKind.find(error, each -> each.getClass().getName().contains(".jackson.")) != null;
+    return Throwables.find(error, each -> each.getClass().getName().contains(".jackson.")) != null;
   }
 
   private static int statusIn(@Nullable Object value, int depth) {

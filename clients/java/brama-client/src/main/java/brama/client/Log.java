@@ -23,8 +23,10 @@ final class Log {
 
   private final Map<String, Long> quietUntil = new ConcurrentHashMap<>();
   private final Threads threads;
+  private final Redactor redactor;
 
-  Log(Threads threads) {
+  Log(Threads threads, Redactor redactor) {
+    this.redactor = redactor;
     this.threads = threads;
   }
 
@@ -78,7 +80,7 @@ final class Log {
     try {
       return code.get();
     } catch (Throwable error) {
-      warn(name + " has failed", FailureKind.textOf(error));
+      warn(name + " has failed", redactor.describe(error));
       return null;
     }
   }

@@ -43,7 +43,7 @@ final class NodeSearch {
     }
   }
 
-  private final Context context;
+  private final ClientRuntime runtime;
   private final Feed feed;
 
   /** The time after which a node is silent. Never, until a call needs a view. */
@@ -57,8 +57,8 @@ final class NodeSearch {
   private boolean hasWinner;
   private @Nullable Runnable cancelAlarm;
 
-  NodeSearch(Context context, Feed feed) {
-    this.context = context;
+  NodeSearch(ClientRuntime runtime, Feed feed) {
+    this.runtime = runtime;
     this.feed = feed;
   }
 
@@ -78,7 +78,7 @@ final class NodeSearch {
 
   void wake() {
     if (!woken.getAndSet(true)) {
-      context.threads.after(0, this::step);
+      runtime.threads.after(0, this::step);
     }
   }
 
@@ -94,8 +94,9 @@ final class NodeSearch {
       inquiries.clear();
       hasWinner = false;
     }
-    long next = context.closed || feed.offlineAt == NEVER ? NEVER : ask(context.clock.now());
-    cancelAlarm = next < NEVER ? context.threads.after(next - Clock.read(), this::step) : null;
+    long next =
+        runtime.status.closed || feed.offlineAt == NEVER ? NEVER : ask(runtime.stalls.now());
+    cancelAlarm = next < NEVER ? runtime.threads.after(next - Clock.read(), this::step) : null;
   }
 
   /** Begins the requests that are due, and returns when the next one is. */
@@ -108,7 +109,7 @@ final class NodeSearch {
     }
     long silence = silenceLimit.get();
     boolean isNeeded = silence < NEVER && feed.lacksViews(now);
-    if (context.lacksQuorum(now)) {
+    if (runtime.gateContext.lacksQuorum(now)) {
       // An election must not make a whole fleet ask all nodes.
       return isNeeded || now >= feed.offlineAt ? askAll(now) : feed.offlineAt;
     }
@@ -121,7 +122,7 @@ final class NodeSearch {
     if (last == null) {
       return now + silence;
     }
-    List<Node> nodes = context.nodes.all();
+    List<Node> nodes = runtime.network.nodes.all();
     int inUse = nodes.indexOf(last.node);
     for (int i = 1; i < nodes.size(); i++) {
       long left = silence - last.silentFor(now);
@@ -140,9 +141,9 @@ final class NodeSearch {
     List<Gate> gates = List.copyOf(feed.gates);
     long next = NEVER;
     boolean inVain = true;
-    for (Node node : context.nodes.all()) {
+    for (Node node : runtime.network.nodes.all()) {
       Inquiry inquiry = inquiryOf(node);
-      next = Math.min(next, askIfDue(inquiry, INTERVAL + context.extraTime, now));
+      next = Math.min(next, askIfDue(inquiry, INTERVAL + runtime.pace.extraTime, now));
       inVain &= !inquiry.running && !inquiry.hasQuorum && inquiry.version == feed.changes.get();
     }
     if (inVain) {
@@ -152,7 +153,8 @@ final class NodeSearch {
   }
 
   private Inquiry inquiryOf(Node node) {
-    return inquiries.computeIfAbsent(node, any -> new Inquiry(new Connection(context, node)));
+    return inquiries.computeIfAbsent(
+        node, any -> new Inquiry(new Connection(runtime.network, node)));
   }
 
   /** Returns when the next request to the node is due. */
@@ -168,13 +170,13 @@ final class NodeSearch {
     inquiry.running = true;
     inquiry.askedAt = now;
     inquiry.version = version;
-    context.threads.start("search", () -> send(inquiry));
+    runtime.threads.start("search", () -> send(inquiry));
     return NEVER;
   }
 
   private void send(Inquiry inquiry) {
     try {
-      inquiry.hasQuorum = context.cluster.inquire(inquiry.connection, feed);
+      inquiry.hasQuorum = runtime.cluster.inquire(inquiry.connection, feed);
     } catch (ClusterException error) {
       inquiry.hasQuorum = false; // The feed's own attempts explain the trouble.
     } finally {

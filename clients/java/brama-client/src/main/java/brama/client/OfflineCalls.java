@@ -62,7 +62,7 @@ final class OfflineCalls {
       forget();
     } else if (generation == 0) {
       generation = view.generation;
-      gate.context.reporter.hurry(gate, false, false);
+      gate.context.uplink.report(gate, false, false);
     }
   }
 

@@ -16,13 +16,13 @@ final class Poller extends Feed {
   private volatile long askedAt = -NEVER;
   private volatile boolean wanted = true;
 
-  Poller(Context context) {
-    super(context);
-    connection = new Connection(context, context.nodes.preferred);
+  Poller(ClientRuntime runtime) {
+    super(runtime);
+    connection = new Connection(runtime.network, runtime.network.nodes.preferred);
   }
 
   @Override
-  long need(long now) {
+  public long need(long now) {
     if (now - askedAt >= MAX_AGE && offlineAt == NEVER) {
       awaitViews(now);
     }
@@ -40,13 +40,13 @@ final class Poller extends Feed {
   }
 
   @Override
-  long freshUntil() {
+  public long freshUntil() {
     return askedAt + REFRESH_AGE;
   }
 
   @Override
   void resume() {
-    if (wanted && context.clock.tickedAt < offlineAt) {
+    if (wanted && runtime.stalls.tickedAt < offlineAt) {
       awaitViews(Clock.read());
     }
   }
@@ -57,12 +57,12 @@ final class Poller extends Feed {
       work.await(NEVER);
       return;
     }
-    long began = context.clock.now();
+    long began = runtime.stalls.now();
     try {
       // Only calls register a circuit. Otherwise the cluster could never remove an idle one.
-      context.cluster.views(connection, gates.stream().limit(MAX_CIRCUITS).toList(), false, NEVER);
+      runtime.cluster.views(connection, gates.stream().limit(MAX_CIRCUITS).toList(), false, NEVER);
       // The answer is old if the process has stood still since.
-      if (began >= context.clock.resumedAt) {
+      if (began >= runtime.stalls.resumedAt) {
         askedAt = Math.max(began, Clock.read() - REFRESH_AGE / 2);
         onCurrent(connection.node);
         wanted = false;

@@ -3,7 +3,6 @@ package brama.client;
 import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 
-import brama.client.Decide.Caller;
 import brama.client.internal.Siblings;
 import java.util.ArrayList;
 import java.util.List;

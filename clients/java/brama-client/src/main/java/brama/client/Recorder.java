@@ -66,7 +66,7 @@ final class Recorder {
         || window.isHigh(gate.view.offline)) {
       return 1;
     }
-    return Math.max(Math.min(report.share(), gate.context.maxShare), 0);
+    return Math.max(Math.min(report.share(), gate.context.pace.maxShare), 0);
   }
 
   /** Counts the successes that took the lane. None of them was picked. */
@@ -74,7 +74,7 @@ final class Recorder {
     long count = gate.lane.take();
     if (count > 0) {
       // They are from after the last tick, and so perhaps from before a standstill.
-      long time = Math.max(Math.min(gate.context.clock.tickedAt, Clock.read()), recoveredAt);
+      long time = Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
       gate.offlineCalls.addSuccesses(count);
       countResult(new Calls(gate.lane.origin, "", false, count), null, 1, time);
@@ -156,7 +156,7 @@ final class Recorder {
   long oldBefore(long now) {
     long interval = Math.min(gate.context.reportInterval(), gate.report.every());
     long age = Math.max(gate.view.offline.window(), 2 * interval);
-    return Math.max(Math.max(recoveredAt, gate.context.clock.resumedAt), now - age);
+    return Math.max(Math.max(recoveredAt, gate.context.stalls.resumedAt), now - age);
   }
 
   /** Removes the outcomes for a report. */
@@ -168,7 +168,7 @@ final class Recorder {
     }
     gate.probes.onSent();
     List<Taken> items = outcomes.take(gate.report, gate.view.generation, regular);
-    double share = Math.max(Math.min(gate.report.share(), gate.context.maxShare), 0);
+    double share = Math.max(Math.min(gate.report.share(), gate.context.pace.maxShare), 0);
     Json load = gate.report.load() ? gate.load.state(share, now) : null;
     items.forEach(taken -> taken.item().put("load", load));
     gate.offlineCalls.addTo(items);
@@ -197,7 +197,7 @@ final class Recorder {
 
   /** A call during which the process stood still says nothing about the dependency. */
   private boolean wasInterrupted(Ticket ticket) {
-    return !gate.context.standalone && ticket.began < gate.context.clock.resumedAt;
+    return !gate.context.status.standalone && ticket.began < gate.context.stalls.resumedAt;
   }
 
   private boolean ignores(Ticket ticket, Cause failure, long now) {
@@ -206,7 +206,7 @@ final class Recorder {
     } else if (!failure.isTimeout()) {
       return false;
     }
-    long lost = ticket.waited + gate.context.clock.stalledSince(ticket.began);
+    long lost = ticket.waited + gate.context.stalls.stalledSince(ticket.began);
     long whole = ticket.waited + ticket.duration(now);
     return (ticket.waited >= LEAST_LOST_TIME && ticket.waited > whole / 10)
         || (lost >= LEAST_LOST_TIME && lost > whole / 2);
@@ -224,7 +224,7 @@ final class Recorder {
     Reporting report = gate.report;
     Kind kind = failure == null ? Kind.SUCCESSES : Kind.FAILURES;
     double share =
-        Math.min(report.share(), gate.context.maxShare)
+        Math.min(report.share(), gate.context.pace.maxShare)
             * (failure == null ? 1 : report.failureFactor());
     boolean sampled = !report.samples() || !calls.permit.isEmpty() || draw < share;
     Item item = record(calls, kind, failure, now);
@@ -295,14 +295,14 @@ final class Recorder {
       if (settings.onUnreachable == Unreachable.ALLOW) {
         runs.clear();
       } else {
-        gate.hold = new Gate.Hold(now + settings.acquireTimeout, failure.reason());
+        gate.hold = new Hold(now + settings.acquireTimeout, failure.reason());
         gate.own.open(view.offline, now);
       }
     }
   }
 
   private Item record(Calls calls, Kind kind, @Nullable Cause failure, long now) {
-    Context context = gate.context;
+    GateContext context = gate.context;
     Reporting report = gate.report;
     String cluster = calls.origin.cluster();
     long generation =
@@ -314,7 +314,7 @@ final class Recorder {
                 && generation < gate.view.generation
                 && (failure == null || failure.retryAfter() == null));
     Item item =
-        context.isAlone() || (late && calls.permit.isEmpty())
+        context.status.isAlone() || (late && calls.permit.isEmpty())
             ? outcomes.old()
             : outcomes.itemFor(
                 generation,
@@ -340,9 +340,9 @@ final class Recorder {
   }
 
   private void dropIfClosed(long count) {
-    if (gate.context.closed && !gate.context.standalone) {
+    if (gate.context.status.closed && !gate.context.status.standalone) {
       outcomes.take(gate.report, 0, false);
-      gate.context.drop(count, "the client is closed");
+      gate.context.status.drop(count, "the client is closed");
     }
   }
 
@@ -351,9 +351,9 @@ final class Recorder {
    */
   private void hurry(boolean canWait, boolean regular) {
     int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));
-    if ((requests & request) == 0 && !gate.context.isAlone()) {
+    if ((requests & request) == 0 && !gate.context.status.isAlone()) {
       requests |= request;
-      gate.context.reporter.hurry(gate, canWait, regular);
+      gate.context.uplink.report(gate, canWait, regular);
     }
   }
 }

@@ -12,6 +12,20 @@ import org.jspecify.annotations.Nullable;
 
 /** When a circuit is registered: "Register" in protocol.md. Needs the gate's lock. */
 final class Registration {
+  /**
+   * What the program has said about a circuit when it has made a handle.
+   *
+   * @param policy null if it has declared none
+   * @param followDeployment null for the setting of the client
+   * @param metadata the labels with which a missing circuit is registered
+   */
+  record Declaration(
+      @Nullable Json policy, @Nullable Boolean followDeployment, Map<String, String> metadata) {
+    boolean isEmpty() {
+      return policy == null && followDeployment == null && metadata.isEmpty();
+    }
+  }
+
   private static final long REFUSAL_PAUSE = 10 * SECOND;
   private static final Set<String> LOCAL_OPTIONS =
       Set.of(
@@ -22,7 +36,7 @@ final class Registration {
 
   private final Gate gate;
   private final Set<String> noted = new HashSet<>();
-  private volatile @Nullable Policy policy;
+  private volatile @Nullable Json policy;
   private Map<String, String> metadata = Map.of();
   private volatile boolean follows;
 
@@ -49,39 +63,39 @@ final class Registration {
   }
 
   Json policy() {
-    return policy == null ? Json.EMPTY : policy.json();
+    return requireNonNullElse(policy, Json.EMPTY);
   }
 
   /** Returns whether the cluster lacks the declared policy. Needs no lock. */
   boolean hasOnlyCopy() {
     return policy != null
-        && (gate.context.isAlone() || gate.view.isMissing() || (follows && !hasFollowed));
+        && (gate.context.status.isAlone() || gate.view.isMissing() || (follows && !hasFollowed));
   }
 
   /** Takes the options of a handle, and sends them if they are new. */
-  void declare(CircuitBuilder options, long now) {
-    Context context = gate.context;
-    Policy declared = options.policy;
+  void declare(Declaration options, long now) {
+    GateContext context = gate.context;
+    Json declared = options.policy;
     gate.declared = true;
     boolean follow =
         requireNonNullElse(
             options.followDeployment, declared != null && context.settings.followDeployment);
     metadata = options.metadata.isEmpty() ? metadata : options.metadata;
     if ((declared != null && !declared.equals(policy)) || (follow && !follows)) {
-      policy = declared != null ? declared : requireNonNullElse(policy, Policy.empty());
+      policy = declared != null ? declared : policy();
       follows = follow;
       hasFollowed = false;
       retryAt = 0;
       if (gate.view.isMissing()) {
         gate.setView(gate.view.json, gate.view.receivedAt);
       }
-      if (context.standalone) {
+      if (context.status.standalone) {
         warnOfIgnoredOptions();
       } else if (!unregistered) {
-        context.requester.register(gate);
+        context.uplink.register(gate);
       }
     }
-    if (seen == 0 && !context.isAlone()) {
+    if (seen == 0 && !context.status.isAlone()) {
       request(now);
     }
   }
@@ -96,7 +110,7 @@ final class Registration {
   private void request(long now) {
     if (!unregistered && awaitUntil == 0 && now >= retryAt) {
       awaitUntil = NEVER;
-      gate.context.requester.register(gate);
+      gate.context.uplink.register(gate);
     }
   }
 
@@ -105,8 +119,7 @@ final class Registration {
     Json wanted = Json.of("name", Json.of(gate.name), "seen", seen);
     wanted.put("tag", withTag && !gate.view.isMissing() ? gate.tag : null);
     if (registers && !unregistered && Clock.read() >= retryAt) {
-      Json register =
-          Json.of("policy", policy == null ? null : policy.json(), "metadata", metadata);
+      Json register = Json.of("policy", policy, "metadata", metadata);
       wanted.put("register", register.put("follow", (follows && !hasFollowed) ? true : null));
     }
     return wanted;
@@ -133,7 +146,7 @@ final class Registration {
     }
     // The process that has restored the circuit can be older than this one.
     if (wasMissing && !missing && follows && !hasFollowed) {
-      gate.context.requester.register(gate);
+      gate.context.uplink.register(gate);
     }
     wasMissing = missing;
     // A view can come before the first handle, whose policy the registration must have.
@@ -167,7 +180,7 @@ final class Registration {
     hasFollowed = false;
     firstFollowed = null;
     if (follows) {
-      gate.context.requester.register(gate);
+      gate.context.uplink.register(gate);
     }
   }
 

@@ -1,30 +1,16 @@
 package brama.client;
 
-/** What has stopped a call: see docs/operate/rejected.md. */
+/**
+ * What has stopped a call, in a {@link RejectedException}. Serialized exceptions have the name of
+ * this type, so it stays in this package. It has one constant for each {@code RejectionKind}.
+ */
 enum RejectionCause {
-  OPEN("its calls have failed, or somebody has opened it"),
-  HALF_OPEN("it admits only probes"),
-  FORCED("an operator has forced the circuit open"),
-  SUSPENDED("the cluster has suspended this client, because its calls fail"),
-  RAMP("the circuit has just closed, and allows only a part of the calls"),
-  HOLD("the calls of this client have failed, and the cluster has not answered yet"),
-  OFFLINE("this client decides without the cluster"),
-  SHEDDING("the cluster admits only a part of the calls");
-
-  private final String explanation;
-
-  RejectionCause(String explanation) {
-    this.explanation = explanation;
-  }
-
-  boolean isState() {
-    return this == OPEN || this == HALF_OPEN;
-  }
-
-  /** Never has a failure, which can be private. Brama itself writes the reason of shedding. */
-  String explain(View view) {
-    return this == SHEDDING
-        ? view.json.object("shedding").text("reason", explanation)
-        : explanation;
-  }
+  OPEN,
+  HALF_OPEN,
+  FORCED,
+  SUSPENDED,
+  RAMP,
+  HOLD,
+  OFFLINE,
+  SHEDDING
 }

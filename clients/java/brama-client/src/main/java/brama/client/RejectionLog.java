@@ -25,7 +25,7 @@ final class RejectionLog {
     private final CircuitName circuit;
 
     /** The cause of the last rejection. Null while the circuit admits all calls. */
-    private volatile @Nullable RejectionCause cause;
+    private volatile @Nullable RejectionKind cause;
 
     private volatile String explanation = "";
 
@@ -59,7 +59,7 @@ final class RejectionLog {
   }
 
   /** Takes a rejection, or with a null {@code cause} their end. Needs the lock of the gate. */
-  void note(Entry entry, @Nullable RejectionCause cause, String explanation, long now) {
+  void note(Entry entry, @Nullable RejectionKind cause, String explanation, long now) {
     if (cause == entry.cause && explanation.equals(entry.explanation)) {
       return;
     }
@@ -91,7 +91,7 @@ final class RejectionLog {
 
   /** Returns false if the line of the entry must wait. */
   private boolean update(Entry entry, long now) {
-    RejectionCause cause = entry.cause;
+    RejectionKind cause = entry.cause;
     if ((cause != null) == entry.logged) {
       return true;
     } else if (now < entry.quietUntil || (cause == null && entry.named && room == 0)) {

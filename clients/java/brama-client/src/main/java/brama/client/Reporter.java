@@ -24,7 +24,7 @@ final class Reporter {
   private static final int BATCH_ITEMS = 800;
   private static final int BATCH_CHARACTERS = 150_000;
 
-  private final Context context;
+  private final ClientRuntime runtime;
   private final Connection connection;
   private final Signal work = new Signal();
 
@@ -47,10 +47,10 @@ final class Reporter {
   private long flushes;
   private long flushed;
 
-  Reporter(Context context) {
-    this.context = context;
-    connection = new Connection(context, context.nodes.home);
-    regularAt = Clock.read() + Clock.between(0, 1, context.settings.reportInterval);
+  Reporter(ClientRuntime runtime) {
+    this.runtime = runtime;
+    connection = new Connection(runtime.network, runtime.network.nodes.home);
+    regularAt = Clock.read() + Clock.between(0, 1, runtime.settings.reportInterval);
   }
 
   void hurry(Gate gate, boolean mayWait, boolean regular) {
@@ -79,7 +79,7 @@ final class Reporter {
    * each node has refused another attempt.
    */
   boolean flush(long deadline, boolean untilDeadline) {
-    long dropped = context.dropped.get();
+    long dropped = runtime.status.dropped.get();
     long began = Clock.read();
     lock.lock();
     try {
@@ -88,11 +88,13 @@ final class Reporter {
       long left = deadline - began;
       while (flushed < wanted
           && left > 0
-          && !context.closed
-          && (untilDeadline || sending.get() == 0 || !context.nodes.allFailedSince(began))) {
+          && !runtime.status.closed
+          && (untilDeadline
+              || sending.get() == 0
+              || !runtime.network.nodes.allFailedSince(began))) {
         left = progress.awaitNanos(left);
       }
-      return flushed >= wanted && dropped == context.dropped.get();
+      return flushed >= wanted && dropped == runtime.status.dropped.get();
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
       return false;
@@ -113,7 +115,7 @@ final class Reporter {
   /** Removes all outcomes that wait, and returns their number. */
   long giveUp() {
     long count = sending.getAndSet(0);
-    return count + context.gates.values().stream().mapToLong(this::forget).sum();
+    return count + runtime.gates.values().stream().mapToLong(this::forget).sum();
   }
 
   /** Is {@link #giveUp} for one gate. */
@@ -150,8 +152,8 @@ final class Reporter {
       work.await(until);
       return;
     }
-    for (var gates = round.entrySet().iterator(); gates.hasNext() && !context.closed; ) {
-      String cluster = context.clusterId;
+    for (var gates = round.entrySet().iterator(); gates.hasNext() && !runtime.status.closed; ) {
+      String cluster = runtime.gateContext.clusterId;
       Map<Gate, List<Taken>> batch = take(gates);
       if (!batch.isEmpty()) {
         deliver(batch, cluster, mayWait);
@@ -160,7 +162,7 @@ final class Reporter {
     }
     locked(
         () -> {
-          flushed = context.closed ? flushed : wanted;
+          flushed = runtime.status.closed ? flushed : wanted;
           progress.signalAll();
         });
   }
@@ -168,11 +170,11 @@ final class Reporter {
   /** Returns when there is work, or 0 if {@link #due} is to be sent now. */
   private long schedule(long now) {
     boolean flushing = flushes > flushed;
-    if (canWait && !flushing && now < context.reconnectAt) {
-      return context.reconnectAt;
+    if (canWait && !flushing && now < runtime.pace.reconnectAt) {
+      return runtime.pace.reconnectAt;
     } else if (flushing || now >= regularAt) {
-      long interval = context.reportInterval();
-      for (Gate gate : context.gates.values()) {
+      long interval = runtime.gateContext.reportInterval();
+      for (Gate gate : runtime.gates.values()) {
         due.put(gate, true);
         interval = Math.min(interval, gate.report.every());
       }
@@ -188,7 +190,7 @@ final class Reporter {
   /** Takes the outcomes of as many circuits as fit into a request. */
   private Map<Gate, List<Taken>> take(Iterator<Map.Entry<Gate, Boolean>> gates) {
     var batch = new LinkedHashMap<Gate, List<Taken>>();
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     for (int items = 0, size = 0;
         gates.hasNext() && items < BATCH_ITEMS && size < BATCH_CHARACTERS; ) {
       var next = gates.next();
@@ -214,22 +216,24 @@ final class Reporter {
         request -> {
           age(batch);
           request.put("cluster_id", cluster).put("can_wait", mayWait);
-          request.put("session", Json.of("id", context.sessions.get(0), "sequence", sequence));
+          request.put(
+              "session", Json.of("id", runtime.gateContext.sessions.get(0), "sequence", sequence));
           request.put("items", all.stream().map(Taken::item).toList());
         };
-    if (context.sessions.isEmpty()) {
+    if (runtime.gateContext.sessions.isEmpty()) {
       beginSession();
     }
-    for (long giveUpAt = NEVER; !context.closed; ) {
+    for (long giveUpAt = NEVER; !runtime.status.closed; ) {
       long sentAt = Clock.read();
       try {
-        Json response = context.cluster.sync(connection, batch.keySet(), true, fields, NEVER);
+        Json response = runtime.cluster.sync(connection, batch.keySet(), true, fields, NEVER);
         List<Json> results = response.objects("results");
         sequence++;
         sending.set(0);
         for (int i = 0; i < results.size(); i++) {
           if (results.get(i).has("error")) {
-            context.drop(all.get(i).size(), results.get(i).object("error").text("message", ""));
+            runtime.status.drop(
+                all.get(i).size(), results.get(i).object("error").text("message", ""));
           }
         }
         return;
@@ -242,8 +246,8 @@ final class Reporter {
           retryAfter(error, mayWait, giveUpAt);
         }
         if (!error.isTemporary() || Clock.read() >= giveUpAt) {
-          context.explain(error);
-          context.drop(sending.getAndSet(0), String.valueOf(error.getMessage()));
+          runtime.network.explain(error);
+          runtime.status.drop(sending.getAndSet(0), String.valueOf(error.getMessage()));
           beginSession();
           return;
         }
@@ -255,14 +259,17 @@ final class Reporter {
     wakeFlushes();
     connection.failOver(error, giveUpAt);
     // After the loss of a crowded node, a batch that can wait does so until something cannot.
-    while (mayWait && Clock.read() < context.reconnectAt && !context.closed && !isUrgent()) {
-      work.await(context.reconnectAt);
+    while (mayWait
+        && Clock.read() < runtime.pace.reconnectAt
+        && !runtime.status.closed
+        && !isUrgent()) {
+      work.await(runtime.pace.reconnectAt);
     }
   }
 
   /** A node ignores the content of a repeated batch, so that still counts once. */
   private void age(Map<Gate, List<Taken>> batch) {
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     batch.forEach(
         (gate, items) -> {
           long before = gate.get(() -> gate.recorder.oldBefore(now));
@@ -276,8 +283,10 @@ final class Reporter {
 
   private void beginSession() {
     String id = ThisProcess.randomId();
-    context.sessions =
-        context.sessions.isEmpty() ? List.of(id) : List.of(id, context.sessions.get(0));
+    runtime.gateContext.sessions =
+        runtime.gateContext.sessions.isEmpty()
+            ? List.of(id)
+            : List.of(id, runtime.gateContext.sessions.get(0));
     sequence = 1;
   }
 

@@ -13,15 +13,15 @@ final class Requester {
   private static final int PER_REQUEST = 16;
   private static final long MIN_PAUSE = 20 * MILLI;
 
-  private final Context context;
+  private final ClientRuntime runtime;
   private final Connection connection;
   private final Set<Gate> registrations = ConcurrentHashMap.newKeySet();
   private final Set<Gate> permits = ConcurrentHashMap.newKeySet();
   private final Signal work = new Signal();
 
-  Requester(Context context) {
-    this.context = context;
-    connection = new Connection(context, context.nodes.home);
+  Requester(ClientRuntime runtime) {
+    this.runtime = runtime;
+    connection = new Connection(runtime.network, runtime.network.nodes.home);
   }
 
   void register(Gate gate) {
@@ -58,14 +58,14 @@ final class Requester {
     // A declaration during the request then causes another one.
     gates.forEach(registrations::remove);
     try {
-      context.cluster.views(connection, gates, true, NEVER);
+      runtime.cluster.views(connection, gates, true, NEVER);
     } catch (ClusterException error) {
       if (error.isTemporary()) {
         registrations.addAll(gates);
         connection.failOver(error, NEVER);
         return;
       }
-      context.refused("cannot register circuits", String.valueOf(error.getMessage()));
+      runtime.status.refused("cannot register circuits", String.valueOf(error.getMessage()));
     }
     for (Gate gate : gates) {
       gate.change(
@@ -84,20 +84,20 @@ final class Requester {
             .toList();
     Consumer<Json> fields = request -> request.put("acquire", asked);
     long askedAt = Clock.read();
-    long deadline = askedAt + context.settings.acquireTimeout;
+    long deadline = askedAt + runtime.settings.acquireTimeout;
     List<Json> answers = List.of();
     boolean unsure = false;
-    while (answers.isEmpty() && !context.closed && Clock.read() < deadline) {
+    while (answers.isEmpty() && !runtime.status.closed && Clock.read() < deadline) {
       try {
         Json response =
-            context.cluster.sync(connection, gates, true, fields, deadline - Clock.read());
+            runtime.cluster.sync(connection, gates, true, fields, deadline - Clock.read());
         answers = response.objects("permits");
       } catch (ClusterException error) {
         unsure |= error.maybeApplied();
         connection.failOver(error, deadline);
       }
     }
-    if (context.extraTime > 0) {
+    if (runtime.pace.extraTime > 0) {
       // That this short time has passed says nothing against a crowded node.
       connection.failures = 0;
     }
@@ -108,26 +108,29 @@ final class Requester {
   }
 
   private void answer(Gate gate, String id, Json result, boolean unsure, long askedAt) {
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     Json answer = result.object("answer");
     long generation = answer.integer("generation", 0);
     gate.change(
         () -> {
           permits.remove(gate);
           if (answer.is("admitted")) {
-            gate.decider.onAnswer(
-                new Origin(generation, context.clusterId), answer.text("permit_id", ""), 0, now);
+            gate.permits.onAnswer(
+                new Origin(generation, runtime.gateContext.clusterId),
+                answer.text("permit_id", ""),
+                0,
+                now);
             return;
           }
           if (!result.has("answer")) {
-            if (unsure || ClusterException.UNKNOWN.equals(result.object("error").text("reason"))) {
+            if (unsure || Exceptions.UNKNOWN.equals(result.object("error").text("reason"))) {
               gate.recorder.returnPermit(Origin.NO_VIEW, id);
             }
-            gate.decider.onNoAnswer(askedAt, MIN_PAUSE, now);
+            gate.permits.onNoAnswer(askedAt, MIN_PAUSE, now);
             return;
           }
           long pause = generation == gate.view.generation ? Clock.millis(result, "pause_ms", 0) : 0;
-          gate.decider.onAnswer(null, "", now + Math.max(pause, MIN_PAUSE), now);
+          gate.permits.onAnswer(null, "", now + Math.max(pause, MIN_PAUSE), now);
         });
   }
 }

@@ -104,14 +104,14 @@ enum Results {
     if (status != 429 && status < 500) {
       return null;
     }
-    return HttpResponses.failure(status, retryAfter(response));
+    return Responses.failure(status, retryAfter(response));
   }
 
   /** Is {@link #failureOf} for an adaptive circuit, to which a 403 can mean a quota. */
   static @Nullable Failure failureOrQuotaOf(Object result) {
     var response = (HttpResponse<?>) result;
     return response.statusCode() == 403 && retryAfter(response) != null
-        ? HttpResponses.failure(403, null)
+        ? Responses.failure(403, null)
         : failureOf(result);
   }
 

@@ -6,15 +6,16 @@ import static java.util.Objects.requireNonNullElse;
 
 import brama.client.ClientBuilder.CallListener;
 import brama.client.ClientBuilder.Unreachable;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
 import java.util.function.Consumer;
-import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 
 /** The options of a client over its variables, checked. Times are nanoseconds. */
@@ -40,7 +41,12 @@ final class Settings {
   /** Empty for a standalone client. */
   final List<Endpoint> endpoints = new ArrayList<>();
 
-  final Credentials credentials;
+  final @Nullable Path ca;
+  final @Nullable Path cert;
+  final @Nullable Path key;
+  final @Nullable SSLContext sslContext;
+  final @Nullable Path tokenFile;
+  final String token;
   final boolean stream;
   final String service;
   final long timeout;
@@ -54,19 +60,27 @@ final class Settings {
   final boolean warnUnseen;
   final @Nullable CallListener onCall;
   final Consumer<Boolean> onConnectivity;
-  final @Nullable Function<Throwable, @Nullable String> reason;
-  final @Nullable Function<Throwable, @Nullable String> classify;
-  final @Nullable Duration dropLimit;
 
-  Settings(ClientBuilder options) {
+  final FailureRules failureRules;
+  final Redactor redactor;
+
+  Settings(ClientOptions options, FailureRules failureRules, Redactor redactor) {
+    this.failureRules = failureRules;
+    this.redactor = redactor;
     Checks.require(
-        options.isConfigured(),
+        isConfigured(options),
         "no endpoints: set them, or BRAMA_ENDPOINTS. To work without a cluster, "
             + "use standalone(true) or BRAMA_STANDALONE=1");
-    credentials = new Credentials(options);
+    ca = file(options, options.ca, "CA");
+    cert = file(options, options.cert, "CERT");
+    key = file(options, options.key, "KEY");
+    sslContext = options.sslContext;
+    tokenFile =
+        options.token != null ? options.tokenFile : file(options, options.tokenFile, "TOKEN_FILE");
+    token = requireNonNullElse(options.token, variable(options, "TOKEN", ""));
     if (!isStandalone(options)) {
-      endpointsOf(options).forEach(text -> endpoints.add(parse(text, credentials.wantsTls())));
-      credentials.check(endpoints);
+      boolean tls = ca != null || sslContext != null;
+      endpointsOf(options).forEach(text -> endpoints.add(parse(text, tls, redactor)));
     }
     stream = requireNonNullElse(options.stream, flag(options, "STREAM", true));
     service = requireNonNullElse(options.service, variable(options, "SERVICE", program()));
@@ -86,16 +100,18 @@ final class Settings {
     warnUnseen = requireNonNullElse(options.warnUnseen, flag(options, "WARN_UNSEEN", true));
     onCall = options.onCall;
     onConnectivity = options.onConnectivity;
-    reason = options.reason;
-    classify = options.classify;
-    dropLimit = options.dropLimit;
   }
 
-  static boolean isStandalone(ClientBuilder options) {
+  /** Returns whether an option or a variable names endpoints, or makes the client standalone. */
+  static boolean isConfigured(ClientOptions options) {
+    return isStandalone(options) || !endpointsOf(options).isEmpty();
+  }
+
+  private static boolean isStandalone(ClientOptions options) {
     return options.standalone != null ? options.standalone : flag(options, "STANDALONE", false);
   }
 
-  static List<String> endpointsOf(ClientBuilder options) {
+  private static List<String> endpointsOf(ClientOptions options) {
     List<String> lists =
         requireNonNullElse(options.endpoints, List.of(variable(options, "ENDPOINTS", "")));
     return Stream.of(String.join(",", lists).split(","))
@@ -105,20 +121,25 @@ final class Settings {
         .toList();
   }
 
-  static String variable(ClientBuilder options, String name, String absent) {
+  private static String variable(ClientOptions options, String name, String absent) {
     String value = options.variables.getOrDefault("BRAMA_" + name, "");
     return value.isEmpty() ? absent : value;
   }
 
-  private static boolean flag(ClientBuilder options, String name, boolean absent) {
+  private static @Nullable Path file(ClientOptions options, @Nullable Path chosen, String name) {
+    String variable = variable(options, name, "");
+    return chosen != null || variable.isEmpty() ? chosen : Path.of(variable);
+  }
+
+  private static boolean flag(ClientOptions options, String name, boolean absent) {
     String value = variable(options, name, String.valueOf(absent)).toLowerCase(Locale.ROOT);
     Checks.require(value.matches("true|1|false|0"), "BRAMA_" + name + " must be true or false");
     return value.matches("true|1");
   }
 
-  private static Endpoint parse(String text, boolean tls) {
+  private static Endpoint parse(String text, boolean tls, Redactor redactor) {
     String advice =
-        "the endpoint " + Reason.clean(text) + " must be host:port or https://host:port";
+        "the endpoint " + redactor.clean(text) + " must be host:port or https://host:port";
     Matcher parts = ENDPOINT.matcher(text.toLowerCase(Locale.ROOT));
     Checks.require(parts.matches() && (parts.group(1) != null || parts.group(3) != null), advice);
     boolean https = "https".equals(parts.group(1));

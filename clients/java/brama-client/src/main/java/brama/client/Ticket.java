@@ -46,16 +46,16 @@ final class Ticket implements Call {
   /** The call's place among the {@link RunningCalls}. An int would enlarge each ticket. */
   short cell = RunningCalls.NONE;
 
-  private final Classifier classifier;
+  private final Handle handle;
   private long stated = -1;
   private volatile int phase;
 
   /** Needs the gate's lock. The lane can read an old count, but then nothing is shed. */
   private byte innerFailures;
 
-  Ticket(Gate gate, Classifier classifier, Origin origin, long began, long slow) {
+  Ticket(Gate gate, Handle handle, Origin origin, long began, long slow) {
     this.gate = gate;
-    this.classifier = classifier;
+    this.handle = handle;
     this.origin = origin;
     this.began = began;
     this.slow = slow;
@@ -99,10 +99,10 @@ final class Ticket implements Call {
   boolean isSlow(long now) {
     return slow > 0
         && duration(now) >= slow
-        && duration(now) - classifier.context.clock.stalledSince(began) >= slow;
+        && duration(now) - gate.context.stalls.stalledSince(began) >= slow;
   }
 
-  FailureKind kindOf(Throwable error) {
+  private FailureKind kindOf(Throwable error) {
     return FailureKind.of(error, gate.succeededAt > began);
   }
 
@@ -136,21 +136,22 @@ final class Ticket implements Call {
 
   @Override
   public Outcome succeedWith(@Nullable Object result) {
-    classifier.noteIfUnseen(result, Results.of(result));
+    noteIfUnseen(result, Results.of(result));
     return succeed();
   }
 
   @Override
   public Outcome failWith(Failure failure, Object result) {
-    return end(Outcome.FAILURE, classifier.describe(failure, result));
+    return end(Outcome.FAILURE, handle.classifier().describe(failure, result));
   }
 
   @Override
   public Outcome fail(Throwable error) {
-    Throwable cause = FailureKind.unwrap(error);
-    return classifier.isRejectedInside(this, cause)
+    Throwable cause = Throwables.unwrap(error);
+    return isRejectedInside(cause)
         ? endWith(cause)
-        : end(Outcome.FAILURE, classifier.describe(cause, FailureKind.of(cause), gate.view));
+        : end(
+            Outcome.FAILURE, handle.classifier().describe(cause, FailureKind.of(cause), gate.view));
   }
 
   @Override
@@ -165,12 +166,12 @@ final class Ticket implements Call {
 
   @Override
   public Outcome fail(Failure failure) {
-    return end(Outcome.FAILURE, classifier.describe(failure));
+    return end(Outcome.FAILURE, handle.classifier().describe(failure));
   }
 
   @Override
   public Outcome endWith(Throwable error) {
-    return isRunning() ? classifier.endWithError(this, error) : Outcome.IGNORED;
+    return isRunning() ? endWithError(error) : Outcome.IGNORED;
   }
 
   @Override
@@ -186,7 +187,7 @@ final class Ticket implements Call {
       gate.probes.widen(); // The rejection of an inner call has left the `try` of this one.
     }
     cancelled = true;
-    Cause failure = classifier.dropped(duration(Clock.read()));
+    Cause failure = handle.classifier().dropped(duration(Clock.read()));
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
   }
 
@@ -213,7 +214,50 @@ final class Ticket implements Call {
     forget();
   }
 
-  Outcome end(Outcome outcome, @Nullable Cause failure) {
+  /** Ends the call as its result says. */
+  void endWithResult(@Nullable Object result, Results kind) {
+    if (kind != Results.HTTP) {
+      noteIfUnseen(result, kind);
+    }
+    Cause failure = handle.classifier().failureOf(result, kind, gate.report.load());
+    end(failure == null ? Outcome.SUCCESS : Outcome.FAILURE, failure);
+  }
+
+  /** Warns if the failures of such a result do not count. */
+  void noteIfUnseen(@Nullable Object result, Results kind) {
+    handle.classifier().noteIfUnseen(gate.name, result, kind);
+  }
+
+  private Outcome endWithError(Throwable thrown) {
+    Classifier classifier = handle.classifier();
+    Throwable error = Throwables.unwrap(thrown);
+    FailureKind kind = kindOf(error);
+    if (kind == FailureKind.CANCELLED) {
+      return cancel();
+    } else if (kind == FailureKind.CALLER) {
+      if (isRejectedInside(error)) {
+        gate.probes.widen();
+      }
+      return ignore();
+    } else if (classifier.ignores(error)) {
+      return ignore();
+    }
+    return classifier.accepts(error)
+        ? succeed()
+        : end(Outcome.FAILURE, classifier.describe(error, kind, gate.view));
+  }
+
+  /** Returns whether a probe ends with a rejection by its own circuit. */
+  private boolean isRejectedInside(Throwable error) {
+    return probe && Throwables.find(error, this::isOwnRejection) != null;
+  }
+
+  private boolean isOwnRejection(Throwable error) {
+    return error instanceof RejectedException rejected
+        && rejected.rejection().circuit().equals(gate.name);
+  }
+
+  private Outcome end(Outcome outcome, @Nullable Cause failure) {
     Outcome counted = count(outcome, failure);
     tell(counted);
     return counted == null ? Outcome.IGNORED : counted;
@@ -221,8 +265,8 @@ final class Ticket implements Call {
 
   /** Runs the hook, unless the outcome is null. */
   void tell(@Nullable Outcome outcome) {
-    if (outcome != null && classifier.context.settings.onCall != null) {
-      classifier.tell(outcome, duration(Clock.read()));
+    if (outcome != null && gate.context.settings.onCall != null) {
+      gate.tell(outcome, duration(Clock.read()));
     }
   }
 
@@ -234,7 +278,7 @@ final class Ticket implements Call {
     }
     gate.running.remove(this);
     gate.load.end(this, outcome, failure);
-    Clock clock = classifier.context.clock;
+    Stalls stalls = gate.context.stalls;
     Lane.Open lane = gate.lane.open;
     double draw =
         lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS
@@ -245,18 +289,18 @@ final class Ticket implements Call {
         && !probe
         && lane != null
         && lane.takes(origin, draw)
-        && began >= clock.resumedAt
+        && began >= stalls.resumedAt
         // The last tick often shows that the call was fast, which saves reading the clock.
-        && (slow == 0 || duration(clock.tickedAt + Clock.LATE) < slow || !isSlow(clock.now()))) {
+        && (slow == 0 || duration(stalls.tickedAt + Stalls.LATE) < slow || !isSlow(stalls.now()))) {
       // This reads no clock, and the threads write to the shared field once in a millisecond.
-      long earliest = Math.max(began, clock.tickedAt < Clock.NEVER ? clock.tickedAt : 0);
+      long earliest = Math.max(began, stalls.tickedAt < Clock.NEVER ? stalls.tickedAt : 0);
       if (earliest - gate.succeededAt > Clock.MILLI) {
         gate.succeededAt = earliest;
       }
       gate.lane.succeed(lane);
       return outcome;
     }
-    long now = clock.now();
+    long now = stalls.now();
     if (outcome == Outcome.SUCCESS) {
       gate.succeededAt = now;
     }

@@ -14,17 +14,17 @@ import java.net.SocketAddress;
  * part of a request or a handshake, which must not count as the node's silence.
  */
 final class TimedSocket extends Socket {
-  private final Context context;
+  private final Network network;
   private volatile long waitsSince = NEVER;
 
-  TimedSocket(Context context) {
+  TimedSocket(Network network) {
     super(Proxy.NO_PROXY); // Proxies that the JVM has for the program's requests do not apply.
-    this.context = context;
+    this.network = network;
   }
 
   long silentFor(long now) {
     long since = waitsSince;
-    return Math.max(now - since - context.clock.stalledSince(since), 0);
+    return Math.max(now - since - network.stalls.stalledSince(since), 0);
   }
 
   @Override
@@ -55,11 +55,11 @@ final class TimedSocket extends Socket {
 
   private void beginWait() {
     waitsSince = Clock.read();
-    context.warmUp.onStep();
+    network.warmUp.onStep();
   }
 
   private void endWait() {
     waitsSince = NEVER;
-    context.warmUp.onStep();
+    network.warmUp.onStep();
   }
 }

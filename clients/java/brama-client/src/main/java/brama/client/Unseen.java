@@ -17,10 +17,10 @@ final class Unseen {
     this.warns = warns;
   }
 
-  void note(CircuitName circuit, Object result, Results kind) {
+  void note(Object source, Object result, Results kind) {
     if (!warns
         || kind == Results.STAGE
-        || (kind.isResponse() && HttpResponses.statusOf(result) < 500)) {
+        || (kind.isResponse() && Responses.statusOf(result) < 500)) {
       return;
     }
     String type = result.getClass().getName();
@@ -28,7 +28,7 @@ final class Unseen {
       log.write(
           Level.WARNING,
           "a call of %s returns %s, %s. BRAMA_WARN_UNSEEN=false turns this warning off"
-              .formatted(circuit, type, explain(kind)));
+              .formatted(source, type, explain(kind)));
     }
   }
 

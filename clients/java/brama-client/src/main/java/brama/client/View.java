@@ -10,7 +10,7 @@ import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /** What a node says about a circuit, with times of this process in the place of durations. */
-final class View {
+final class View implements ClassRules {
   enum Admit {
     ALL,
     NONE,
@@ -124,7 +124,7 @@ final class View {
     }
   }
 
-  /** Also holds for a view that has only a {@link HeardMode}. */
+  /** Also holds for a view that has only a heard mode. */
   boolean isMissing() {
     return generation < 0;
   }
@@ -139,8 +139,13 @@ final class View {
     return classes.containsKey(range) ? range : "";
   }
 
-  /** Returns whether a rule of the policy applies. Only such a rule makes a status the class. */
-  boolean hasStatedRule(String errorClass) {
+  @Override
+  public boolean hasRule(String errorClass) {
+    return classes.containsKey(errorClass);
+  }
+
+  @Override
+  public boolean hasStatedRule(String errorClass) {
     ClassRule rule = classes.get(ruleOf(errorClass));
     return rule != null && !rule.implied();
   }
@@ -157,7 +162,8 @@ final class View {
     return ofAnswer != null && ofAnswer.implied() ? answer : "";
   }
 
-  boolean ignores(String errorClass) {
+  @Override
+  public boolean ignores(String errorClass) {
     ClassRule rule = classes.get(ruleOf(errorClass));
     return rule != null && rule.ignored();
   }

@@ -35,18 +35,18 @@ final class Watcher extends Feed {
   private long extendAt;
   private volatile long returnAt = NEVER;
 
-  Watcher(Context context) {
-    super(context);
-    route = new Connection(context, context.nodes.preferred);
+  Watcher(ClientRuntime runtime) {
+    super(runtime);
+    route = new Connection(runtime.network, runtime.network.nodes.preferred);
   }
 
   @Override
-  long need(long now) {
+  public long need(long now) {
     return awaitUntil;
   }
 
   @Override
-  long freshUntil() {
+  public long freshUntil() {
     return awaitUntil == 0 ? offlineAt : 0;
   }
 
@@ -65,7 +65,7 @@ final class Watcher extends Feed {
 
   @Override
   void resume() {
-    if (context.clock.tickedAt < offlineAt) {
+    if (runtime.stalls.tickedAt < offlineAt) {
       awaitViews(Clock.read());
     }
     // What waits in their sockets is old, and the node can have given them up.
@@ -76,9 +76,9 @@ final class Watcher extends Feed {
 
   @Override
   void step() {
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     Watch watch = current;
-    Node home = context.nodes.home;
+    Node home = runtime.network.nodes.home;
     Node answering = found.getAndSet(null);
     if (watch == null && answering != null) {
       route.use(answering);
@@ -106,11 +106,11 @@ final class Watcher extends Feed {
 
   private void leave(ClusterException error, long delay) {
     long now = Clock.read();
-    context.explain(error);
+    runtime.network.explain(error);
     onLost(Math.min(now, expectedAt));
-    context.nodes.streaming = null;
-    if (context.extraTime > 0) {
-      context.reconnectAt = now + delay;
+    runtime.network.nodes.streaming = null;
+    if (runtime.pace.extraTime > 0) {
+      runtime.pace.reconnectAt = now + delay;
     }
     route.pauseUntil(now + delay);
     route.failOver(error, NEVER);
@@ -120,14 +120,14 @@ final class Watcher extends Feed {
   private @Nullable ClusterException open(Node node) {
     var watch = new Watch(node);
     opening = watch;
-    context.threads.start("stream", watch::run);
+    runtime.threads.start("stream", watch::run);
     while (!watch.complete
         && watch.error == null
-        && !context.closed
+        && !runtime.status.closed
         && node.equals(Objects.requireNonNullElse(found.get(), node))) {
       work.await(NEVER);
     }
-    long now = context.clock.now();
+    long now = runtime.stalls.now();
     if (watch.isOld() || !watch.complete) {
       // Neither a standstill nor a faster node says anything against this one.
       ClusterException error = watch.isOld() ? null : watch.error;
@@ -140,7 +140,7 @@ final class Watcher extends Feed {
       previous.connection.close();
     }
     route.use(node);
-    context.nodes.streaming = node;
+    runtime.network.nodes.streaming = node;
     extendAt = now + Math.max(watch.size * TIME_PER_CIRCUIT, keep);
     returnAt = now + Clock.between(5, 30, SECOND);
     onCurrent(node);
@@ -154,20 +154,20 @@ final class Watcher extends Feed {
     final Connection connection;
     volatile boolean complete;
     volatile @Nullable ClusterException error;
-    private final long began = context.clock.now();
+    private final long began = runtime.stalls.now();
     private long leaveAt = NEVER;
 
     Watch(Node node) {
-      connection = new Connection(context, node);
+      connection = new Connection(runtime.network, node);
     }
 
     boolean isOld() {
-      return began < context.clock.resumedAt;
+      return began < runtime.stalls.resumedAt;
     }
 
     void run() {
       ClusterException end =
-          new ClusterException("the stream has failed", ClusterException.UNKNOWN);
+          runtime.exceptions.cluster("the stream has failed", Exceptions.UNKNOWN);
       try {
         end =
             connection.stream(
@@ -180,12 +180,12 @@ final class Watcher extends Feed {
     }
 
     private void read(Json message) {
-      long now = context.clock.now();
+      long now = runtime.stalls.now();
       if (isOld()) {
-        throw new ClusterException("the stream is old", ClusterException.UNKNOWN);
+        throw runtime.exceptions.cluster("the stream is old", Exceptions.UNKNOWN);
       } else if (!message.is("has_quorum")) {
-        context.cluster.hearModes(message);
-        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.extraTime);
+        runtime.cluster.hearModes(message);
+        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + runtime.pace.extraTime);
         // Only a new stream would send these views again.
         if (now >= leaveAt || !complete || !message.list("views").isEmpty()) {
           throw connection.noQuorum();
@@ -200,7 +200,7 @@ final class Watcher extends Feed {
       keep = Clock.millis(message.object("pace"), "keep_ms", 0);
       expectedAt = now + heartbeat;
       connection.silence = 2 * heartbeat + spread;
-      context.cluster.apply(message, true);
+      runtime.cluster.apply(message, true);
       if (complete) {
         route.failures = 0;
       }

@@ -175,11 +175,11 @@ final class CallsTest {
   @Test
   void aStallExcusesATimeoutOnlyIfItTookMostOfTheCall() {
     // The client is not started, so only this test makes its clock tick.
-    var client = new Client(new Settings(standalone()));
+    var client = standalone().assemble();
     Policy policy = Policy.empty().classAttempts("TimeoutException", 9);
     Circuit circuit = client.circuitBuilder("a").policy(policy).build();
-    client.context.clock.tickedAt = Clock.read() - 1000 * Clock.SECOND;
-    client.context.clock.tick();
+    client.runtime.stalls.tickedAt = Clock.read() - 1000 * Clock.SECOND;
+    client.runtime.stalls.tick();
     assertEquals(
         Outcome.FAILURE, circuit.pastCall(Duration.ofSeconds(4000)).fail(new TimeoutException()));
     assertEquals(
@@ -190,7 +190,7 @@ final class CallsTest {
   void aProbeThatHasLostItsSlotStillCloses(BramaClient client) throws Exception {
     Circuit circuit = halfOpen(client.circuit("a"));
     Call slow = circuit.acquire();
-    Gate gate = ((Client) client).context.gates.get(circuit.name());
+    Gate gate = ((Client) client).runtime.gates.get(circuit.name());
     gate.change(() -> gate.breaker.retryAt = 0);
     assertTrue(circuit.acquire().isProbe());
     slow.succeed();
@@ -231,7 +231,7 @@ final class CallsTest {
     Waiting.until(
         () -> {
           System.gc();
-          return ((Client) client).context.gates.values().size() == 1004;
+          return ((Client) client).runtime.gates.values().size() == 1004;
         });
     assertEquals(State.OPEN, client.circuit("open").snapshot().state());
     assertEquals(held.snapshot().state(), client.circuit("held").snapshot().state());
@@ -486,7 +486,7 @@ final class CallsTest {
         client.circuitBuilder("released").policy(ONE_FAILURE).build().release();
         client.circuit("plain");
         IntStream.range(0, 1001).forEach(name -> client.circuit("name " + name));
-        Gates gates = ((Client) client).context.gates;
+        Gates gates = ((Client) client).runtime.gates;
         Waiting.until(
             () -> {
               System.gc();

@@ -231,7 +231,7 @@ final class ClusterTest {
   void aViewBeforeTheFirstHandleRegistersNothing() throws Exception {
     try (BramaClient client = patient().build()) {
       // The first step of `build`, after which its thread can stand still.
-      Gate gate = ((Client) client).context.gates.use(new CircuitName("", "early")).gate();
+      Gate gate = ((Client) client).runtime.gates.use(new CircuitName("", "early")).gate();
       Waiting.until(() -> gate.view.json.has("admit"));
       Circuit later = client.circuit("later");
       Waiting.until(() -> later.snapshot().shared());
@@ -253,7 +253,7 @@ final class ClusterTest {
       Waiting.until(
           () -> {
             System.gc();
-            return ((Client) client).context.gates.values().isEmpty();
+            return ((Client) client).runtime.gates.values().isEmpty();
           });
       assertEquals(1, client.circuit("released").status().join().successes());
     }
@@ -442,13 +442,14 @@ final class ClusterTest {
         patient().certificate(folder.resolve("node1.crt"), folder.resolve("node1.key"));
     var server = HttpsServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     server.setHttpsConfigurator(
-        new HttpsConfigurator(new Credentials(node.ca(folder.resolve("ca.crt"))).tls()));
+        new HttpsConfigurator(new Tls(node.ca(folder.resolve("ca.crt")).settings()).context()));
     server.start();
     SSLContext slow = SSLContext.getInstance("TLS");
     slow.init(null, new TrustManager[] {new SlowTrust()}, null);
     ClientBuilder options = patient().endpoints("127.0.0.1:" + server.getAddress().getPort());
-    var context = new Context(new Settings(options.sslContext(slow)));
-    var connection = new Connection(context, context.nodes.home);
+    var unstarted = options.sslContext(slow).assemble();
+    var connection =
+        new Connection(unstarted.runtime.network, unstarted.runtime.network.nodes.home);
     Executable request = () -> connection.request("/", () -> null, SlowTrust.TIME / 2);
     try {
       Waiting.until(() -> assertThrows(ClusterException.class, request).status() == 404);

@@ -140,10 +140,12 @@ final class FactsTest {
   }
 
   private Gate gateAfter(Throwable... errors) {
-    var context = new Context(new Settings(client));
+    var unstarted = client.assemble();
     var options = new CircuitBuilder("a", builder -> null);
-    var gate = new Gate(context, options.name);
-    var circuit = new Guard(gate, new Classifier(context, options), null);
+    var gate = new Gate(unstarted.runtime.gateContext, options.name);
+    var circuit =
+        new Guard(
+            unstarted, gate, new Handle(unstarted.classifier(options.rules()), unstarted), null);
     gate.onView(view, true, -Clock.SECOND);
     Stream.of(errors).forEach(error -> circuit.pastCall(Duration.ofMillis(7)).fail(error));
     return gate;
@@ -219,7 +221,7 @@ final class FactsTest {
   @Test
   void aChainBeyondTheLimitIsNoWrongRequest() {
     Throwable error = new ConnectException();
-    for (int i = 0; i < FailureKind.MAX_CAUSES; i++) {
+    for (int i = 0; i < Throwables.MAX_CAUSES; i++) {
       error = new Refusal(404, error);
     }
     assertEquals("[]", factsOf(error));

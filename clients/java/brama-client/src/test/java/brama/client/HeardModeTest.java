@@ -51,9 +51,9 @@ class HeardModeTest {
         Json message =
             Json.of("header", Json.of("cluster_id", step.cluster), "views", List.of(view));
         if (step.hasQuorum) {
-          client.context.cluster.apply(message, false);
+          client.runtime.cluster.apply(message, false);
         } else {
-          client.context.cluster.hearModes(message);
+          client.runtime.cluster.hearModes(message);
         }
         Thread.sleep(2);
         assertEquals(step.admits, circuit.admitNow() instanceof Call, step.why);

@@ -10,10 +10,12 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 class LoadTest {
-  private final Context context = new Context(new Settings(BramaClient.builder().standalone(true)));
+  private final Client unstarted = BramaClient.builder().standalone(true).assemble();
   private final CircuitBuilder options = new CircuitBuilder("a", builder -> null);
-  private final Gate gate = new Gate(context, options.name);
-  private final Guard circuit = new Guard(gate, new Classifier(context, options), null);
+  private final Gate gate = new Gate(unstarted.runtime.gateContext, options.name);
+  private final Guard circuit =
+      new Guard(
+          unstarted, gate, new Handle(unstarted.classifier(options.rules()), unstarted), null);
   private final LongSupplier running =
       () -> gate.load.state(0, Clock.read()).integer("running", -1);
 

@@ -20,13 +20,15 @@ final class QuotaTest {
         BramaClient.builder()
             .standalone(true)
             .onCall((name, outcome, took) -> outcomes.add(outcome));
-    var context = new Context(new Settings(client));
+    var unstarted = client.assemble();
     var options = new CircuitBuilder("a", builder -> null);
-    var gate = new Gate(context, options.name);
+    var gate = new Gate(unstarted.runtime.gateContext, options.name);
     gate.report = View.Reporting.of(Json.of("load", adaptive));
-    var classifier =
-        new Classifier(context, ownRule ? options.judgeResult(result -> null) : options);
-    assertEquals(response, new Guard(gate, classifier, null).call(() -> response));
+    var handle =
+        new Handle(
+            unstarted.classifier((ownRule ? options.judgeResult(result -> null) : options).rules()),
+            unstarted);
+    assertEquals(response, new Guard(unstarted, gate, handle, null).call(() -> response));
     return outcomes.get(0);
   }
 

@@ -102,7 +102,7 @@ final class RejectionsTest {
   @Test
   void theEndOfARampIsLoggedWithoutACall(BramaClient client) throws Exception {
     Circuit circuit = client.circuit("logged");
-    Gate gate = ((Client) client).context.gates.get(circuit.name());
+    Gate gate = ((Client) client).runtime.gates.get(circuit.name());
     circuit.open(null, Duration.ofHours(1)).join();
     rejection(circuit);
     Json view = Json.of("admit", "all", "generation", 1, "ramp", Json.of("total_ms", 300));
@@ -117,11 +117,11 @@ final class RejectionsTest {
 
   @Test
   void aFlappingCircuitEndsWithATrueLine() throws Exception {
-    var log = new RejectionLog(new Log(new Threads()));
+    var log = new RejectionLog(new Log(new Threads(), new ReasonRedactor()));
     var entry = new RejectionLog.Entry(new CircuitName("", "logged"));
     for (long now = 0; now < 100; now++) {
       log.note(entry, null, "", now);
-      log.note(entry, RejectionCause.RAMP, "why " + now, now);
+      log.note(entry, RejectionKind.RAMP, "why " + now, now);
       log.tick(now);
     }
     log.tick(RejectionLog.PERIOD + 1);
@@ -134,12 +134,12 @@ final class RejectionsTest {
 
   @Test
   void manyCircuitsDoNotFloodTheLog() throws Exception {
-    var log = new RejectionLog(new Log(new Threads()));
+    var log = new RejectionLog(new Log(new Threads(), new ReasonRedactor()));
     var entries =
         IntStream.range(0, 1000)
             .mapToObj(name -> new RejectionLog.Entry(new CircuitName("", "logged" + name)))
             .toList();
-    entries.forEach(entry -> log.note(entry, RejectionCause.HOLD, "why", 0));
+    entries.forEach(entry -> log.note(entry, RejectionKind.HOLD, "why", 0));
     entries.forEach(entry -> log.note(entry, null, "", 1));
     log.tick(RejectionLog.PERIOD);
     var expected = new ArrayList<String>();

@@ -45,7 +45,7 @@ final class SettingsTest {
           var error =
               assertThrows(
                   IllegalArgumentException.class,
-                  () -> new Settings(with(variables.toArray(String[]::new))));
+                  () -> with(variables.toArray(String[]::new)).assemble());
           assertTrue(error.getMessage().contains(part), error.getMessage());
         });
   }
@@ -53,12 +53,12 @@ final class SettingsTest {
   @Test
   void optionsWinOverVariables() {
     var settings =
-        new Settings(
-            with("TOKEN_FILE=/none", "TIMEOUT=1m 500ms", "SERVICE=a")
-                .token("t")
-                .service("b")
-                .endpoints("[::1]:2, http://localhost"));
-    assertEquals("t", settings.credentials.token());
+        with("TOKEN_FILE=/none", "TIMEOUT=1m 500ms", "SERVICE=a")
+            .token("t")
+            .service("b")
+            .endpoints("[::1]:2, http://localhost")
+            .settings();
+    assertEquals("t", new Credentials(settings).token());
     assertEquals("b", settings.service);
     assertEquals(60_500 * MILLI, settings.timeout);
     assertEquals("[[::1]:2, localhost:80]", settings.endpoints.toString());

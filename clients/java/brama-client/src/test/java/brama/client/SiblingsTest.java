@@ -21,10 +21,10 @@ import org.junit.jupiter.api.extension.ExtendWith;
 final class SiblingsTest {
   private static final long SECOND = Clock.SECOND;
 
-  private final Context context = new Context(new Settings(BramaClient.builder().standalone(true)));
+  private final Client unstarted = BramaClient.builder().standalone(true).assemble();
   private final CircuitBuilder options = new CircuitBuilder("a", builder -> null);
-  private final Gate gate = new Gate(context, options.name);
-  private final Classifier classifier = new Classifier(context, options);
+  private final Gate gate = new Gate(unstarted.runtime.gateContext, options.name);
+  private final Handle handle = new Handle(unstarted.classifier(options.rules()), unstarted);
   private final long start = Clock.read() + 1000 * SECOND;
 
   @Test
@@ -53,15 +53,15 @@ final class SiblingsTest {
   @Test
   void eightSiblingsPassAHangingProbeAndNoOtherCall() {
     suspend(1);
-    Call cancelled = (Call) decide(ask(0), 0);
-    assertInstanceOf(Rejection.class, decide(ask(0), 0));
+    Call cancelled = (Call) decide(caller(0), 0);
+    assertInstanceOf(Rejection.class, decide(caller(0), 0));
     cancelled.cancel();
 
     suspend(2); // A new pause keeps the rule.
-    assertTrue(((Call) decide(ask(0), 0)).isProbe());
-    var siblings = new ArrayList<>(Stream.generate(() -> ask(0)).limit(29).toList());
+    assertTrue(((Call) decide(caller(0), 0)).isProbe());
+    var siblings = new ArrayList<>(Stream.generate(() -> caller(0)).limit(29).toList());
     assertFalse(siblings.removeIf(sibling -> decide(sibling, 1) != null));
-    assertInstanceOf(Rejection.class, decide(ask(1), 1));
+    assertInstanceOf(Rejection.class, decide(caller(1), 1));
     siblings.removeIf(sibling -> decide(sibling, 2) instanceof Call);
     assertEquals(21, siblings.size());
     assertFalse(siblings.removeIf(sibling -> decide(sibling, 7) != null));
@@ -72,8 +72,8 @@ final class SiblingsTest {
   void threeLateRoundsMakeTheSiblingsOfOneProbeWait() {
     for (int round = 1; round <= 8; round++) {
       suspend(round);
-      var probe = (Ticket) decide(ask(2 * round), 2 * round);
-      assertEquals(round % 4 == 0, decide(ask(2 * round), 2 * round) == null, "round " + round);
+      var probe = (Ticket) decide(caller(2 * round), 2 * round);
+      assertEquals(round % 4 == 0, decide(caller(2 * round), 2 * round) == null, "round " + round);
       probe.cancelled = true;
       long late = probe.began + 251 * Clock.MILLI;
       gate.change(() -> gate.recorder.end(probe, false, Outcome.IGNORED, null, 0, late));
@@ -84,9 +84,9 @@ final class SiblingsTest {
   void aRejectionExcusesOnlyOneRoundOfInterruptedProbes() {
     suspend(1);
     for (Outcome expected : List.of(Outcome.IGNORED, Outcome.FAILURE)) {
-      Call probe = (Call) decide(ask(0), 0);
+      Call probe = (Call) decide(caller(0), 0);
       for (int sibling = 0; sibling < 20; sibling++) {
-        decide(new Decide.Caller(classifier, start, 0, SECOND, null), 0);
+        decide(new Caller(handle, start, 0, SECOND, null), 0);
       }
       assertEquals(expected, probe.failUnlessLocal(new InterruptedException()));
     }
@@ -131,30 +131,36 @@ final class SiblingsTest {
   @Test
   void theAdviceGrowsBesideAProbeWhileCallersReturn() {
     suspend(1);
-    decide(ask(0), 0);
+    decide(caller(0), 0);
     int[][] secondsAndAdvice = {
       {0, 500}, {1, 2500}, {12, 500}, {13, 2500}, {16, 8500}, {24, 20_000}
     };
     for (int[] step : secondsAndAdvice) {
-      long advice = ((Rejection) decide(ask(step[0]), step[0])).retryAfter().toMillis();
+      long advice = ((Rejection) decide(caller(step[0]), step[0])).retryAfter().toMillis();
       assertTrue(advice >= step[1] && advice <= step[1] * 3 / 2, advice + " ms at " + step[0]);
     }
   }
 
   private void suspend(int revision) {
-    context.sessions = List.of("s");
+    unstarted.runtime.gateContext.sessions = List.of("s");
     Json suspension =
-        Json.of("revision", revision, "sessions", context.sessions, "remaining_ms", 0);
+        Json.of(
+            "revision",
+            revision,
+            "sessions",
+            unstarted.runtime.gateContext.sessions,
+            "remaining_ms",
+            0);
     Json view = Json.of("admit", "all", "generation", 1, "suspension", suspension);
     gate.change(() -> gate.onView(view, true, start));
   }
 
-  private Decide.Caller ask(int second) {
-    return new Decide.Caller(classifier, start + second * SECOND, 8 * SECOND, 8 * SECOND, null);
+  private Caller caller(int second) {
+    return new Caller(handle, start + second * SECOND, 8 * SECOND, 8 * SECOND, null);
   }
 
-  private Admission decide(Decide.Caller ask, int second) {
+  private Admission decide(Caller caller, int second) {
     long now = start + second * SECOND;
-    return gate.get(now, () -> gate.decider.decide(ask, now));
+    return gate.get(now, () -> Decide.decide(gate, caller, now));
   }
 }

@@ -103,14 +103,12 @@ final class VectorsTest {
 
   private static void play(Json vector) {
     // The client is not started, so nothing connects or reports.
-    var context =
-        new Context(
-            new Settings(BramaClient.builder().variables(Map.of()).endpoints("127.0.0.1:1")));
+    var unstarted = BramaClient.builder().variables(Map.of()).endpoints("127.0.0.1:1").assemble();
     var options = new CircuitBuilder("a", builder -> null);
-    var classifier = new Classifier(context, options);
-    var gate = new Gate(context, options.name);
-    context.clusterId = "c";
-    context.maxShare = vector.number("max_share", 1);
+    var handle = new Handle(unstarted.classifier(options.rules()), unstarted);
+    var gate = new Gate(unstarted.runtime.gateContext, options.name);
+    unstarted.runtime.gateContext.clusterId = "c";
+    unstarted.runtime.pace.maxShare = vector.number("max_share", 1);
     gate.onView(vector.object("view").put("admit", "all").put("offline", Json.of()), true, 0);
     long now = 0;
     for (Json step : vector.objects("steps")) {
@@ -125,7 +123,7 @@ final class VectorsTest {
               step.list("items"), Json.parse(Json.write(Json.of("items", items))).list("items"));
           continue;
         }
-        var ticket = new Ticket(gate, classifier, gate.origin(), now, 0);
+        var ticket = new Ticket(gate, handle, gate.origin(), now, 0);
         ticket.permit = step.text("permit_id", "");
         if ("slow".equals(step.text("call"))) {
           gate.recorder.onSlow(ticket, now);

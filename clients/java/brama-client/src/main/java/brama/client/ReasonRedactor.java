@@ -1,0 +1,14 @@
+package brama.client;
+
+/** Applies the rules of {@link Reason} to the texts of the client itself. */
+final class ReasonRedactor implements Redactor {
+  @Override
+  public String clean(String text) {
+    return Reason.clean(text);
+  }
+
+  @Override
+  public String describe(Throwable error) {
+    return FailureKind.textOf(error);
+  }
+}
