@@ -337,39 +337,46 @@ impl Gate {
         }
     }
 
-    /// `began`: when the call began to wait.
+    /// The ordered checks of "Decide" in docs/internals/protocol.md. `began`: when the call began
+    /// to wait.
     fn decide(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.view.end_ramp(now);
+        // 1. Inside a probe.
         if !self.allows_all() && (inside == Inside::Probe || self.probes.shares_permit()) {
             return Ok(Ok(Ticket::nested(now)));
         }
-        match self.phase {
-            Phase::Closed => match self.holds.current() {
-                Some(hold) if now < hold.until => Err(Need::Answer(hold.until)),
-                Some(_) => self.offline_decision(began, now),
-                None if self.offline.is_suspended => self.by_offline_breaker(began, now),
-                None => match self.reject_by_load(inside, now) {
-                    Some(rejection) => self.refuse(rejection, began, now),
-                    None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
-                },
-            },
-            Phase::Open => Ok(Err(self.reject(StateName::Open, now))),
-            Phase::HalfOpen if self.probes.is_offline(now) => {
+        match (self.phase, self.holds.current().map(|hold| hold.until)) {
+            // 2. View.
+            (Phase::Unknown, _) => Err(Need::View),
+            (Phase::NotRegistered, _) => Err(Need::Registration),
+            // 3. Offline breaker. It also obeys a heard mode, and decides after an overdue hold.
+            (Phase::Offline, _) => self.offline_decision(began, now),
+            (Phase::HalfOpen, _) if self.probes.is_offline(now) => {
                 if self.probes.may_request(1, now) {
                     self.effects.wants_permit |= !std::mem::replace(&mut self.probes.is_wanted, true);
                 }
                 self.offline_decision(began, now)
             }
-            Phase::HalfOpen => match self.probes.take_spare(Some(self.generation)) {
+            (Phase::Closed, None) if self.offline.is_suspended => self.by_offline_breaker(began, now),
+            (Phase::Closed, Some(hold_until)) if now >= hold_until => self.offline_decision(began, now),
+            // 4. Hold.
+            (Phase::Closed, Some(hold_until)) => Err(Need::Answer(hold_until)),
+            // 5. Open.
+            (Phase::Open, _) => Ok(Err(self.reject(StateName::Open, now))),
+            // 6. Half-open.
+            (Phase::HalfOpen, _) => match self.probes.take_spare(Some(self.generation)) {
                 Some((permit, generation)) => {
                     Ok(Ok(self.admit(generation, HeldPermit::Cluster(permit), now)))
                 }
                 None if self.probes.awaits_report(began) => Err(Need::Probe),
                 None => Err(Need::Permit),
             },
-            Phase::Unknown => Err(Need::View),
-            Phase::NotRegistered => Err(Need::Registration),
-            Phase::Offline => self.offline_decision(began, now),
+            // 7. Shedding and limit. 8. Ramp.
+            (Phase::Closed, None) => match self.reject_by_load(inside, now) {
+                Some(rejection) => self.refuse(rejection, began, now),
+                // 9. Admit.
+                None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
+            },
         }
     }
 
