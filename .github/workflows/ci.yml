@@ -1,4 +1,5 @@
-# Runs the steps of .ci/run side by side, and builds the packages for a tag.
+# Runs the steps of .ci/run side by side, and publishes the downloads and the site of a tag.
+# docs/internals/publish.md says how to set up a repository for that.
 # actionlint checks this file (scripts/test scripts). It has not run on a hosted runner.
 name: CI
 
@@ -20,10 +21,11 @@ jobs:
     name: ${{ matrix.job }}
     runs-on: ubuntu-24.04
     # The tests use Debian's packages, and root for namespaces, loop devices and FUSE.
+    # They also create cgroups, which a container's own cgroup cannot have while it has processes.
     # The version of Rust is `rust-version` in Cargo.toml.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init --volume /dev:/dev
+      options: --privileged --cgroupns=host --init --volume /dev:/dev
     timeout-minutes: 60
     strategy:
       fail-fast: false
@@ -49,7 +51,7 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -61,34 +63,81 @@ jobs:
             ~/.cache/brama/tools
             ~/.cache/brama/nodes
       - run: scripts/test --fresh ${{ matrix.steps }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs-${{ matrix.job }}
           path: target/logs
 
-  packages:
+  # These jobs run the code of dependencies, so their token can only read. They use no cache.
+  build:
+    name: build ${{ matrix.product }}
     if: github.ref_type == 'tag'
     needs: test
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init --volume /dev:/dev
+      options: --privileged --cgroupns=host --init --volume /dev:/dev
     timeout-minutes: 120
+    strategy:
+      matrix:
+        include:
+          - { product: packages, command: scripts/package }
+          - { product: client-packages, command: scripts/package-clients }
+          - { product: site, command: scripts/site && tests/site/run --built }
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: git config --global --add safe.directory "$PWD"
-      - name: The tag names the version
-        run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: scripts/package
-      - uses: actions/upload-artifact@v4
+      - run: scripts/publish --check "$GITHUB_REF_NAME"
+      - run: ${{ matrix.command }}
+      - uses: actions/upload-artifact@v7
+        if: matrix.product != 'site'
         with:
-          name: packages
-          path: target/packages
+          name: ${{ matrix.product }}
+          path: target/${{ matrix.product }}
           if-no-files-found: error
+      - uses: actions/upload-pages-artifact@v5
+        if: matrix.product == 'site'
+        with:
+          path: target/site
+
+  release:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write # creates the release
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: "*packages"
+          path: target
+      - run: scripts/publish "$GITHUB_REF_NAME" target/packages target/client-packages
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  site:
+    needs: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      pages: write
+      id-token: write # proves to GitHub Pages where the site comes from
+    environment:
+      name: github-pages
+      url: ${{ steps.deployment.outputs.page_url }}
+    steps:
+      - id: deployment
+        uses: actions/deploy-pages@v5
