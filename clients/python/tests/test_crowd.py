@@ -24,7 +24,7 @@ def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
     client = Client(proxy.endpoints, timeout=40, acquire_timeout=40, unreachable_after=60)
     circuit, runtime = owner.enter_context(client).circuit("pay"), client._runtime()
     circuit.call(monotonic)
-    until(lambda: runtime.shared.patience, {"$min": 0.2})
+    until(lambda: runtime.shared.extra_time, {"$min": 0.2})
 
     # The first success can be reported before the stream has told the pace.
     circuit.call(monotonic)

@@ -60,6 +60,6 @@ def without_types(facts: Json) -> Json:
 def test_facts_are_those_of_all_clients(vector: Json) -> None:
     with pytest.raises(type(build(vector["error"]))) as caught:
         work(vector["error"])
-    _, failure = Rules().judge(caught.value, 0, works=False)
+    _, failure = Rules().classify_error(caught.value, 0, works=False)
     assert failure
     assert without_types(failure.facts.to_json()) == vector["facts"]

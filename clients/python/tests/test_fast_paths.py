@@ -46,7 +46,7 @@ def gate_with(shared: Shared, report: Json, name: str = "a", hold_after: int = 9
 
 def end(gate: Gate, failure: Failure | None, draw: float) -> None:
     call = Running()
-    call.ticket, call.began, gate.shared.random = gate.standing.ticket, gate.shared.now(), lambda: draw
+    call.ticket, call.began, gate.shared.random = gate.state.ticket, gate.shared.now(), lambda: draw
     if failure:
         gate.end(call, "failures", failure, draw)
     else:
@@ -56,19 +56,19 @@ def end(gate: Gate, failure: Failure | None, draw: float) -> None:
 def history(report: Json, seed: int) -> list[object]:
     """All that random calls make a gate report and ask for."""
     gate, random = gate_with(unconnected(), report), Random(seed)
-    agenda = gate.shared.agenda
+    work_queue = gate.shared.work_queue
     seen: list[object] = []
     for number in range(2000):
         error_class = random.choices(["", "own"], [20, 1] if seed % 2 else [1, 20])[0]
         end(gate, Failure(f"{number}", error_class, None) if random.random() < 0.6 else None, random.random())
-        seen.append((dict(agenda.due), agenda.can_wait, bool(gate.standing.hold)))
-        if gate.standing.hold or random.random() < 0.02:
+        seen.append((dict(work_queue.due), work_queue.can_wait, bool(gate.state.hold)))
+        if gate.state.hold or random.random() < 0.02:
             with gate.shared.lock:
                 now = gate.shared.now()
                 seen.append([item for _, item in gate.recorder.take(random.random() < 0.5, now)])
                 gate.refresh(now)
                 gate.on_reported()
-            agenda.due, agenda.can_wait = {}, True
+            work_queue.due, work_queue.can_wait = {}, True
     return seen
 
 
@@ -84,7 +84,7 @@ def test_a_streak_changes_no_report(report: Json, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize("style", ["decorator", "with"])
 @pytest.mark.parametrize("failure_rate", [0.1, 0.9])
-def test_calls_are_picked_with_the_share_of_the_view(style: str, failure_rate: float) -> None:
+def test_calls_are_sampled_with_the_share_of_the_view(style: str, failure_rate: float) -> None:
     circuit, random = Client(standalone=True).circuit("a"), Random(1)
     shared = unconnected()
     shared.random = random.random
@@ -100,7 +100,7 @@ def test_calls_are_picked_with_the_share_of_the_view(style: str, failure_rate: f
             work()
 
     call = circuit(work) if style == "decorator" else block
-    calls, picked = Counter[str](), Counter[str]()
+    calls, sampled = Counter[str](), Counter[str]()
     for _ in range(20):
         for _ in range(1000):
             with suppress(OSError):
@@ -109,10 +109,10 @@ def test_calls_are_picked_with_the_share_of_the_view(style: str, failure_rate: f
             for _, item in gate.recorder.take(True, shared.now()):
                 for kind in ("successes", "failures"):
                     calls[kind] += item["summary"].get(kind, 0)
-                    picked[kind] += item["consecutive"].get(kind, 0)
+                    sampled[kind] += item["consecutive"].get(kind, 0)
             gate.refresh(shared.now())
     assert calls.total() == 20_000
-    shares = {kind: picked[kind] / calls[kind] for kind in calls}
+    shares = {kind: sampled[kind] / calls[kind] for kind in calls}
     assert shares == pytest.approx({"successes": 0.1, "failures": 0.2}, rel=0.25)
 
 

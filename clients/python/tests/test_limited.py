@@ -36,7 +36,7 @@ def test_rejections_get_one_time_after_the_other(brama_client: Client) -> None:
 
 
 @pytest.mark.parametrize(("down", "failures"), [(False, 3), (True, 1)])
-def test_failures_inside_end_the_lending(brama_client: Client, down: bool, failures: int) -> None:
+def test_failures_inside_end_the_sharing(brama_client: Client, down: bool, failures: int) -> None:
     with (circuit := show(brama_client.circuit("pay", ignore=KeyError))).guard():
         show(circuit, **SHED, rejection={"down": down})
         for _ in range(failures):
@@ -46,14 +46,14 @@ def test_failures_inside_end_the_lending(brama_client: Client, down: bool, failu
         assert not passes(circuit)
 
 
-def test_failures_before_a_limit_end_the_lending_too(brama_client: Client) -> None:
+def test_failures_before_a_limit_end_the_sharing_too(brama_client: Client) -> None:
     with (circuit := show(brama_client.circuit("pay"))).guard():
         for _ in range(3):
             fail(circuit, OSError())
         assert not passes(show(circuit, **SHED))
 
 
-def test_a_call_lends_only_in_its_generation(brama_client: Client) -> None:
+def test_a_call_shares_its_slot_only_in_its_generation(brama_client: Client) -> None:
     with (circuit := show(brama_client.circuit("pay"))).guard():
         with show(circuit, generation=2).guard():
             assert passes(show(circuit, **SHED, generation=2))

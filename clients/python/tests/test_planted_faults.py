@@ -45,7 +45,7 @@ FAULTS = {
         "probes/an ignored*",
         "'probes_in_flight': 1",
     ),
-    "all failures picked": Fault(
+    "all failures sampled": Fault(
         "_recorder.py",
         "report.failure_factor if",
         "inf if",

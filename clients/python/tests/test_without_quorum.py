@@ -19,7 +19,7 @@ class Offline:
         self.circuit = Client("127.0.0.1:1").circuit("a")
         self.link, self.gate, self.now = self.circuit._runtime().link, self.circuit._gate(), 1000.0
         self.gate.shared.now = lambda: self.now
-        self.gate.watched, self.gate.standing.offline_at = True, 0
+        self.gate.watched, self.gate.state.offline_at = True, 0
 
     def get(self, view: Json, revision: int, quorum: bool = False, cluster: str = "c") -> None:
         rest = {"name": self.gate.name, "revision": revision, "generation": 7, "offline": {"failures": 5}}

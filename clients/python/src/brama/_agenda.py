@@ -8,7 +8,7 @@ from ._json import Key
 from ._nodes import jitter
 
 
-class Agenda:
+class WorkQueue:
     def __init__(self, lock: threading.RLock, regular_at: float) -> None:
         self.reporter, self.requester = threading.Condition(lock), threading.Condition(lock)
         # The circuits to report. The value says whether the report is a regular one.

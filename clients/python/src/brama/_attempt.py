@@ -10,7 +10,7 @@ from math import inf
 from ._errors import CallTimeout, Rejected, log
 from ._failure import TIMEOUT, is_interruption, is_rejection_by
 from ._gate import Gate
-from ._load import SHARED_PLACE, Cohort
+from ._load import SHARED_SLOT, Cohort
 from ._loops import (
     AsyncWakeup,
     Wakeup,
@@ -27,7 +27,7 @@ from ._rules import Outcome, Rules, Verdict
 from ._runtime import Runtime
 from ._shared import Shared
 from ._takers import goes_to_await
-from ._ticket import OVERDUE, Patience, Running, Ticket
+from ._ticket import OVERDUE, Caller, Running, Ticket
 
 # The shares of a deadline for which a call waits.
 _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
@@ -50,10 +50,10 @@ def view_seconds(shared: Shared) -> float:
     return settings.acquire_timeout * (_VIEW_SHARE if hurried else 1)
 
 
-def patience_of(gate: Gate, deadline: float, now: float) -> Patience:
+def caller_of(gate: Gate, deadline: float, now: float) -> Caller:
     """For a call that has `deadline` seconds, or infinity."""
     limit = gate.shared.settings.acquire_timeout
-    return Patience(
+    return Caller(
         began=now,
         until=now + min(limit, deadline * _VIEW_SHARE),
         permit_until=now + min(limit, deadline * _PERMIT_SHARE),
@@ -84,13 +84,13 @@ class Attempt(Running):
 
     ended = False
     # Whether it is a probe, has passed beside one, or has a place of its own.
-    lends = False
+    owns_slot = False
     # The mark of the recorder when it was admitted.
     success_mark = 0
     _is_async = False
     # Its `timeout`, once the caller's block has begun.
     _block_timeout = inf
-    _patience: Patience
+    _caller: Caller
 
     def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
         self._circuit, self._runtime, self.gate = circuit, runtime, gate
@@ -103,21 +103,21 @@ class Attempt(Running):
         gate = self.gate
         now = self.began = gate.shared.now()
         self.success_mark = gate.recorder.success_mark
-        if (ticket := gate.fast) and now < gate.shared.ticker.trusted_until and not self.timeout:
+        if (ticket := gate.fast) and now < gate.shared.stalls.trusted_until and not self.timeout:
             self.ticket = ticket
-            if gate.standing.report.load:
+            if gate.state.report.load:
                 if outer_calls.get():
                     self._join_outer_calls()
                 self._count_as_running()
-            if gate.standing.view.slow:
+            if gate.state.view.slow:
                 self._start_timers()
             return True
         if self._join_outer_calls():
-            self.cohort = self.lender = None
+            self.cohort = self.slot_owner = None
             return True
         if not gate.watched:
             self._runtime.watch(gate)
-        self._patience = patience_of(gate, min(self.timeout or inf, visible_deadline()), now)
+        self._caller = caller_of(gate, min(self.timeout or inf, visible_deadline()), now)
         return self._decide(first=True) is None
 
     def _join_outer_calls(self) -> bool:
@@ -126,23 +126,23 @@ class Attempt(Running):
             if call.gate is self.gate and not call.ended:
                 # A rejection inside an overdue sibling would cancel the probe, too.
                 if call.ticket.probe or (call.ticket is OVERDUE and self.gate.is_probing()):
-                    self.cohort = SHARED_PLACE
+                    self.cohort = SHARED_SLOT
                     return True
-                if call._has_a_place_to_lend():
-                    self.cohort, self.lender = SHARED_PLACE, call
+                if call._can_share_slot():
+                    self.cohort, self.slot_owner = SHARED_SLOT, call
         return False
 
-    def _has_a_place_to_lend(self) -> bool:
+    def _can_share_slot(self) -> bool:
         """A call can last for hours, and must not turn the guard off for the calls inside it."""
-        standing = self.gate.standing
-        return self.failures_inside < (1 if standing.view.down else _MAX_FAILURES_INSIDE) and (
-            self.ticket is standing.ticket or standing.is_current(self.ticket)
+        state = self.gate.state
+        return self.failures_inside < (1 if state.view.down else _MAX_FAILURES_INSIDE) and (
+            self.ticket is state.ticket or state.is_current(self.ticket)
         )
 
     def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort) -> "Attempt":
         """Completes the bare object with which the fast path of a decorator lends a place."""
         Attempt.__init__(self, circuit, runtime, self.gate, rules)
-        self.cohort, self.lends = cohort, True
+        self.cohort, self.owns_slot = cohort, True
         return self
 
     def resume(self, ticket: Ticket, began: float, success_mark: int) -> "Attempt":
@@ -152,10 +152,10 @@ class Attempt(Running):
 
     def wait(self) -> None:
         """Admits a call that `admit_at_once` has not."""
-        self._patience = self._patience._replace(blocks=threading.get_ident())
+        self._caller = self._caller._replace(blocks=threading.get_ident())
         if in_task():  # No event loop stands still for as long as a probe takes.
             is_awaited = self.gate.delays_siblings() and goes_to_await()
-            self._patience = self._patience._replace(probe_until=-inf, cannot_wait=is_awaited)
+            self._caller = self._caller._replace(probe_until=-inf, cannot_wait=is_awaited)
         with waiting(self.gate, wakeup := Wakeup()):
             while (seconds := self._decide()) is not None:
                 wakeup.wait(seconds)
@@ -169,10 +169,10 @@ class Attempt(Running):
         """Admits the call, or returns the seconds for which it waits for a change."""
         gate, inline = self.gate, self._runtime.inline
         try:
-            answer = gate.decide(self._patience, self)
+            answer = gate.decide(self._caller, self)
             if inline and not first and not isinstance(answer, Ticket):
                 inline.work(answer - gate.shared.now())
-                answer = gate.decide(self._patience, self)
+                answer = gate.decide(self._caller, self)
         except Rejected:
             self.ended = True
             gate.shared.log_rejections()
@@ -182,26 +182,26 @@ class Attempt(Running):
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
-        self.ticket, self.began, self.lends = answer, now, answer.probe or answer is OVERDUE
+        self.ticket, self.began, self.owns_slot = answer, now, answer.probe or answer is OVERDUE
         self.success_mark = gate.recorder.success_mark
-        if gate.standing.report.load:
+        if gate.state.report.load:
             self._count_as_running()
-        if self.timeout or gate.standing.view.slow:
+        if self.timeout or gate.state.view.slow:
             self._start_timers()
         return None
 
     def _count_as_running(self) -> None:
         if self.cohort is None:
             self.cohort = self.gate.load.begin()
-        if self.cohort is not SHARED_PLACE:
-            self.lends = True
+        if self.cohort is not SHARED_SLOT:
+            self.owns_slot = True
         if self.timeout or (self._is_async and not self.loop):
             limit = min(self.timeout or inf, visible_deadline())
             if limit < inf:
                 self.gate.load.timeout = limit
 
     def _start_timers(self) -> None:
-        self.slow_at = self.began + (self.gate.standing.view.slow or inf)
+        self.slow_at = self.began + (self.gate.state.view.slow or inf)
         # What can be cancelled fails by `limit`, with an exception for its caller.
         self.fail_at = self.began + (inf if self._is_async else self.timeout or inf)
         if min(self.slow_at, self.fail_at) < inf:
@@ -215,18 +215,18 @@ class Attempt(Running):
         self._is_async = True
         if loop := asyncio_loop():
             self.loop, self.task = (
-                self.gate.shared.ticker.of_loop(loop),
+                self.gate.shared.stalls.of_loop(loop),
                 id(sys.modules["asyncio"].current_task()),
             )
 
     def enter(self) -> None:
         """Until `leave`, calls of the same circuit in this context share its place or permit."""
-        if self.lends:
+        if self.owns_slot:
             calls = outer_calls.get()
             outer_calls.set((*[call for call in calls if not call.ended], self) if calls else (self,))
 
     def leave(self) -> None:
-        if self.lends:
+        if self.owns_slot:
             outer_calls.set(() if outer_calls.get() == (self,) else outer_calls_without(self))
 
     def limit(self, awaits: bool) -> AbstractContextManager[None]:
@@ -274,9 +274,9 @@ class Attempt(Running):
     def raised(self, error: BaseException, in_block: bool = False) -> None:
         """`in_block` says that the error comes from the caller's `with` block."""
         if not self.ended:
-            self.end(*self.judge(error, in_block))
+            self.end(*self.classify(error, in_block))
 
-    def judge(self, error: BaseException, in_block: bool) -> Verdict:
+    def classify(self, error: BaseException, in_block: bool) -> Verdict:
         """How the call counts if it ends with `error`."""
         if self.ticket.probe:
             with suppress(Exception):
@@ -284,7 +284,7 @@ class Attempt(Running):
                 self.rejected_inside = is_rejection_by(str(self.gate), error)
         works = self.gate.recorder.success_mark > self.success_mark
         duration = self.duration()
-        kind, failure = self.rules.judge(error, duration, works, in_block)
+        kind, failure = self.rules.classify_error(error, duration, works, in_block)
         has_hung = kind == "ignored" and duration >= self._block_timeout and not works
         if has_hung and is_interruption(error) and not isinstance(error, _EXITS):
             return "failures", self.rules.failure(f"a block was cancelled after {duration:.3f} s", TIMEOUT)
@@ -292,14 +292,14 @@ class Attempt(Running):
 
     def on_failed_fallback(self) -> None:
         """Says that the caller of a rejected call gets an exception after all."""
-        if self.half_open:
+        if self.probes:
             with self.gate.shared.lock:
-                self.half_open.on_raised(self)
+                self.probes.on_raised(self)
 
     def abandon(self) -> None:
         """Ends a call that was cancelled without an exception."""
         self.cancelled = True
-        self.end(*self.rules.judge_abandoned(self.duration()))
+        self.end(*self.rules.classify_abandoned(self.duration()))
 
     def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
         """`draw` is the random number with which a fast path has declined the call, if any."""

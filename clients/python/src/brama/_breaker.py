@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from ._half_open import HalfOpen, LateRounds
+from ._half_open import LateRounds, Probes
 from ._view import OfflineRules
 
 
@@ -32,7 +32,7 @@ class Window:
         return self.calls < rules.min_calls and self.failures / rules.min_calls >= rules.rate > 0
 
 
-class Breaker:
+class OfflineBreaker:
     def __init__(self, on_change: Callable[[str, str, str | None], None], late_rounds: LateRounds) -> None:
         self.state = "closed"
         self.reason: str | None = None
@@ -41,7 +41,7 @@ class Breaker:
         self.probe: object = None
         # Whether a view, a hold or a suspension has opened it, and it has not closed since.
         self.inherited = False
-        self.window, self.half_open = Window(), HalfOpen(late_rounds)
+        self.window, self.probes = Window(), Probes(late_rounds)
         self._on_change, self._late_rounds = on_change, late_rounds
 
     def enter(self, state: str, reason: str | None = None, retry_at: float = 0) -> None:
@@ -49,7 +49,7 @@ class Breaker:
             self._on_change(self.state, state, reason)
         self.state, self.reason, self.retry_at, self.probe = state, reason, retry_at, None
         self.window = Window()
-        self.half_open = HalfOpen(self._late_rounds, self.half_open.siblings_wait and state != "closed")
+        self.probes = Probes(self._late_rounds, self.probes.siblings_wait and state != "closed")
         self.inherited &= state != "closed"
 
     def inherit(self, reason: str | None, retry_at: float) -> None:

@@ -10,7 +10,7 @@ from math import inf
 from typing import Any, ParamSpec, TypeVar, cast
 
 from . import _commands
-from ._attempt import Attempt, patience_of, waiting
+from ._attempt import Attempt, caller_of, waiting
 from ._decorator import decorate, run
 from ._errors import ConfigError
 from ._gate import Gate
@@ -132,14 +132,14 @@ class Circuit:
         runtime, shared = self._runtime(), (gate := self._gate()).shared
         if not gate.watched:
             runtime.watch(gate)
-        patience = patience_of(gate, inf, shared.now())
+        caller = caller_of(gate, inf, shared.now())
         with waiting(gate, wakeup := Wakeup()):
             while True:
                 with shared.lock:
                     now = shared.wake_time()
-                    if (seconds := gate.awaits_view(patience, now) - now) <= 0:
+                    if (seconds := gate.awaits_view(caller, now) - now) <= 0:
                         gate.check(now)
-                        return gate.standing.state(now)
+                        return gate.state.name_at(now)
                 (runtime.inline.work if runtime.inline else wakeup.wait)(seconds)
 
     def register(self, timeout: float | None = None) -> None:

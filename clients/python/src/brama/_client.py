@@ -228,7 +228,7 @@ class Client:
         Without a `timeout`, it gives up as soon as all nodes refuse connections.
         """
         limit = self._settings.timeout if timeout is None else timeout
-        return self._runtime().close(limit, patient=timeout is not None)
+        return self._runtime().close(limit, wait_if_down=timeout is not None)
 
     def __enter__(self) -> Client:
         return self

@@ -14,7 +14,7 @@ from ._view import seconds
 def register(runtime: Runtime, gate: Gate, timeout: float | None) -> None:
     shared = runtime.shared
     with shared.lock:
-        if gate.standing.view.missing:
+        if gate.state.view.missing:
             gate.registration.start_over()
     if shared.alone:
         return
@@ -32,9 +32,9 @@ def status(runtime: Runtime, gate: Gate) -> Json:
         return _request(runtime, gate, "", None)
     with runtime.shared.lock:
         gate.check(now := runtime.shared.now())
-        count = max((run.failures for run in gate.standing.runs.values()), default=0)
+        count = max((run.failures for run in gate.state.runs.values()), default=0)
         totals = dict(gate.recorder.outcomes.old.summary.counts)
-        state = gate.standing.state(now)
+        state = gate.state.name_at(now)
         replicated = "healthy" if state == "closed" else "down"
         condition = "failing" if count and state == "closed" else replicated
         return {
@@ -47,25 +47,25 @@ def status(runtime: Runtime, gate: Gate) -> Json:
 
 
 def set_state(runtime: Runtime, gate: Gate, state: str, body: Json) -> None:
-    shared, standing = runtime.shared, gate.standing
+    shared = runtime.shared
     if not shared.alone:
         _request(
             runtime, gate, "/open" if state == "open" else "/reset", body | {"actor": shared.settings.service}
         )
         return
     with shared.lock:
-        if breaker := standing.local_breaker(now := shared.now()):
-            expiry = seconds(body.get("expiry", {}), "ms") or standing.view.offline.open
+        if breaker := gate.state.offline_breaker(now := shared.now()):
+            expiry = seconds(body.get("expiry", {}), "ms") or gate.state.view.offline.open
             breaker.enter(state, body["reason"], now + expiry)
-            standing.runs.clear()
+            gate.state.runs.clear()
             gate.changed()
     shared.log_rejections()
 
 
 def _request(runtime: Runtime, gate: Gate, action: str, body: Json | None) -> Json:
-    link, standing = runtime.link, gate.standing
+    link, state = runtime.link, gate.state
     deadline = real_time() + runtime.shared.settings.timeout
-    if standing.view.missing:
+    if state.view.missing:
         link.fetch_view(gate, deadline)
     if not runtime.flush(deadline - real_time()) and real_time() >= deadline:
         raise ClusterError("the cluster has not acknowledged the outcomes in time")
@@ -74,7 +74,7 @@ def _request(runtime: Runtime, gate: Gate, action: str, body: Json | None) -> Js
     path = f"/v1/circuits/{quote(identifier, safe='')}{action}{query}"
     circuit: Json = link.request(path, body, deadline, repeatable=body is None)["circuit"]
     # The next call must not decide by an older state than the caller has seen.
-    while (standing.view.generation or 0) < circuit["generation"] and real_time() < deadline:
+    while (state.view.generation or 0) < circuit["generation"] and real_time() < deadline:
         link.fetch_view(gate, deadline)
         time.sleep(0.005)
     return circuit

@@ -40,7 +40,7 @@ def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: b
     if attempt.timeout:
         result = run_part(attempt, lambda: function(*args, **kwargs))
     else:
-        if lends := attempt.lends:
+        if owns_slot := attempt.owns_slot:
             attempt.enter()
         try:
             result = function(*args, **kwargs)
@@ -48,7 +48,7 @@ def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: b
             attempt.raised(error)
             raise
         finally:
-            if lends:
+            if owns_slot:
                 attempt.leave()
     if type(result) not in FINISHED:
         return follow(attempt, result, awaited=awaited)
@@ -120,51 +120,53 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             gate is None
             or gate.shared is not shared
             or (ticket := gate.fast) is None
-            or (began := shared.now()) >= shared.ticker.trusted_until
-            or gate.standing.view.slow
+            or (began := shared.now()) >= shared.stalls.trusted_until
+            or gate.state.view.slow
             or rules.timeout
             or rules.on_call
             or runtime.needs_caller
         ):
             return admit_and_run(args, kwargs)
-        recorder, placed = gate.recorder, None
+        recorder, slot_owner = gate.recorder, None
         mark = recorder.success_mark
-        if gate.standing.report.load:
+        if gate.state.report.load:
             outer = _attempt.outer_calls  # cloudpickle could not copy it as a global.
             if outer.get():
                 return admit_and_run(args, kwargs)
             # Until `take_over`, it has only what an inner call reads.
-            placed, cohort = _allocate(Attempt), gate.load.begin()
-            placed.gate, placed.ticket = gate, ticket
-            token = outer.set(calls := (placed,))
+            slot_owner, cohort = _allocate(Attempt), gate.load.begin()
+            slot_owner.gate, slot_owner.ticket = gate, ticket
+            token = outer.set(calls := (slot_owner,))
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
-            if placed:
-                placed.take_over(circuit, runtime, rules, cohort).resume(ticket, began, mark).raised(error)
+            if slot_owner:
+                slot_owner.take_over(circuit, runtime, rules, cohort).resume(ticket, began, mark).raised(
+                    error
+                )
                 raise
-            kind, failure = rules.judge(error, shared.now() - began, recorder.success_mark > mark)
+            kind, failure = rules.classify_error(error, shared.now() - began, recorder.success_mark > mark)
             draw = shared.random()
             if not (failure and gate.fail_quietly(ticket, began, failure, draw)):
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).end(kind, failure, draw)
             raise
         finally:
-            if placed:
+            if slot_owner:
                 if outer.get() is calls:
                     outer.reset(token)
                 else:  # A call has begun inside, and goes on.
-                    outer.set(outer_calls_without(placed))
+                    outer.set(outer_calls_without(slot_owner))
         if is_finished := type(result) in FINISHED:
             returned, draw = object, shared.random()
             with shared.lock:
-                if began >= shared.ticker.resumed_at and recorder.count_quietly(ticket, draw):
-                    if placed:
-                        placed.ended = True
+                if began >= shared.stalls.resumed_at and recorder.count_quietly(ticket, draw):
+                    if slot_owner:
+                        slot_owner.ended = True
                         gate.load.end(cohort, began, "successes")
                     return result
         attempt = (
-            placed.take_over(circuit, runtime, rules, cohort)
-            if placed
+            slot_owner.take_over(circuit, runtime, rules, cohort)
+            if slot_owner
             else Attempt(circuit, runtime, gate, rules)
         )
         attempt.resume(ticket, began, mark)
@@ -219,7 +221,7 @@ def _fall_back(attempt: Attempt, fallback: Function, rejected: Rejected, args: A
     except Exception:
         attempt.on_failed_fallback()
         raise
-    return _await_fallback(attempt, value) if attempt.half_open and type(value) is CoroutineType else value
+    return _await_fallback(attempt, value) if attempt.probes and type(value) is CoroutineType else value
 
 
 async def _await_fallback(attempt: Attempt, value: Awaitable[Any]) -> Any:

@@ -45,7 +45,7 @@ class Feed(ABC):
 
     def _on_loss(self, lost_at: float) -> None:
         if self.offline_at == inf:
-            self._set_offline_at(lost_at + self._shared.settings.unreachable_after + self._shared.patience)
+            self._set_offline_at(lost_at + self._shared.settings.unreachable_after + self._shared.extra_time)
 
     def log_state(self, error: ClusterError | None) -> None:
         if error and real_time() >= self.offline_at and not (self._warned or self._shared.alone):

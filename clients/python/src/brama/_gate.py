@@ -9,12 +9,12 @@ from collections.abc import Callable
 from math import inf
 
 from ._backlog import Backlog
-from ._breaker import Breaker
+from ._breaker import OfflineBreaker
 from ._errors import Rejected, explain
 from ._failure import TIMEOUT
-from ._half_open import HalfOpen
+from ._half_open import Probes
 from ._json import Json, key_of
-from ._load import SHARED_PLACE
+from ._load import SHARED_SLOT
 from ._outcomes import Kind
 from ._permits import Permits
 from ._policy import offline_view
@@ -23,8 +23,8 @@ from ._recorder import Recorder
 from ._registration import Registration
 from ._rejection_log import Rejections
 from ._shared import Shared
-from ._standing import Standing
-from ._ticket import OVERDUE, UNCOUNTED, Patience, Running, Ticket
+from ._standing import State
+from ._ticket import OVERDUE, UNCOUNTED, Caller, Running, Ticket
 from ._timers import Timers
 from ._view import Reporting, View
 
@@ -39,8 +39,8 @@ class Gate:
         self.shared, self.name, self.key = shared, name, key_of(name)
         self.registration = Registration(shared, name, declared)
         own = offline_view(self.registration.policy, {}, shared.standalone)
-        self.standing = Standing(shared, name, View(own, shared.now()))
-        self.recorder = Recorder(shared, self.key, self.standing, self.registration)
+        self.state = State(shared, name, View(own, shared.now()))
+        self.recorder = Recorder(shared, self.key, self.state, self.registration)
         self.load = self.recorder.load
         self.permits = Permits(shared, self.key, self.recorder)
         self.timers = Timers(shared, self.key, self.recorder)
@@ -57,32 +57,32 @@ class Gate:
 
     # Admission
 
-    def decide(self, patience: Patience, call: Running) -> Ticket | float:
+    def decide(self, caller: Caller, call: Running) -> Ticket | float:
         """A ticket, or the time until which the caller waits for a change. Raises `Rejected`."""
-        shared, standing = self.shared, self.standing
+        shared, state = self.shared, self.state
         with shared.lock:
             now = shared.wake_time()
             if now >= self.timers.next_at:
                 self.check(now)
-            if now < (until := self.awaits_view(patience, now)):
+            if now < (until := self.awaits_view(caller, now)):
                 return until
-            if (hold := standing.hold) and shared.nodes.down:
+            if (hold := state.hold) and shared.nodes.down:
                 hold.until = now
-            if breaker := standing.local_breaker(now):
-                return self._decide_locally(breaker, call, patience, now)
-            view = standing.view
+            if breaker := state.offline_breaker(now):
+                return self._decide_offline(breaker, call, caller, now)
+            view = state.view
             if hold:
-                if now < patience.until:
-                    return min(patience.until, hold.until)
+                if now < caller.until:
+                    return min(caller.until, hold.until)
                 raise self._reject(view.state, hold.reason, _RETRY_SOON, now, "hold")
             if view.admit == "none":
                 cause = "forced" if view.mode_until else ""
                 wait = view.retry_at - now if now < view.retry_at else self._advise(now)
                 raise self._reject(view.state, view.reason, wait, now, cause)
             if view.admit == "ask":
-                return self._decide_probe(call, patience, now)
-            if call.cohort is SHARED_PLACE and view.shed_share is not None:
-                return standing.ticket
+                return self._decide_probe(call, caller, now)
+            if call.cohort is SHARED_SLOT and view.shed_share is not None:
+                return state.ticket
             if view.limit is not None:
                 if not self.load.admits(now):
                     raise self._shed(now)
@@ -91,98 +91,98 @@ class Gate:
                 if view.shed_share is not None:
                     raise self._shed(now)
                 raise self._reject(view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
-            return standing.ticket
+            return state.ticket
 
     def delays_siblings(self) -> bool:
-        return (self.standing.breaker or self.standing).half_open.delays_siblings()
+        return (self.state.breaker or self.state).probes.delays_siblings()
 
     def is_probing(self) -> bool:
         with self.shared.lock:
-            return (self.standing.breaker or self.standing).half_open.is_probing()
+            return (self.state.breaker or self.state).probes.is_probing()
 
-    def awaits_view(self, patience: Patience, now: float) -> float:
+    def awaits_view(self, caller: Caller, now: float) -> float:
         """The time until which a call waits for a view, before it asks again."""
-        shared, standing, registration = self.shared, self.standing, self.registration
-        if now >= standing.offline_at:
+        shared, state, registration = self.shared, self.state, self.registration
+        if now >= state.offline_at:
             return -inf
-        if standing.view.missing:
+        if state.view.missing:
             registration.register(now)
         if (asked_at := registration.asked_at) is None:
             return -inf
-        has_mode = standing.doubtful and now < standing.doubtful.mode_until
+        has_mode = state.heard and now < state.heard.mode_until
         if not (shared.nodes.down or (has_mode and registration.tried.issuperset(shared.nodes.all()))):
-            search_at = shared.on_wait(min(patience.until - patience.began, patience.view_seconds), now)
-            if now < (until := min(patience.until, asked_at + patience.view_seconds)):
+            search_at = shared.on_wait(min(caller.until - caller.began, caller.view_seconds), now)
+            if now < (until := min(caller.until, asked_at + caller.view_seconds)):
                 return min(until, search_at)
-        standing.obey_newest_mode(now)
+        state.obey_newest_mode(now)
         return -inf
 
-    def _decide_probe(self, call: Running, patience: Patience, now: float) -> Ticket | float:
-        shared, standing, until = self.shared, self.standing, patience.permit_until
-        half_open, pause = standing.half_open, self.permits.ask_at - now
+    def _decide_probe(self, call: Running, caller: Caller, now: float) -> Ticket | float:
+        shared, state, until = self.shared, self.state, caller.permit_until
+        probes, pause = state.probes, self.permits.ask_at - now
         if grant := self.permits.take():
-            return half_open.begin(grant, call, patience, now)
-        if half_open.siblings_wait:  # After its wait for a probe, a call has new time for a permit.
-            until = max(until, min(patience.probe_until, half_open.answered_at + until - patience.began))
+            return probes.begin(grant, call, caller, now)
+        if probes.siblings_wait:  # After its wait for a probe, a call has new time for a permit.
+            until = max(until, min(caller.probe_until, probes.answered_at + until - caller.began))
         if pause <= 0 and not shared.nodes.down and (now < until or not self.waiters):
-            shared.agenda.acquire(self.key)
+            shared.work_queue.acquire(self.key)
             if now < until:
                 return until
-        until = -inf if shared.nodes.down else min(patience.probe_until, standing.offline_at)
-        return self._without_place(half_open, call, patience, until, standing.view.reason, pause, now)
+        until = -inf if shared.nodes.down else min(caller.probe_until, state.offline_at)
+        return self._without_probe_slot(probes, call, caller, until, state.view.reason, pause, now)
 
-    def _decide_locally(
-        self, breaker: Breaker, call: Running, patience: Patience, now: float
+    def _decide_offline(
+        self, breaker: OfflineBreaker, call: Running, caller: Caller, now: float
     ) -> Ticket | float:
-        shared, standing = self.shared, self.standing
-        if max(standing.unanswered_at, self.permits.ask_at) <= now < standing.offline_at:
-            shared.agenda.acquire(self.key)  # The call does not wait for the answer.
+        shared, state = self.shared, self.state
+        if max(state.unanswered_at, self.permits.ask_at) <= now < state.offline_at:
+            shared.work_queue.acquire(self.key)  # The call does not wait for the answer.
         if (choice := self._offline_choice()) == "reject":
             raise self._reject("open", "the cluster does not decide about this circuit now", 1, now)
         if choice == "allow" or breaker.state_at(now) == "closed":
-            return standing.ticket
+            return state.ticket
         if breaker.state == "open":
             raise self._reject("open", breaker.reason, breaker.retry_at - now, now)
         if breaker.probe:
-            return self._without_place(
-                breaker.half_open, call, patience, patience.probe_until, breaker.reason, 0, now
+            return self._without_probe_slot(
+                breaker.probes, call, caller, caller.probe_until, breaker.reason, 0, now
             )
         ticket = Ticket(0, "", probe=True)
         breaker.probe, breaker.retry_at = ticket, now + _OFFLINE_PROBE_SECONDS
-        return breaker.half_open.begin(ticket, call, patience, now)
+        return breaker.probes.begin(ticket, call, caller, now)
 
     def _offline_choice(self) -> str:
-        alone = self.standing.suspended or self.shared.alone
+        alone = self.state.suspended or self.shared.alone
         return "local" if alone else self.shared.settings.on_unreachable
 
-    def _without_place(
+    def _without_probe_slot(
         self,
-        half_open: HalfOpen,
+        probes: Probes,
         call: Running,
-        patience: Patience,
+        caller: Caller,
         until: float,
         reason: str | None,
         wait: float,
         now: float,
     ) -> Ticket | float:
         """Decides about a call that cannot be a probe now."""
-        if half_open.admits_all():
+        if probes.admits_all():
             return UNCOUNTED
-        if now < until and half_open.delays(patience):
+        if now < until and probes.delays(caller):
             call.waited_for_probe = True
-            if now < patience.overdue_at:
-                return min(until, patience.overdue_at)
-            return OVERDUE if half_open.passes_overdue(patience) else until
-        if patience.cannot_wait and half_open.passes_overdue(patience):
+            if now < caller.overdue_at:
+                return min(until, caller.overdue_at)
+            return OVERDUE if probes.passes_overdue(caller) else until
+        if caller.cannot_wait and probes.passes_overdue(caller):
             return OVERDUE
-        half_open.on_rejection(call, now)
-        raise self._reject(self.standing.state(now), reason, max(wait, self._advise(now)), now)
+        probes.on_rejection(call, now)
+        raise self._reject(self.state.name_at(now), reason, max(wait, self._advise(now)), now)
 
     def _advise(self, now: float) -> float:
-        return self.standing.advice.give(self.shared.random(), now)
+        return self.state.advice.give(self.shared.random(), now)
 
     def _shed(self, now: float) -> Rejected:
-        view = self.standing.view
+        view = self.state.view
         wait = self._backlog.add(view, self.shared.random(), now)
         return self._reject(view.state, view.shed_failure, wait or _RETRY_SOON, now, "shedding")
 
@@ -190,15 +190,15 @@ class Gate:
         """`cause` is that of a rejection by the view, unless it is the state."""
         self.recorder.count_rejection(now)
         if cause not in ("forced", "ramp", "shedding"):
-            self.standing.own.add(1, False, self.standing.view.offline, now)
-        if self.standing.breaker and not self.shared.standalone:
-            cause = "suspended" if self.standing.suspended else "offline"
+            self.state.own_breaker.add(1, False, self.state.view.offline, now)
+        if self.state.breaker and not self.shared.standalone:
+            cause = "suspended" if self.state.suspended else "offline"
         rejected = Rejected(str(self), state, reason, max(wait, 0) if wait < inf else None)
         rejected._cause = cause
         if cause == "shedding":
-            rejected._shedding = self.standing.view.shed_reason
+            rejected._shedding = self.state.view.shed_reason
         elif cause == "ramp":
-            self.shared.agenda.check(self.key, self.standing.view.ramp_until)
+            self.shared.work_queue.check(self.key, self.state.view.ramp_until)
         self.shared.rejection_log.note(self._rejections, explain(rejected), now)
         return rejected
 
@@ -211,7 +211,7 @@ class Gate:
             timed = call.timed
             if (
                 not (timed and call.has_passed_a_limit(shared.now()))
-                and call.began >= shared.ticker.resumed_at
+                and call.began >= shared.stalls.resumed_at
                 and self.recorder.count_quietly(call.ticket, draw)
             ):
                 call.counted = "successes"
@@ -222,7 +222,7 @@ class Gate:
 
     def fail_quietly(self, ticket: Ticket, began: float, failure: Failure, draw: float) -> bool:
         """Counts the failure of a call that is not timed, if it changes nothing."""
-        shared, ticker = self.shared, self.shared.ticker
+        shared, stalls = self.shared, self.shared.stalls
         if shared.pid != os.getpid():
             return False
         with shared.lock:
@@ -230,9 +230,9 @@ class Gate:
             return (
                 streak is not None
                 and ticket is streak.ticket
-                and ticker.resumed_at <= began
-                and now < ticker.trusted_until
-                and not (failure.error_class == TIMEOUT and ticker.stalled(began, now, None, 0))
+                and stalls.resumed_at <= began
+                and now < stalls.trusted_until
+                and not (failure.error_class == TIMEOUT and stalls.stalled(began, now, None, 0))
                 and not (failure.types and self.recorder.class_of(failure) != failure.error_class)
                 and streak.add_failure(failure, draw, began, now)
             )
@@ -245,7 +245,7 @@ class Gate:
         """
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
-        if failure and not (call.timed or call.counted or call.lender):
+        if failure and not (call.timed or call.counted or call.slot_owner):
             # Only the general path knows the waits of a call, and the stalls of its event loop.
             excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
             if not excusable and self.fail_quietly(call.ticket, call.began, failure, draw):
@@ -262,8 +262,8 @@ class Gate:
                 self.recorder.count_end(call, kind, failure, draw, now)
             self.timers.remove(call)
             self.refresh(now)
-            if call.half_open:
-                call.half_open.on_end(call, now)
+            if call.probes:
+                call.probes.on_end(call, now)
                 self.changed()
             if failure and self.fast:
                 self.recorder.begin_streak(call, failure)
@@ -280,30 +280,30 @@ class Gate:
 
     def refresh(self, now: float) -> None:
         """Opens or closes the fast path."""
-        shared, standing = self.shared, self.standing
-        breaker, view = standing.local_breaker(now), standing.view
+        shared, state = self.shared, self.state
+        breaker, view = state.offline_breaker(now), state.view
         if breaker:
             decides = shared.standalone or (not shared.alone and shared.settings.on_unreachable != "reject")
-            steady = decides and now >= standing.offline_at and breaker.state == "closed"
+            steady = decides and now >= state.offline_at and breaker.state == "closed"
         else:
-            settled = standing.offline_at == inf and self.registration.asked_at is None and not standing.hold
+            settled = state.offline_at == inf and self.registration.asked_at is None and not state.hold
             admits_all = view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
             steady = settled and admits_all and not view.only_mode
-        self.fast = standing.ticket if steady and self.watched else None
+        self.fast = state.ticket if steady and self.watched else None
         self.recorder.allow_quiet(steady)
         if self._rejections.cause:
             self._note_end_of_rejections(breaker, now)
 
-    def _note_end_of_rejections(self, breaker: Breaker | None, now: float) -> None:
-        view = self.standing.view
+    def _note_end_of_rejections(self, breaker: OfflineBreaker | None, now: float) -> None:
+        view = self.state.view
         if breaker:
             choice = self._offline_choice()
             admits_all = choice == "allow" or (choice == "local" and breaker.state == "closed")
         else:
             is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
-            admits_all = view.admit == "all" and not (is_limited or self.standing.hold)
+            admits_all = view.admit == "all" and not (is_limited or self.state.hold)
             if now < view.ramp_until:  # No view announces its end.
-                self.shared.agenda.check(self.key, view.ramp_until)
+                self.shared.work_queue.check(self.key, view.ramp_until)
         if admits_all:
             self.shared.rejection_log.note(self._rejections, None, now)
 
@@ -316,19 +316,19 @@ class Gate:
 
     def wanted(self) -> Json:
         """The entry of `circuits` in a Sync."""
-        wanted = self.registration.wanted(self.standing.view)
-        if self.standing.doubtful or self.recorder.recovery.has_news():
+        wanted = self.registration.wanted(self.state.view)
+        if self.state.heard or self.recorder.offline_calls.has_news():
             wanted["tag"] = ""  # Both wait for a view, also for one that has not changed.
         return wanted
 
     def on_reported(self, permit: str = "") -> None:
         if permit:
-            self.standing.half_open.on_answer(permit, now := self.shared.now())
-            if self.standing.half_open.siblings_wait:
+            self.state.probes.on_answer(permit, now := self.shared.now())
+            if self.state.probes.siblings_wait:
                 self.permits.ask_at = now  # The place of that probe is free.
             self.changed()
-        if self.standing.hold and self.standing.hold.sent:
-            self.standing.end_hold()
+        if self.state.hold and self.state.hold.sent:
+            self.state.end_hold()
             self.changed()
 
     def on_refused(self) -> None:
@@ -336,27 +336,27 @@ class Gate:
         self.changed()
 
     def on_view(self, message: Json, streamed: bool) -> None:
-        shared, standing, now = self.shared, self.standing, self.shared.now()
+        shared, state, now = self.shared, self.state, self.shared.now()
         self.recorder.settle(now)
         view = View(message, now)
         if view.missing:
             own = offline_view(self.registration.policy, message.get("offline", {}))
             view = View(message | own, now)
-        if "report" in message and (streamed or not standing.streamed):
-            standing.report, standing.streamed = Reporting(message["report"]), streamed
-            self.recorder.report_next_success |= standing.report.next_success
-            shared.agenda.report_within(standing.report.every, now)
-        if view.revision >= standing.view.revision:
-            if renewed := standing.replace_view(view):
+        if "report" in message and (streamed or not state.streamed):
+            state.report, state.streamed = Reporting(message["report"]), streamed
+            self.recorder.report_next_success |= state.report.next_success
+            shared.work_queue.report_within(state.report.every, now)
+        if view.revision >= state.view.revision:
+            if renewed := state.replace_view(view):
                 self.recorder.begin_generation()
                 self.permits.give_back(now)
             if renewed or view.mode_until:
                 # Otherwise all clients of a large fleet would ask for a permit at once.
-                self.permits.ask_at = now + shared.random() * shared.patience
+                self.permits.ask_at = now + shared.random() * shared.extra_time
             self.registration.on_view(view, bool(message.get("unregistered")), now)
             self.load.follow(view.limit, now)
-            standing.obey(message.get("suspension", {}), now)
-            if now < standing.unanswered_at:
+            state.obey(message.get("suspension", {}), now)
+            if now < state.unanswered_at:
                 self._on_online()
         if "error" in message:
             self.on_refused()
@@ -364,50 +364,50 @@ class Gate:
             self.registration.register(now)
         self.changed()
 
-    def on_doubtful_view(self, message: Json) -> None:
+    def on_heard_view(self, message: Json) -> None:
         """Takes a view without a quorum."""
         now = self.shared.now()
-        self.standing.note_doubtful(View(message, now), now)
+        self.state.note_heard(View(message, now), now)
         self.changed()
 
     def _on_online(self) -> None:
-        if self.recorder.recovery.on_online(self.standing.view):
-            self.shared.agenda.hurry(self.key)
+        if self.recorder.offline_calls.on_online(self.state.view):
+            self.shared.work_queue.hurry(self.key)
 
     def on_permit(self, grant: Ticket | None, pause: float = 0) -> None:
         now = self.shared.now()
-        self.permits.ask_at, self.standing.unanswered_at = now + pause, inf
+        self.permits.ask_at, self.state.unanswered_at = now + pause, inf
         self._on_online()
         if grant:
             self.permits.keep(grant, now)
-            if grant.generation != self.standing.view.generation:
+            if grant.generation != self.state.view.generation:
                 self.permits.give_back(now)
         self.changed()
 
     def on_no_answer(self, asked_at: float, pause: float) -> None:
         """A request for a permit has been neither granted nor refused."""
-        standing, now = self.standing, self.shared.now()
-        if standing.view.admit == "ask" and standing.unanswered_at == inf:
-            standing.unanswered_at = asked_at + self.shared.settings.unreachable_after
-        self.permits.ask_at = now + (_UNANSWERED_PAUSE if now >= standing.unanswered_at else pause)
+        state, now = self.state, self.shared.now()
+        if state.view.admit == "ask" and state.unanswered_at == inf:
+            state.unanswered_at = asked_at + self.shared.settings.unreachable_after
+        self.permits.ask_at = now + (_UNANSWERED_PAUSE if now >= state.unanswered_at else pause)
         self.changed()
 
     def set_offline_at(self, at: float) -> None:
-        if at != self.standing.offline_at:
-            self.standing.offline_at = at
-            self.standing.streamed &= at == inf
+        if at != self.state.offline_at:
+            self.state.offline_at = at
+            self.state.streamed &= at == inf
             self.changed()
 
     def distrust_view(self) -> None:
         """Makes calls wait for a new view."""
-        self.standing.view.tag, self.standing.streamed = "", False
+        self.state.view.tag, self.state.streamed = "", False
         self.registration.ask(self.shared.now())
         self.changed()
 
     def on_new_cluster(self) -> None:
         self.recorder.settle(self.shared.now())
         self.recorder.outcomes.expire(inf)
-        self.recorder.recovery.clear()
+        self.recorder.offline_calls.clear()
         self.registration.start_over()
-        self.standing.view.tag = ""
-        self.standing.view.revision = self.standing.last_suspension = 0
+        self.state.view.tag = ""
+        self.state.view.revision = self.state.last_suspension = 0

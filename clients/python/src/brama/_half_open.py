@@ -7,7 +7,7 @@ import threading
 from dataclasses import dataclass
 from math import inf
 
-from ._ticket import Patience, Running, Ticket
+from ._ticket import Caller, Running, Ticket
 
 # A call that begins before a probe is this old is its sibling.
 _SIBLING_SECONDS = 0.1
@@ -52,10 +52,10 @@ class _Probe:
     passed_siblings: int = 0
 
 
-class HalfOpen:
+class Probes:
     def __init__(self, late_rounds: LateRounds, siblings_wait: bool = False) -> None:
         # A probe stays here until it has ended, or with a permit until its report is answered.
-        self.probes: dict[Ticket, _Probe] = {}
+        self.by_ticket: dict[Ticket, _Probe] = {}
         self.answered_at = -inf
         # The rejection of a sibling has cancelled a probe, as in a `TaskGroup`.
         self.siblings_wait = siblings_wait
@@ -67,18 +67,18 @@ class HalfOpen:
         # A probe has made a call where its context does not reach, as in a pool of threads.
         self._hides_calls = False
 
-    def begin(self, ticket: Ticket, call: Running, patience: Patience, now: float) -> Ticket:
+    def begin(self, ticket: Ticket, call: Running, caller: Caller, now: float) -> Ticket:
         if ticket.probe:
             if self._late_rounds.are_enough():
                 self._late_rounds.reset()
                 self._trial = ticket
-            call.half_open = self
-            self.probes[ticket] = _Probe(
+            call.probes = self
+            self.by_ticket[ticket] = _Probe(
                 siblings_until=now + _SIBLING_SECONDS,
                 thread=threading.get_ident(),
                 round=self._late_rounds.current,
-                lost_a_sibling=self._rejected_at >= patience.began,
-                raised_at=self._raised_at if self._raised_at >= patience.began else -inf,
+                lost_a_sibling=self._rejected_at >= caller.began,
+                raised_at=self._raised_at if self._raised_at >= caller.began else -inf,
             )
         return ticket
 
@@ -86,37 +86,37 @@ class HalfOpen:
         return self._hides_calls and self.is_probing()
 
     def is_probing(self) -> bool:
-        return not all(probe.ended for probe in self.probes.values())
+        return not all(probe.ended for probe in self.by_ticket.values())
 
     def delays_siblings(self) -> bool:
         """Whether the siblings of a running probe or of the next one wait."""
-        return self.siblings_wait or self._trial in self.probes or self._late_rounds.are_enough()
+        return self.siblings_wait or self._trial in self.by_ticket or self._late_rounds.are_enough()
 
-    def delays(self, patience: Patience) -> bool:
+    def delays(self, caller: Caller) -> bool:
         """Whether a call waits for a probe. It must not block the thread that the probe needs."""
-        return any(probe.ended or probe.thread != patience.blocks for probe in self._awaited_by(patience))
+        return any(probe.ended or probe.thread != caller.blocks for probe in self._awaited_by(caller))
 
-    def passes_overdue(self, patience: Patience) -> bool:
+    def passes_overdue(self, caller: Caller) -> bool:
         """Whether an overdue sibling passes. If so, it is counted."""
-        for probe in self._awaited_by(patience):
+        for probe in self._awaited_by(caller):
             if not probe.ended and probe.passed_siblings < _MAX_OVERDUE:
                 probe.passed_siblings += 1
                 return True
         return False
 
-    def _awaited_by(self, patience: Patience) -> list[_Probe]:
+    def _awaited_by(self, caller: Caller) -> list[_Probe]:
         return [
             probe
-            for ticket, probe in self.probes.items()
-            if patience.began < probe.siblings_until and (self.siblings_wait or ticket is self._trial)
+            for ticket, probe in self.by_ticket.items()
+            if caller.began < probe.siblings_until and (self.siblings_wait or ticket is self._trial)
         ]
 
     def on_rejection(self, call: Running, now: float) -> None:
         if call.waited_for_probe:
             return
-        call.half_open = self
+        call.probes = self
         self._rejected_at = call.rejected_at = now
-        for probe in self.probes.values():
+        for probe in self.by_ticket.values():
             probe.lost_a_sibling |= call.began < probe.siblings_until
         if not call.has_fallback:
             self.on_raised(call)
@@ -124,12 +124,12 @@ class HalfOpen:
     def on_raised(self, call: Running) -> None:
         """The caller of a rejected call gets an exception, which can cancel its task group."""
         self._raised_at = max(self._raised_at, call.rejected_at)
-        for probe in self.probes.values():
+        for probe in self.by_ticket.values():
             if call.began < probe.siblings_until:
                 probe.raised_at = max(probe.raised_at, call.rejected_at)
 
     def on_end(self, call: Running, now: float) -> None:
-        if not (probe := self.probes.get(call.ticket)):
+        if not (probe := self.by_ticket.get(call.ticket)):
             return
         probe.ended = True
         self._hides_calls |= call.rejected_inside
@@ -142,8 +142,10 @@ class HalfOpen:
             self._late_rounds.reset()
             self.siblings_wait |= call.ticket is self._trial and call.counted == "successes"
         if not call.ticket.permit:
-            del self.probes[call.ticket]
+            del self.by_ticket[call.ticket]
 
     def on_answer(self, permit: str, now: float) -> None:
-        self.probes = {ticket: probe for ticket, probe in self.probes.items() if ticket.permit != permit}
+        self.by_ticket = {
+            ticket: probe for ticket, probe in self.by_ticket.items() if ticket.permit != permit
+        }
         self.answered_at = now

@@ -10,7 +10,9 @@ from ._failure import is_failure_status, parse_retry_after
 from ._reason import Facts
 
 
-def judge_headers(attempt: Attempt, request: Any, response: Any, is_failure: Callable[[int], bool]) -> None:
+def classify_headers(
+    attempt: Attempt, request: Any, response: Any, is_failure: Callable[[int], bool]
+) -> None:
     """Ends the call if the status decides about it."""
     status = response.status_code
     headers: Mapping[str, str] = response.headers
@@ -25,7 +27,7 @@ def judge_headers(attempt: Attempt, request: Any, response: Any, is_failure: Cal
 
 def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
     """Only an adaptive circuit can tell such a 403 from an outage."""
-    return attempt.gate.standing.report.load and "Retry-After" in headers and retry_ms_of(headers) is not None
+    return attempt.gate.state.report.load and "Retry-After" in headers and retry_ms_of(headers) is not None
 
 
 def _fail(attempt: Attempt, status: int, headers: Mapping[str, str], retry_after: float | None) -> None:

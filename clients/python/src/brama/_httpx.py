@@ -11,7 +11,7 @@ from ._attempt import Attempt
 from ._circuit import Circuit
 from ._decorator import run_part
 from ._errors import Rejected, convert_rejection
-from ._http import Upload, judge_headers
+from ._http import Upload, classify_headers
 from ._later import Owner, run_async
 
 Circuits = Circuit | Callable[[Any], Circuit]
@@ -55,7 +55,7 @@ class Guard:
 
     def _follow(self, attempt: Attempt, request: Any, response: Any, body: type, base: type) -> Any:
         owner = Owner(attempt, "successes")
-        judge_headers(attempt, request, response, self._is_failure)
+        classify_headers(attempt, request, response, self._is_failure)
         if response.is_closed or response.status_code == 101:
             attempt.succeed()
         elif not attempt.ended:

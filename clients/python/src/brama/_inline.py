@@ -32,7 +32,7 @@ class Inline:
             gate.set_offline_at(inf)
             gate.distrust_view()
         elif now < self._rest_until:
-            gate.set_offline_at(min(gate.standing.offline_at, now))
+            gate.set_offline_at(min(gate.state.offline_at, now))
 
     def work(self, seconds: float, insist: bool = False) -> None:
         """Sends all that is due, for at most `seconds`. It leaves no socket open for a fork."""
@@ -53,7 +53,7 @@ class Inline:
                             self._link.node = connection.node
                             shared.warn("deciding without the cluster: %s", shared.last_error)
                         return
-                    if shared.agenda.views:
+                    if shared.work_queue.views:
                         if not (connection.failures or self.connected) and len(shared.nodes.all()) > 1:
                             left /= 2  # One thread asks one node at a time, and that can be silent.
                         has_failed = connection.failures or self._rest_until > -inf
@@ -69,7 +69,7 @@ class Inline:
     def _read_views(self, connection: Connection, timeout: float) -> bool:
         """Returns whether the node has a quorum. Without one, it still tells the modes."""
         with self._shared.lock:
-            gates = [self._link.gates[key] for key in self._shared.agenda.views]
+            gates = [self._link.gates[key] for key in self._shared.work_queue.views]
         try:
             self._link.read_views(connection, gates, timeout)
         except ClusterError as error:

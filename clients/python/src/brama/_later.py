@@ -270,7 +270,7 @@ class Followed(_Awaitable):
         if error is None or attempt.ended:
             attempt.begin_exit()
             return await run_async(attempt, leave)
-        outcome, failure = attempt.judge(error, in_block=self._failed_response is None)
+        outcome, failure = attempt.classify(error, in_block=self._failed_response is None)
         # The error of the block decides, unless it is no failure and the exit hangs.
         if failure or not attempt.begin_exit():
             attempt.end(outcome, failure)

@@ -43,8 +43,8 @@ class Link:
         # `Search.on_no_quorum`, once threads run.
         self.on_no_quorum: Callable[[Node], None] = lambda _node: None
         # The circuits that have got a view without a quorum, and the cluster of these views.
-        self._doubtful: set[Gate] = set()
-        self._doubtful_cluster = ""
+        self._heard: set[Gate] = set()
+        self._heard_cluster = ""
         self._connections: WeakSet[Connection] = WeakSet()
         self._identity = {
             "instance": os.urandom(16).hex(),
@@ -56,7 +56,7 @@ class Link:
 
     @property
     def attempt_seconds(self) -> float:
-        return _ATTEMPT_SECONDS + self.shared.patience
+        return _ATTEMPT_SECONDS + self.shared.extra_time
 
     def connect(self, node: Node | None = None) -> Connection:
         shared = self.shared
@@ -90,7 +90,7 @@ class Link:
             self.on_no_quorum(connection.node)
         # If all clients left a crowded node during an election, they would overload the next.
         watched = self.streaming and connection.node == self.node
-        connection.fail_over(error, watched and self.shared.patience > 0 and error.reason == "NO_LEADER")
+        connection.fail_over(error, watched and self.shared.extra_time > 0 and error.reason == "NO_LEADER")
 
     def note_quorum(self, node: Node) -> None:
         self.quorum_at, self._quorum_node = real_time(), node
@@ -160,18 +160,18 @@ class Link:
         """Takes the modes, or their absence, from an answer without a quorum."""
         cluster = response.get("header", {}).get("cluster_id", "")
         with self.shared.lock:
-            self._doubtful_cluster = self.shared.cluster or self._doubtful_cluster or cluster
-            for view in response.get("views", ()) if cluster == self._doubtful_cluster else ():
+            self._heard_cluster = self.shared.cluster or self._heard_cluster or cluster
+            for view in response.get("views", ()) if cluster == self._heard_cluster else ():
                 if "error" not in view and (gate := self.gates.get(key_of(view["name"]))):
-                    self._doubtful.add(gate)
-                    gate.on_doubtful_view(view)
+                    self._heard.add(gate)
+                    gate.on_heard_view(view)
 
     def confirm_views(self, gates: set[Gate], revision: float) -> None:
         """The last views with a quorum still hold at `revision`, so older modes do not."""
         with self.shared.lock:
-            for gate in self._doubtful & gates:
-                if gate.standing.confirm_view(revision):
-                    self._doubtful.discard(gate)
+            for gate in self._heard & gates:
+                if gate.state.confirm_view(revision):
+                    self._heard.discard(gate)
                     gate.changed()
 
     def _on_registered(self, registering: list[Json], response: Json) -> None:
@@ -240,8 +240,8 @@ class Link:
         shared, views = self.shared, response.get("views", ())
         cluster, pace = response["header"]["cluster_id"], response.get("pace", {})
         with shared.lock:
-            if cluster != self._doubtful_cluster:
-                self.confirm_views(self._doubtful, inf)
+            if cluster != self._heard_cluster:
+                self.confirm_views(self._heard, inf)
             if replaced := shared.cluster not in ("", cluster):
                 for known in self.gates.values():
                     known.on_new_cluster()
@@ -250,7 +250,7 @@ class Link:
                 shared.pace = seconds(pace, "report_ms")
             if streamed:
                 spread = seconds(pace, "spread_ms")
-                shared.patience = 2 * spread if spread >= _CROWDED_SPREAD else 0
+                shared.extra_time = 2 * spread if spread >= _CROWDED_SPREAD else 0
             for view in views:
                 if gate := self.gates.get(key_of(view["name"])):
                     gate.on_view(view, streamed)

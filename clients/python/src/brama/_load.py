@@ -9,13 +9,13 @@ from ._reason import Failure
 from ._shared import Shared
 from ._view import seconds
 
-_TURN_WITHOUT_LIMIT = 600
+_DEFAULT_COHORT_SECONDS = 600
 _LARGEST = 2**32 - 1
 # An entry for each running call that began in one turn. Calls that never end are forgotten with it.
 # Unlike a number, it changes safely without a lock.
 Cohort = deque[None]
 # The cohort of a call inside another one. It stays empty: such a call is timed, but does not count.
-SHARED_PLACE = Cohort()
+SHARED_SLOT = Cohort()
 
 
 class Load:
@@ -27,8 +27,8 @@ class Load:
         self._shared = shared
         self._limit: Json = {}
         self._young, self._old = Cohort(), Cohort()
-        self._turn: float = _TURN_WITHOUT_LIMIT
-        self._turned_at = self._filled_at = shared.now()
+        self._cohort_seconds: float = _DEFAULT_COHORT_SECONDS
+        self._cohort_began = self._filled_at = shared.now()
         self._tokens = 1.0
         # Decides whether the fraction of the limit is a place. The end of a call clears it.
         self._rounding: float | None = None
@@ -36,9 +36,9 @@ class Load:
     def follow(self, limit: Json | None, now: float) -> None:
         self._advance(now)
         self._limit = limit or {}
-        self._turn = seconds(self._limit, "max_call_ms") or _TURN_WITHOUT_LIMIT
+        self._cohort_seconds = seconds(self._limit, "max_call_ms") or _DEFAULT_COHORT_SECONDS
         # A shorter turn must not forget the calls that have just begun.
-        self._turned_at = max(self._turned_at, now - self._turn)
+        self._cohort_began = max(self._cohort_began, now - self._cohort_seconds)
 
     def admits(self, now: float) -> bool:
         """Takes a token if the call passes."""
@@ -57,7 +57,7 @@ class Load:
     def end(self, cohort: Cohort, began: float, kind: Kind, failure: Failure | None = None) -> None:
         if cohort:  # Two threads can end one call at once.
             cohort.pop()
-        if cohort is not SHARED_PLACE:
+        if cohort is not SHARED_SLOT:
             self._rounding = None
         if kind == "successes":
             took = self.success = self._shared.now() - began
@@ -79,7 +79,7 @@ class Load:
         rate = self._limit.get("rate", 0)
         self._tokens = min(2 + rate / 2, self._tokens + rate * (now - self._filled_at)) if rate else 1
         self._filled_at = now
-        if (age := now - self._turned_at) >= self._turn:
-            self._old, self._young = self._young if age < 2 * self._turn else Cohort(), Cohort()
-            self._turned_at = now - age % self._turn
+        if (age := now - self._cohort_began) >= self._cohort_seconds:
+            self._old, self._young = self._young if age < 2 * self._cohort_seconds else Cohort(), Cohort()
+            self._cohort_began = now - age % self._cohort_seconds
         return len(self._young) + len(self._old)

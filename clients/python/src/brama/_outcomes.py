@@ -97,7 +97,7 @@ class Tally:
 class Item:
     def __init__(self, generation: int | None = 0, began: float = inf, permit: str = "") -> None:
         self.generation, self.began, self.permit = generation, began, permit
-        self.summary, self.results, self.picked = Tally(), Tally(), Tally()
+        self.summary, self.results, self.sampled = Tally(), Tally(), Tally()
         self.facts = FactList()
         self.has_slow = False
         self.complete = bool(permit)
@@ -118,8 +118,8 @@ class Item:
         item = self.summary.to_json(period.summary if period else None, report.order)
         if self.has_slow or (period and period.has_slow):
             item["results"] = self.results.to_json(period.results if period else None, report.order)
-        if self.generation != 0 and (report.share is not None or self.picked.calls != self.results.calls):
-            item["consecutive"] = +self.picked.counts
+        if self.generation != 0 and (report.share is not None or self.sampled.calls != self.results.calls):
+            item["consecutive"] = +self.sampled.counts
         if self.generation is not None:
             item["generation"] = self.generation
         if self.permit:

@@ -25,7 +25,7 @@ class Permits:
     def keep(self, grant: Ticket, now: float) -> None:
         self.give_back(now)
         self._grant, self.return_at = grant, now + _KEEP_SECONDS
-        self._shared.agenda.check(self._key, self.return_at)
+        self._shared.work_queue.check(self._key, self.return_at)
 
     def take(self) -> Ticket | None:
         grant, self._grant, self.return_at = self._grant, None, inf

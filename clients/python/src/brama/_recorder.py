@@ -7,16 +7,16 @@ All methods need the lock of the client.
 
 from math import inf
 
-from ._breaker import Breaker, Window
+from ._breaker import OfflineBreaker, Window
 from ._failure import TIMEOUT
 from ._json import Json, Key
 from ._load import Load
 from ._outcomes import FAILED, SUCCEEDED, Item, Kind, Outcomes
 from ._reason import Failure
-from ._recovery import Recovery
+from ._recovery import OfflineCalls
 from ._registration import Registration
 from ._shared import Shared
-from ._standing import Hold, Run, Standing
+from ._standing import Hold, Run, State
 from ._streak import Streak
 from ._ticket import UNCOUNTED, Running, Ticket
 
@@ -25,12 +25,12 @@ _MAX_STREAK = 4096
 
 
 class Recorder:
-    def __init__(self, shared: Shared, key: Key, standing: Standing, registration: Registration) -> None:
+    def __init__(self, shared: Shared, key: Key, state: State, registration: Registration) -> None:
         self.outcomes = Outcomes()
         self.load = Load(shared)
-        self.recovery = Recovery()
+        self.offline_calls = OfflineCalls()
         self.report_next_success = False
-        self._shared, self._key, self._standing, self._registration = shared, key, standing, registration
+        self._shared, self._key, self._state, self._registration = shared, key, state, registration
         self._recovered_at = -inf
         # Grows with each success, so that a call can tell whether another one has succeeded.
         self.success_mark = 0
@@ -59,22 +59,22 @@ class Recorder:
 
     def allow_quiet(self, steady: bool) -> None:
         self._end_streak()
-        standing, rules = self._standing, self._standing.view.offline
-        matters = standing.runs or self.report_next_success or (standing.breaker and rules.rate)
+        state, rules = self._state, self._state.view.offline
+        matters = state.runs or self.report_next_success or (state.breaker and rules.rate)
         self._quiet = None
         if steady and not matters and not self._window.lacks_only_calls(rules):
-            self._quiet = standing.ticket
-        self._share = min(standing.report.share or 0.0, self._shared.max_share)
+            self._quiet = state.ticket
+        self._share = min(state.report.share or 0.0, self._shared.max_share)
         # Without room, a report is due already.
-        room = standing.report.every_calls - self.outcomes.period.summary.calls
+        room = state.report.every_calls - self.outcomes.period.summary.calls
         self._room = room - 1 if room > 0 else inf
 
     def begin_streak(self, call: Running, failure: Failure) -> None:
         """Opens the fast path of a steady circuit, after `count_end` has counted a failure."""
-        standing, view, report = self._standing, self._standing.view, self._standing.report
+        state, view, report = self._state, self._state.view, self._state.report
         # That failure has asked for a report, unless the node only wants the next success.
         waits = self.report_next_success and not report.failures
-        if call.ticket is not standing.ticket or call.was_slow or view.offline.rate or waits:
+        if call.ticket is not state.ticket or call.was_slow or view.offline.rate or waits:
             return
         items = self.outcomes.items
         item = items[-1] if items and not self._shared.alone else self.outcomes.old
@@ -82,7 +82,7 @@ class Recorder:
             limit = self._limit(self._rule(failure))
             room = min(self._room, _MAX_STREAK)
             shares = self._share, self._share_of(failure)
-            self.streak, self._quiet = Streak(standing, item, failure, limit, room, shares), None
+            self.streak, self._quiet = Streak(state, item, failure, limit, room, shares), None
 
     def _end_streak(self) -> None:
         """Moves the calls of the streak into its item."""
@@ -90,20 +90,20 @@ class Recorder:
         if not (streak and streak.calls):
             return
         calls, item, report = bytes(streak.calls), streak.item, streak.report
-        tallies = [item.summary, item.results, *([item.picked] if report.share is None else [])]
+        tallies = [item.summary, item.results, *([item.sampled] if report.share is None else [])]
         if streak.ticket.generation:
             tallies += [self.outcomes.period.summary, self.outcomes.period.results]
         for tally in tallies:
             tally.extend(calls, streak.failure.error_class, report.order)
         item.failure = streak.failure
         item.facts.add(streak.failure, calls.count(FAILED))
-        if streak.failed_at is not None and self.recovery.has_news():
-            self.recovery.on_failure(streak.failed_at)
-        self.recovery.on_successes(len(calls) - 1 - calls.rfind(FAILED))
+        if streak.failed_at is not None and self.offline_calls.has_news():
+            self.offline_calls.on_failure(streak.failed_at)
+        self.offline_calls.on_successes(len(calls) - 1 - calls.rfind(FAILED))
         if SUCCEEDED in calls:
-            self._standing.own.close()
+            self._state.own_breaker.close()
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
-            self._standing.own.add(failures, True, self._standing.view.offline, self._shared.now())
+            self._state.own_breaker.add(failures, True, self._state.view.offline, self._shared.now())
         self.report_next_success &= SUCCEEDED not in calls
         self.report_next_success |= calls[-1] == FAILED and report.failures and report.share is None
 
@@ -112,17 +112,17 @@ class Recorder:
         self._end_streak()
         self.outcomes.expire(self.old_before(now))
         if count := self._successes:
-            standing, self._successes = self._standing, 0
-            item = self._record(standing.ticket, "successes", now, count=count)
-            item.picked.add("successes", count if standing.report.share is None else 0)
-            self.recovery.on_successes(count)
-            self._window.add(count, 0, standing.view.offline, now)
-            standing.own.close()
+            state, self._successes = self._state, 0
+            item = self._record(state.ticket, "successes", now, count=count)
+            item.sampled.add("successes", count if state.report.share is None else 0)
+            self.offline_calls.on_successes(count)
+            self._window.add(count, 0, state.view.offline, now)
+            state.own_breaker.close()
 
     def old_before(self, now: float) -> float:
         """Outcomes from before this time must not open the circuit."""
-        interval = min(self._shared.report_interval(), self._standing.report.every)
-        return max(self._recovered_at, now - max(self._standing.view.offline.window, 2 * interval))
+        interval = min(self._shared.report_interval(), self._state.report.every)
+        return max(self._recovered_at, now - max(self._state.view.offline.window, 2 * interval))
 
     def begin_generation(self) -> None:
         self.outcomes.period, self._window = Item(), Window()
@@ -133,32 +133,32 @@ class Recorder:
     def count_slow(self, call: Running, now: float) -> None:
         self._record(call.ticket, "slow", now)
         call.was_slow = True
-        if self._standing.report.slow_calls:
-            self._shared.agenda.hurry(self._key)
+        if self._state.report.slow_calls:
+            self._shared.work_queue.hurry(self._key)
 
     def return_permit(self, ticket: Ticket, now: float) -> None:
         self._record(ticket, "ignored", now)
 
     def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
-        standing, ticker = self._standing, self._shared.ticker
-        if call.began < ticker.resumed_at:  # The process was paused during the call.
+        state, stalls = self._state, self._shared.stalls
+        if call.began < stalls.resumed_at:  # The process was paused during the call.
             if call.ticket.probe:
                 kind, failure = "ignored", None
             else:
                 call.ticket = UNCOUNTED
         if failure:
-            excused = failure.error_class == TIMEOUT and call.lost_its_time(ticker, now)
+            excused = failure.error_class == TIMEOUT and call.lost_its_time(stalls, now)
             failure.error_class, failure.duration = self.class_of(failure), now - call.began
-            if excused or standing.view.rule_of(failure.error_class) in standing.view.ignored:
+            if excused or state.view.rule_of(failure.error_class) in state.view.ignored:
                 kind = "ignored"
         elif kind == "successes":
             self.success_mark += 1
         call.counted = kind
-        if kind == "failures" and call.lender:
-            call.lender.failures_inside += 1
+        if kind == "failures" and call.slot_owner:
+            call.slot_owner.failures_inside += 1
         if kind == "ignored":
-            if standing.breaker and standing.breaker.probe is call.ticket:
-                standing.breaker.probe = None
+            if state.breaker and state.breaker.probe is call.ticket:
+                state.breaker.probe = None
             if not call.was_slow:
                 self._record(call.ticket, "ignored", now)
         elif not (call.was_slow and call.ticket.permit):
@@ -166,7 +166,7 @@ class Recorder:
 
     def class_of(self, failure: Failure) -> str:
         """A rule for the error's type comes first, unless its status or `timeout` is ignored."""
-        view = self._standing.view
+        view = self._state.view
         for name in () if view.rule_of(failure.error_class) in view.ignored else failure.types:
             if name in view.class_limits or name in self._registration.classes:
                 return name
@@ -176,106 +176,104 @@ class Recorder:
         """Sends the report that a rate asks for, if it is due. Returns when to check again."""
         if self._owes_rate_report and now >= self._rate_report_at:
             self._owes_rate_report, self._rate_report_at = False, now + _RATE_REPORT_GAP
-            self._shared.agenda.hurry(self._key, regular=True)
+            self._shared.work_queue.hurry(self._key, regular=True)
         return self._rate_report_at if self._owes_rate_report else inf
 
     def _count_result(self, call: Running, failure: Failure | None, draw: float, now: float) -> None:
-        standing, agenda, ticket = self._standing, self._shared.agenda, call.ticket
-        report = standing.report
+        state, work_queue, ticket = self._state, self._shared.work_queue, call.ticket
+        report = state.report
         kind: Kind = "failures" if failure else "successes"
-        picked = report.share is None or draw < self._share_of(failure) or bool(ticket.permit)
+        sampled = report.share is None or draw < self._share_of(failure) or bool(ticket.permit)
         item = self._record(ticket, kind, now, failure, was_slow=call.was_slow)
-        item.picked.add(kind, int(picked))
+        item.sampled.add(kind, int(sampled))
         if failure and failure.retry_after_ms and report.retry_after:
             item.complete = True
-            agenda.hurry(self._key)
-        breaker = standing.local_breaker(now)
-        offline = breaker and standing.is_offline(now) and not standing.suspended
+            work_queue.hurry(self._key)
+        breaker = state.offline_breaker(now)
+        offline = breaker and state.is_offline(now) and not state.suspended
         if failure:
-            standing.own.add(1, True, standing.view.offline, now)
-            if offline or self.recovery.has_news():
-                self.recovery.on_failure(now)
+            state.own_breaker.add(1, True, state.view.offline, now)
+            if offline or self.offline_calls.has_news():
+                self.offline_calls.on_failure(now)
         else:
-            standing.own.close()
-        if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.half_open.probes)):
-            self._end_local_probe(breaker, failure, now)
+            state.own_breaker.close()
+        if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.probes.by_ticket)):
+            self._end_offline_probe(breaker, failure, now)
             if offline and not failure:
-                self.recovery.probed_at = call.began
+                self.offline_calls.probed_at = call.began
         if offline and not (failure or call.was_slow):
-            self.recovery.on_successes(1)
-        if not (standing.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
+            self.offline_calls.on_successes(1)
+        if not (state.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
             return
         if report.failures if failure else self.report_next_success:
-            agenda.hurry(self._key)
-        elif picked and report.share is not None:
-            agenda.hurry(self._key, can_wait=True)
+            work_queue.hurry(self._key)
+        elif sampled and report.share is not None:
+            work_queue.hurry(self._key, can_wait=True)
         if failure:
             self.report_next_success |= report.failures and report.share is None
-            self._extend_run(item, failure, picked, now)
+            self._extend_run(item, failure, sampled, now)
         else:
             self.report_next_success = False
-            standing.runs.clear()
-        if standing.view.offline.rate:
+            state.runs.clear()
+        if state.view.offline.rate:
             self._count_for_rate(breaker, failure, now)
 
     def _share_of(self, failure: Failure | None) -> float:
         """The probability that a call with this end is picked."""
-        report = self._standing.report
+        report = self._state.report
         return self._share * (report.failure_factor if failure else 1)
 
-    def _count_for_rate(self, breaker: Breaker | None, failure: Failure | None, now: float) -> None:
-        rules = self._standing.view.offline
+    def _count_for_rate(self, breaker: OfflineBreaker | None, failure: Failure | None, now: float) -> None:
+        rules = self._state.view.offline
         self._window.add(1, bool(failure), rules, now)
         if breaker and breaker.state == "closed":
             breaker.window.add(1, bool(failure), rules, now)
             if breaker.window.reaches(rules):
                 breaker.enter("open", failure.reason if failure else "too many calls fail", now + rules.open)
-        elif not breaker and self._standing.report.rates and self._window.reaches(rules):
+        elif not breaker and self._state.report.rates and self._window.reaches(rules):
             self._owes_rate_report = True
-            self._shared.agenda.check(self._key, self.check(now))
+            self._shared.work_queue.check(self._key, self.check(now))
 
     def _rule(self, failure: Failure) -> str:
-        return self._standing.view.rule_of(failure.error_class)
+        return self._state.view.rule_of(failure.error_class)
 
     def _limit(self, rule: str) -> float:
         """The consecutive failures that open the breaker, or begin a hold."""
-        view = self._standing.view
-        return view.class_limits.get(
-            rule, view.offline.failures if self._standing.breaker else view.hold_after
-        )
+        view = self._state.view
+        return view.class_limits.get(rule, view.offline.failures if self._state.breaker else view.hold_after)
 
-    def _extend_run(self, item: Item, failure: Failure, picked: bool, now: float) -> None:
-        standing, settings = self._standing, self._shared.settings
-        view, breaker = standing.view, standing.breaker
+    def _extend_run(self, item: Item, failure: Failure, sampled: bool, now: float) -> None:
+        state, settings = self._state, self._shared.settings
+        view, breaker = state.view, state.breaker
         rule = item.rule = self._rule(failure)
-        run = standing.runs.setdefault(rule, Run(now))
+        run = state.runs.setdefault(rule, Run(now))
         run.failures += 1
-        run.unpicked += not picked
+        run.unsampled += not sampled
         limit = self._limit(rule)
         if run.failures < limit:
             return
         if breaker:
             if breaker.state == "closed":
                 breaker.enter("open", failure.reason, now + view.offline.open)
-        elif not (standing.hold or view.only_mode):
-            if now - run.began <= limit * standing.report.burst:
-                item.picked.add("failures", run.unpicked)
-            self._shared.agenda.hurry(self._key)
+        elif not (state.hold or view.only_mode):
+            if now - run.began <= limit * state.report.burst:
+                item.sampled.add("failures", run.unsampled)
+            self._shared.work_queue.hurry(self._key)
             if settings.on_unreachable == "allow":
-                standing.runs.clear()
+                state.runs.clear()
             else:
-                standing.hold = Hold(now + settings.acquire_timeout, failure.reason)
-                standing.own.open(view.offline, now)
+                state.hold = Hold(now + settings.acquire_timeout, failure.reason)
+                state.own_breaker.open(view.offline, now)
 
-    def _end_local_probe(self, breaker: Breaker, failure: Failure | None, now: float) -> None:
-        standing, rules = self._standing, self._standing.view.offline
+    def _end_offline_probe(self, breaker: OfflineBreaker, failure: Failure | None, now: float) -> None:
+        state, rules = self._state, self._state.view.offline
         if failure:
-            until = standing.own.retry_at(rules, now) if breaker.inherited else now + rules.open
+            until = state.own_breaker.retry_at(rules, now) if breaker.inherited else now + rules.open
             breaker.enter("open", failure.reason, until)
         else:
             breaker.enter("closed")
-            standing.runs.clear()
-            standing.suspended, self._recovered_at = False, now
+            state.runs.clear()
+            state.suspended, self._recovered_at = False, now
 
     def _record(
         self,
@@ -286,7 +284,7 @@ class Recorder:
         count: int = 1,
         was_slow: bool = False,
     ) -> Item:
-        shared, outcomes, view = self._shared, self.outcomes, self._standing.view
+        shared, outcomes, view = self._shared, self.outcomes, self._state.view
         generation = ticket.generation if ticket.cluster in ("", shared.cluster) else 0
         # Otherwise late calls between current ones would use up the items.
         late = generation is not None and generation < (view.generation or 1)
@@ -301,25 +299,25 @@ class Recorder:
         if shared.alone and not shared.standalone:
             shared.dropped += count
         elif ticket.permit:
-            shared.agenda.hurry(self._key)
+            shared.work_queue.hurry(self._key)
         elif generation and generation == view.generation:
             period = outcomes.period
             period.add(kind, count, failure, was_slow)
             period.began = min(period.began, now)
-            if period.summary.calls >= self._standing.report.every_calls:
-                shared.agenda.hurry(self._key, regular=True)
+            if period.summary.calls >= self._state.report.every_calls:
+                shared.work_queue.hurry(self._key, regular=True)
         return item
 
     def take(self, regular: bool, now: float) -> list[tuple[float, Json]]:
         """Removes all items, for a report. Each comes with the time of its first outcome."""
-        standing = self._standing
+        state = self._state
         self.settle(now)
-        if standing.hold:
-            standing.hold.sent = True
-        items = self.outcomes.take(standing.report, standing.view.generation, regular)
-        if standing.report.load:
+        if state.hold:
+            state.hold.sent = True
+        items = self.outcomes.take(state.report, state.view.generation, regular)
+        if state.report.load:
             for _, item in items:
                 item["load"] = self.load.state(self._share, now)
-        if recovery := self.recovery.take(now):
-            items.append((now, recovery))
+        if offline_item := self.offline_calls.take(now):
+            items.append((now, offline_item))
         return items

@@ -11,7 +11,7 @@ from ._view import View
 _MAX_SUCCESSES = 2**31 - 1
 
 
-class Recovery:
+class OfflineCalls:
     def __init__(self) -> None:
         # When the last successful probe began, and when the last failure ended.
         self.probed_at: float | None = None

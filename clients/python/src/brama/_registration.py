@@ -61,7 +61,7 @@ class Registration:
     def ask(self, now: float) -> None:
         """Makes calls wait for a new view."""
         self.asked_at, self.tried = now, frozenset()
-        self._shared.agenda.fetch_view(key_of(self._name))
+        self._shared.work_queue.fetch_view(key_of(self._name))
 
     def on_view(self, view: View, unregistered: bool, now: float) -> None:
         self.unregistered = view.missing and (self.unregistered or unregistered)
@@ -72,7 +72,7 @@ class Registration:
             self.seen = view.revision
             if self._was_missing and "follow" in self.message():
                 # The process that has restored the circuit can be older than this one.
-                self._shared.agenda.fetch_view(key_of(self._name))
+                self._shared.work_queue.fetch_view(key_of(self._name))
         self._was_missing = view.missing
         if self.unregistered or not view.missing:
             self._retry_at, self.asked_at = -inf, None

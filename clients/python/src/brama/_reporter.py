@@ -40,7 +40,7 @@ class Reporter:
     """One thread at a time calls `step` or `send`."""
 
     def __init__(self, link: Link) -> None:
-        self._link, self._shared, self._agenda = link, link.shared, link.shared.agenda
+        self._link, self._shared, self._work_queue = link, link.shared, link.shared.work_queue
         self._sequence = 1
         self._round: Round | None = None
         self._batch: Batch | None = None
@@ -51,7 +51,7 @@ class Reporter:
         """Makes all outcomes so far due. Returns a number for `has_flushed`."""
         with self._shared.lock:
             self._flushes += 1
-            self._agenda.reporter.notify_all()
+            self._work_queue.reporter.notify_all()
             return self._flushes
 
     def has_flushed(self, number: int) -> bool:
@@ -63,37 +63,44 @@ class Reporter:
             while not shared.alone and (wait := self.plan()) > 0:
                 if (until_log := shared.rejection_log.due_at - shared.now()) <= 0:
                     break
-                self._agenda.reporter.wait(min(wait, until_log))
+                self._work_queue.reporter.wait(min(wait, until_log))
         shared.log_rejections()
         if wait <= 0 and not shared.alone:
             self.send(connection)
 
     def plan(self) -> float:
         """Returns the time until there is work, or 0 if `send` has some. Needs the lock."""
-        agenda, gates, now = self._agenda, self._link.gates, self._shared.wake_time()
-        for key in [key for key, at in agenda.checks.items() if at <= now]:
-            del agenda.checks[key]
-            agenda.check(key, gates[key].check(now))
+        work_queue, gates, now = self._work_queue, self._link.gates, self._shared.wake_time()
+        for key in [key for key, at in work_queue.checks.items() if at <= now]:
+            del work_queue.checks[key]
+            work_queue.check(key, gates[key].check(now))
         flushing = self._flushes > self._flushed
         # After the loss of a crowded node, reports wait until one of them cannot.
-        can_wait = agenda.can_wait and not flushing and (not self._round or self._round.can_wait)
+        can_wait = work_queue.can_wait and not flushing and (not self._round or self._round.can_wait)
         if can_wait and now < self._link.reconnect_at:
-            return min([self._link.reconnect_at, *agenda.checks.values()]) - now
+            return min([self._link.reconnect_at, *work_queue.checks.values()]) - now
         if self._round:
             return 0
-        if now >= agenda.regular_at or flushing:
+        if now >= work_queue.regular_at or flushing:
             busy = [key for key, gate in gates.items() if not gate.recorder.is_idle()]
-            agenda.due = dict.fromkeys([*agenda.due, *busy], True)
-            every = [gate.standing.report.every for gate in gates.values()]
-            agenda.regular_at = now + min([self._shared.report_interval(), *every]) * jitter.uniform(0.75, 1)
-        elif agenda.due and now >= self._early_at:
+            work_queue.due = dict.fromkeys([*work_queue.due, *busy], True)
+            every = [gate.state.report.every for gate in gates.values()]
+            work_queue.regular_at = now + min([self._shared.report_interval(), *every]) * jitter.uniform(
+                0.75, 1
+            )
+        elif work_queue.due and now >= self._early_at:
             self._early_at = max(self._early_at, now - (_BURST - 1) * _GAP) + _GAP
         else:
             return (
-                min(agenda.regular_at, self._early_at if agenda.due else inf, *agenda.checks.values()) - now
+                min(
+                    work_queue.regular_at,
+                    self._early_at if work_queue.due else inf,
+                    *work_queue.checks.values(),
+                )
+                - now
             )
-        self._round = Round(agenda.due, can_wait, self._flushes)
-        agenda.due, agenda.can_wait = {}, True
+        self._round = Round(work_queue.due, can_wait, self._flushes)
+        work_queue.due, work_queue.can_wait = {}, True
         return 0
 
     def send(self, connection: Connection, timeout: float = inf) -> None:
@@ -112,11 +119,11 @@ class Reporter:
             self._batch = None
             for gate, _, item in batch.entries:
                 gate.on_reported(item.get("permit_id", ""))
-                if gate.recorder.recovery.generation:  # A flush includes what its answer makes due.
+                if gate.recorder.offline_calls.generation:  # A flush includes what its answer makes due.
                     self._round.due.setdefault(gate.key, False)
             if not self._round.due:
                 self._flushed, self._round = self._round.flushes, None
-                self._agenda.reporter.notify_all()
+                self._work_queue.reporter.notify_all()
 
     def give_up(self) -> None:
         """Counts and logs all that a closed client has not delivered."""

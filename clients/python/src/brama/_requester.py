@@ -20,21 +20,23 @@ class Requester:
     """One thread at a time calls `step` or `send`."""
 
     def __init__(self, link: Link) -> None:
-        self._link, self._shared, self._agenda = link, link.shared, link.shared.agenda
+        self._link, self._shared, self._work_queue = link, link.shared, link.shared.work_queue
 
     def has_work(self) -> bool:
-        return bool(self._agenda.views or self._agenda.permits)
+        return bool(self._work_queue.views or self._work_queue.permits)
 
     def step(self, connection: Connection) -> None:
         with self._shared.lock:
-            self._agenda.requester.wait_for(lambda: self.has_work() or self._shared.alone)
+            self._work_queue.requester.wait_for(lambda: self.has_work() or self._shared.alone)
         self.send(connection)
 
     def send(self, connection: Connection, timeout: float = inf) -> None:
-        gates, agenda = self._link.gates, self._agenda
+        gates, work_queue = self._link.gates, self._work_queue
         with self._shared.lock:
-            permits = {gates[key]: id_ for key, id_ in islice(agenda.permits.items(), _PERMITS_PER_REQUEST)}
-            viewless = [gates[key] for key in islice(agenda.views, _VIEWS_PER_REQUEST)]
+            permits = {
+                gates[key]: id_ for key, id_ in islice(work_queue.permits.items(), _PERMITS_PER_REQUEST)
+            }
+            viewless = [gates[key] for key in islice(work_queue.views, _VIEWS_PER_REQUEST)]
         if permits:
             self._acquire(connection, permits)
         if viewless and not self._shared.alone:
@@ -53,8 +55,8 @@ class Requester:
             self._shared.warn("cannot register circuits: %s", error)
         with self._shared.lock:
             for gate in gates:
-                del self._agenda.views[gate.key]
-                if gate.standing.view.missing:
+                del self._work_queue.views[gate.key]
+                if gate.state.view.missing:
                     gate.on_refused()
                 else:
                     gate.registration.asked_at = None
@@ -76,12 +78,12 @@ class Requester:
             except ClusterError as error:
                 unsure |= error.maybe_applied
                 self._link.fail_over(connection, error)
-        if shared.patience:
+        if shared.extra_time:
             # That this short time has passed says nothing against a crowded node.
             connection.failures = 0
         with shared.lock:
             for gate, result in zip_longest(permits, results):
-                self._answer(gate, self._agenda.permits.pop(gate.key), result or {}, unsure, asked_at)
+                self._answer(gate, self._work_queue.permits.pop(gate.key), result or {}, unsure, asked_at)
 
     def _answer(self, gate: Gate, permit: str, result: Json, unsure: bool, asked_at: float) -> None:
         answer = result.get("answer", {})
@@ -94,5 +96,5 @@ class Requester:
                 gate.recorder.return_permit(Ticket(None, "", permit), real_time())
             gate.on_no_answer(asked_at, _MIN_PAUSE)
             return
-        current = answer.get("generation") == gate.standing.view.generation
+        current = answer.get("generation") == gate.state.view.generation
         gate.on_permit(None, max(_MIN_PAUSE, seconds(result, "pause_ms") if current else 0))

@@ -43,7 +43,9 @@ class Rules:
     drop_limit: float | None = None
     on_call: Callable[[Any, Outcome, float], object] | None = None
 
-    def judge(self, error: BaseException, duration: float, works: bool, in_block: bool = False) -> Verdict:
+    def classify_error(
+        self, error: BaseException, duration: float, works: bool, in_block: bool = False
+    ) -> Verdict:
         """How a call counts that has raised `error` after `duration` seconds.
 
         `works` says that another call of the circuit has succeeded in that time.
@@ -58,18 +60,18 @@ class Rules:
             if failure:
                 return ((self.ignore or self.exclude) and self._filter(error)) or ("failures", failure)
         if is_interruption(error) and not members(error):
-            return self.judge_abandoned(duration)
+            return self.classify_abandoned(duration)
         with suppress(Exception):
             if is_the_callers(error, works):
                 return "ignored", None
         if isinstance(error, Exception) and (verdict := self._filter(error)):
             return verdict
-        if verdicts := [self.judge(member, duration, works, in_block) for member in members(error)]:
-            return self._judge_group(error, verdicts)
+        if verdicts := [self.classify_error(member, duration, works, in_block) for member in members(error)]:
+            return self._classify_group(error, verdicts)
         failure = self._failure_of(error, in_block)
         return ("failures", failure) if failure else ("ignored", None)
 
-    def judge_abandoned(self, duration: float) -> Verdict:
+    def classify_abandoned(self, duration: float) -> Verdict:
         if self.drop_limit is None or duration < self.drop_limit:
             return "ignored", None
         return "failures", self.failure(f"abandoned after {duration:.3f} s", TIMEOUT)
@@ -80,7 +82,7 @@ class Rules:
             text if self.reasons == "text" else error_class or "failure", error_class, retry_after
         )
 
-    def _judge_group(self, group: BaseException, verdicts: list[Verdict]) -> Verdict:
+    def _classify_group(self, group: BaseException, verdicts: list[Verdict]) -> Verdict:
         """The first failure gives the class and the reason. All failures give the facts."""
         kind, failure = min(verdicts, key=lambda verdict: _WEIGHTS.index(verdict[0]))
         if failure and failure.types:

@@ -17,7 +17,7 @@ from ._link import MAX_CIRCUITS, Link
 from ._policy import cluster_options
 from ._reporter import Reporter
 from ._requester import Requester
-from ._search import Search
+from ._search import NodeSearch
 from ._settings import Settings
 from ._shared import Shared
 from ._threads import Threads
@@ -39,7 +39,7 @@ class Runtime:
         self.needs_caller = False
         self._reporter, self._requester = Reporter(self.link), Requester(self.link)
         self._threads = Threads(self.link)
-        self._search = Search(self.link, self._threads)
+        self._node_search = NodeSearch(self.link, self._threads)
         self._feeds: list[Feed] = []
         self._feeds_changed = threading.Condition(self.shared.lock)
         self._started_at: float | None = None
@@ -81,7 +81,7 @@ class Runtime:
             gate.watched = True
             if real_time() >= gate.registration.answered_at + POLL_SECONDS:
                 gate.distrust_view()
-                self._search.ask_all()
+                self._node_search.ask_all()
             gate.changed()
 
     def _start(self, first: Gate | None = None) -> None:
@@ -105,15 +105,18 @@ class Runtime:
             self.inline, self.needs_caller = Inline(self.link, self._reporter, self._requester), True
         if problem:
             log.warning("no thread runs, so guarded calls send the client's requests: %s", problem)
-        if self._threads_fail and shared.ticker.trusted_until < inf:
+        if self._threads_fail and shared.stalls.trusted_until < inf:
             self.close(0)  # Some threads run, so callers cannot take over.
 
     def _start_threads(self) -> None:
-        self.shared.ticker.start()
+        self.shared.stalls.start()
         self._threads.repeat("reporter", self._reporter.step)
         self._threads.repeat("requester", self._requester.step)
         self._add_feed()
-        self.shared.on_wait, self.link.on_no_quorum = self._search.on_wait, self._search.on_no_quorum
+        self.shared.on_wait, self.link.on_no_quorum = (
+            self._node_search.on_wait,
+            self._node_search.on_no_quorum,
+        )
         if self.shared.settings.on_connectivity:
             self._threads.start("connectivity", self._announce_connectivity)
         self._started_at, self.inline, self.needs_caller = real_time(), None, _process.can_be_terminated()
@@ -161,7 +164,7 @@ class Runtime:
             for gate in self.gates.values():
                 if gate.waiters:
                     gate.changed()
-            self.shared.agenda.reporter.notify_all()
+            self.shared.work_queue.reporter.notify_all()
             if real_time() < (self._started_at or 0) + self.shared.settings.acquire_timeout:
                 self._feeds_changed.notify_all()
 
@@ -170,7 +173,7 @@ class Runtime:
         for feed in self._feeds:
             feed.on_pause()
             for gate in feed.gates:
-                gate.standing.runs.clear()
+                gate.state.runs.clear()
                 gate.distrust_view()
         for connection in self.link.connections():
             connection.end_pause()
@@ -190,10 +193,10 @@ class Runtime:
             self.inline.work(shared.settings.acquire_timeout)
             shared.log_rejections()
         elif can_block and self._in_debt_until - began < _REPORT_BUDGET / _REPORT_SHARE:
-            self.flush(shared.settings.acquire_timeout, patient=False)
+            self.flush(shared.settings.acquire_timeout, wait_if_down=False)
             self._in_debt_until = max(self._in_debt_until, began) + (real_time() - began) / _REPORT_SHARE
 
-    def flush(self, timeout: float, patient: bool = True) -> bool:
+    def flush(self, timeout: float, wait_if_down: bool = True) -> bool:
         """Unless it is `patient`, it gives up as soon as no node can be reached."""
         shared, reporter = self.shared, self._reporter
         with shared.lock:
@@ -204,9 +207,11 @@ class Runtime:
                     gate.permits.give_back(real_time())
             dropped, number = shared.dropped, reporter.ask_for_flush()
             if not self.inline:
-                shared.agenda.reporter.wait_for(
+                shared.work_queue.reporter.wait_for(
                     lambda: (
-                        reporter.has_flushed(number) or shared.alone or (not patient and shared.nodes.down)
+                        reporter.has_flushed(number)
+                        or shared.alone
+                        or (not wait_if_down and shared.nodes.down)
                     ),
                     timeout,
                 )
@@ -214,21 +219,21 @@ class Runtime:
             inline.work(timeout, insist=True)
         return reporter.has_flushed(number) and dropped == shared.dropped
 
-    def close(self, timeout: float, patient: bool = True) -> bool:
+    def close(self, timeout: float, wait_if_down: bool = True) -> bool:
         shared, deadline = self.shared, real_time() + timeout
         if shared.pid != os.getpid():
             return True
-        if not patient:  # Each node gets one more attempt.
+        if not wait_if_down:  # Each node gets one more attempt.
             shared.nodes.forget_failures()
             for connection in self.link.connections():
                 connection.end_pause()
-        flushed = self.flush(timeout, patient)
+        flushed = self.flush(timeout, wait_if_down)
         _process.not_at_exit(self._exit)
         with shared.lock:
             for gate in self.gates.values():
                 gate.recorder.settle(shared.now())
             was_alone, shared.alone, self.needs_caller = shared.alone, True, not shared.standalone
-            for condition in (shared.agenda.reporter, shared.agenda.requester, self._feeds_changed):
+            for condition in (shared.work_queue.reporter, shared.work_queue.requester, self._feeds_changed):
                 condition.notify_all()
             for gate in self.gates.values():
                 gate.set_offline_at(-inf)
@@ -239,12 +244,12 @@ class Runtime:
             self._reporter.give_up()
         for listener in listeners:
             listener.close(deadline - real_time())
-        shared.ticker.stop(deadline - real_time())
+        shared.stalls.stop(deadline - real_time())
         self._threads.join(deadline)
         return flushed
 
     def _exit(self) -> None:
-        self.close(_EXIT_SECONDS, patient=False)
+        self.close(_EXIT_SECONDS, wait_if_down=False)
 
     def release(self) -> None:
         """Closes the runtime of a client that is garbage. A finalizer must not wait for that."""
@@ -261,7 +266,7 @@ class Runtime:
         """Ends the copy of a runtime in the child of a fork. A lost thread can own the lock."""
         shared = self.shared
         shared.pid, shared.alone, shared.lock = 0, True, threading.RLock()
-        shared.ticker.trusted_until = inf
+        shared.stalls.trusted_until = inf
         _process.not_at_exit(self._exit)
         for connection in self.link.connections():
             connection.disown()

@@ -19,7 +19,7 @@ from ._transport import Connection, Redirected
 _MIN_SILENCE, _MAX_SILENCE = 0.025, 0.25
 
 
-class Search:
+class NodeSearch:
     def __init__(self, link: Link, threads: Threads) -> None:
         self._link, self._shared, self._threads = link, link.shared, threads
         self._asking: set[Connection] = set()
@@ -42,7 +42,7 @@ class Search:
             if (since := connection.silent_since) is not None:
                 silences[connection.node] = min(since, silences.get(connection.node, inf))
         since = max(silences.values(), default=inf)
-        if (due := since + limit + self._shared.ticker.stalled(since, now, None, 0)) > now:
+        if (due := since + limit + self._shared.stalls.stalled(since, now, None, 0)) > now:
             return min(due, now + limit)
         for node in self._shared.nodes.all():
             if node not in silences and now >= self._rests.get(node, -inf):
@@ -70,7 +70,7 @@ class Search:
         return [
             gate
             for gate in self._link.gates.values()
-            if gate.registration.asked_at is not None or now >= gate.standing.offline_at
+            if gate.registration.asked_at is not None or now >= gate.state.offline_at
         ]
 
     def _with(self, times: dict[Node, float], node: Node, at: float) -> dict[Node, float]:
@@ -96,7 +96,7 @@ class Search:
             node, now = connection.node, real_time()
             self._asking.discard(connection)
             if rests:
-                self._rests = self._with(self._rests, node, now + POLL_SECONDS + shared.patience)
+                self._rests = self._with(self._rests, node, now + POLL_SECONDS + shared.extra_time)
             if isinstance(failure, Redirected):
                 return
             if failure and failure.reason == "NO_LEADER":

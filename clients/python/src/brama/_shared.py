@@ -8,14 +8,14 @@ from math import inf
 from random import Random
 from typing import Protocol
 
-from ._agenda import Agenda
+from ._agenda import WorkQueue
 from ._clock import program_time, real_time
 from ._errors import log
 from ._json import Json
 from ._nodes import Nodes, jitter
 from ._rejection_log import RejectionLog
 from ._settings import Settings
-from ._stalls import Ticker
+from ._stalls import Stalls
 from ._unseen import Unseen
 
 _WARNING_GAP = 10
@@ -41,10 +41,10 @@ class Shared:
         self.lock = threading.RLock()
         self.now: Callable[[], float] = program_time if standalone else real_time
         self.random: Callable[[], float] = Random().random
-        self.ticker = Ticker()
+        self.stalls = Stalls()
         self.nodes = Nodes(settings.endpoints, on_down)
-        self.agenda = Agenda(self.lock, real_time() + jitter.random() * settings.report_interval)
-        self.rejection_log = RejectionLog(self.agenda.reporter.notify_all)
+        self.work_queue = WorkQueue(self.lock, real_time() + jitter.random() * settings.report_interval)
+        self.rejection_log = RejectionLog(self.work_queue.reporter.notify_all)
         self.unseen = Unseen(settings.warn_unseen)
         self.listeners: set[Listener] = set()
         # The previous session and the current one.
@@ -52,7 +52,7 @@ class Shared:
         # What the nodes have said.
         self.cluster, self.pace, self.max_share = "", 0.0, 1.0
         # What each timeout gets in addition. 0 unless the node is crowded.
-        self.patience = 0.0
+        self.extra_time = 0.0
         self.dropped = 0
         self.last_error: str | None = None
         # `Search.on_wait`, once threads run.
@@ -65,7 +65,7 @@ class Shared:
 
     def wake_time(self) -> float:
         """The time. The first caller after a pause handles that. Needs the lock."""
-        if self.now() >= self.ticker.trusted_until and self.ticker.take_pause():
+        if self.now() >= self.stalls.trusted_until and self.stalls.take_pause():
             self._on_pause()
         return self.now()
 

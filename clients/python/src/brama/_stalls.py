@@ -47,7 +47,7 @@ class Ticks:
         )
 
 
-class Ticker:
+class Stalls:
     """Ticks in a thread of the system, so a guarded function that blocks does not delay it."""
 
     def __init__(self) -> None:

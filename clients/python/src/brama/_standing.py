@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from math import inf
 
 from ._advice import Advice
-from ._breaker import Breaker
-from ._half_open import HalfOpen, LateRounds
+from ._breaker import OfflineBreaker
+from ._half_open import LateRounds, Probes
 from ._json import Json
 from ._own_breaker import OwnBreaker
 from ._shared import Shared
@@ -22,7 +22,7 @@ class Run:
 
     began: float
     failures: int = 0
-    unpicked: int = 0
+    unsampled: int = 0
 
 
 @dataclass(slots=True)
@@ -34,12 +34,12 @@ class Hold:
     sent: bool = False
 
 
-class Standing:
+class State:
     def __init__(self, shared: Shared, name: Json, view: View) -> None:
         # The view that decides, and the last one with a quorum. They differ only in the mode.
         self.view = self._trusted = view
         # The newest view, if that has no quorum, and the one of these whose mode is obeyed.
-        self.doubtful: View | None = None
+        self.heard: View | None = None
         self._obeyed: View | None = None
         self.report = Reporting({})
         # Whether `report` comes from a stream.
@@ -47,13 +47,13 @@ class Standing:
         # The ticket of the ordinary calls of the current generation.
         self.ticket = Ticket(None, "")
         self._late_rounds = LateRounds()
-        self.half_open = HalfOpen(self._late_rounds)
+        self.probes = Probes(self._late_rounds)
         self.advice = Advice()
         self.offline_at = -inf if shared.alone else inf
         # When this circuit alone goes offline, because its requests for permits get no answer.
         self.unanswered_at = inf
-        self.breaker: Breaker | None = None
-        self.own = OwnBreaker()
+        self.breaker: OfflineBreaker | None = None
+        self.own_breaker = OwnBreaker()
         self.runs: dict[str, Run] = {}
         self.hold: Hold | None = None
         self.suspended = False
@@ -69,23 +69,25 @@ class Standing:
         """Whether neither the cluster nor a mode decides."""
         return (now >= self.offline_at or now >= self.unanswered_at) and now >= self.view.mode_until
 
-    def local_breaker(self, now: float) -> Breaker | None:
+    def offline_breaker(self, now: float) -> OfflineBreaker | None:
         """The breaker of this process, if it decides now."""
-        if self.doubtful and now >= self.offline_at:
+        if self.heard and now >= self.offline_at:
             self.obey_newest_mode(now)
         view, hold = self.view, self.hold
         lacks_view = (view.missing or view.only_mode) and now >= view.mode_until
         if not (lacks_view or self.is_offline(now) or self.suspended or (hold and now >= hold.until)):
             self.breaker = None
         elif not self.breaker:
-            self.breaker = Breaker(self._on_local_change, self._late_rounds)
+            self.breaker = OfflineBreaker(self._on_offline_change, self._late_rounds)
             if hold:
-                self.breaker.inherit(hold.reason, self.own.retry_at(view.offline, min(now, hold.until)))
+                self.breaker.inherit(
+                    hold.reason, self.own_breaker.retry_at(view.offline, min(now, hold.until))
+                )
             elif view.admit in ("none", "ask") and not view.mode_until:
                 self.breaker.inherit(view.reason, view.retry_at if view.admit == "none" else now)
         return self.breaker
 
-    def _on_local_change(self, previous: str, state: str, reason: str | None) -> None:
+    def _on_offline_change(self, previous: str, state: str, reason: str | None) -> None:
         self._on_new_state(state)
         self._shared.announce(self._name, previous, state, reason)
 
@@ -95,8 +97,8 @@ class Standing:
         if state == "closed":
             self._late_rounds.reset()
 
-    def state(self, now: float) -> str:
-        breaker = self.local_breaker(now)
+    def name_at(self, now: float) -> str:
+        breaker = self.offline_breaker(now)
         return breaker.state_at(now) if breaker else self.view.state
 
     def end_hold(self) -> None:
@@ -107,10 +109,10 @@ class Standing:
         """Returns whether the view begins another generation."""
         ticket = Ticket(view.generation, "" if view.missing else self._shared.cluster)
         if renewed := not self.is_current(ticket):
-            self.ticket, self.half_open = ticket, HalfOpen(self._late_rounds)
+            self.ticket, self.probes = ticket, Probes(self._late_rounds)
             self._on_new_state(view.state)
             if view.admit == "all":
-                self.own.close()
+                self.own_breaker.close()
         if renewed or view.mode_until:
             self.end_hold()
             self.breaker, self.suspended, self.unanswered_at = None, False, inf
@@ -120,15 +122,15 @@ class Standing:
             self.obey_newest_mode(self._shared.now())
         return renewed
 
-    def note_doubtful(self, view: View, now: float) -> None:
+    def note_heard(self, view: View, now: float) -> None:
         """See "Modes without a quorum" in docs/internals/protocol.md."""
-        if view.revision > (self.doubtful or self._trusted).revision:
-            self.doubtful = view
+        if view.revision > (self.heard or self._trusted).revision:
+            self.heard = view
             if self._obeyed:
                 self.obey_newest_mode(now)
 
     def obey_newest_mode(self, now: float) -> None:
-        if not (newest := self.doubtful) or newest is self._obeyed:
+        if not (newest := self.heard) or newest is self._obeyed:
             return
         self._obeyed = newest
         if has_mode := now < newest.mode_until:
@@ -140,15 +142,15 @@ class Standing:
 
     def confirm_view(self, revision: float) -> bool:
         """The last view with a quorum holds at `revision`. Returns false if another is newer."""
-        if self.doubtful and revision >= self.doubtful.revision:
-            self.view, self.doubtful, self._obeyed = self._trusted, None, None
-        return not self.doubtful
+        if self.heard and revision >= self.heard.revision:
+            self.view, self.heard, self._obeyed = self._trusted, None, None
+        return not self.heard
 
     def obey(self, suspension: Json, now: float) -> None:
         named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)
         if named and suspension["revision"] != self.last_suspension:
             self.suspended, self.last_suspension = True, suspension["revision"]
-            self.own.open(self.view.offline, now)
-            if breaker := self.local_breaker(now):
+            self.own_breaker.open(self.view.offline, now)
+            if breaker := self.offline_breaker(now):
                 until = now + seconds(suspension, "remaining_ms", inf)
                 breaker.inherit(suspension.get("reason"), until)

@@ -2,7 +2,7 @@
 
 from ._outcomes import FAILED, SUCCEEDED, Item
 from ._reason import Failure
-from ._standing import Run, Standing
+from ._standing import Run, State
 from ._view import Reporting
 
 
@@ -29,7 +29,7 @@ class Streak:
 
     def __init__(
         self,
-        standing: Standing,
+        state: State,
         item: Item,
         failure: Failure,
         limit: float,
@@ -42,9 +42,9 @@ class Streak:
         """
         self.calls = bytearray()
         self.failed_at: float | None = None
-        self.item, self.failure, self.ticket = item, failure, standing.ticket
-        self.report: Reporting = standing.report
-        self._runs, self._rule = standing.runs, item.rule or ""
+        self.item, self.failure, self.ticket = item, failure, state.ticket
+        self.report: Reporting = state.report
+        self._runs, self._rule = state.runs, item.rule or ""
         self._limit, self._room, self._shares = limit, room, shares
 
     def add_success(self, draw: float) -> bool:
@@ -70,7 +70,7 @@ class Streak:
         if not run:
             run = self._runs[self._rule] = Run(now)
         run.failures += 1
-        run.unpicked += self.report.share is not None
+        run.unsampled += self.report.share is not None
         self.calls.append(FAILED)
         failure.duration = now - began
         self.failure, self.failed_at = failure, now

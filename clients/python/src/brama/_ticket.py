@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ._load import Cohort
 from ._outcomes import Kind
-from ._stalls import Ticker, Ticks
+from ._stalls import Stalls, Ticks
 
 if TYPE_CHECKING:
-    from ._half_open import HalfOpen
+    from ._half_open import Probes
 
 _MIN_LOST_SECONDS = 0.01
 # The shares of a call's time that excuse a timeout: of its wait, and of its wait and stalls.
 _WAITED_SHARE, _LOST_SHARE = 0.1, 0.5
 
 
-class Patience(NamedTuple):
+class Caller(NamedTuple):
     """Until when a call waits: for a view or a hold, for a permit, and for a sibling's probe."""
 
     began: float
@@ -62,7 +62,7 @@ class Running:
     # Whether a probe was cancelled, or has ended with a rejection by its own circuit.
     cancelled = rejected_inside = False
     # The half-open period in which it is a probe or was rejected, and the time of that rejection.
-    half_open: "HalfOpen | None" = None
+    probes: "Probes | None" = None
     rejected_at = -inf
     has_fallback = False
     # Such a call is near its caller's time limit, so a cancellation after it shows no cause.
@@ -72,7 +72,7 @@ class Running:
     # Set if it counts as running, or shares the place of an outer call.
     cohort: Cohort | None = None
     # The outer call whose place it shares, and the failures of the calls that share its own.
-    lender: "Running | None" = None
+    slot_owner: "Running | None" = None
     failures_inside = 0
     # The event loop of the call, and the id of its task.
     loop: Ticks | None = None
@@ -81,12 +81,12 @@ class Running:
     def has_passed_a_limit(self, now: float) -> bool:
         return bool(self.counted) or self.was_slow or now >= min(self.slow_at, self.fail_at)
 
-    def stalled(self, ticker: Ticker, now: float) -> float:
-        return ticker.stalled(self.began, now, self.loop, self.task)
+    def stalled(self, stalls: Stalls, now: float) -> float:
+        return stalls.stalled(self.began, now, self.loop, self.task)
 
-    def lost_its_time(self, ticker: Ticker, now: float) -> bool:
+    def lost_its_time(self, stalls: Stalls, now: float) -> bool:
         """Whether this process has taken so much of its time that a timeout says nothing."""
-        whole, lost = self.waited + now - self.began, self.waited + self.stalled(ticker, now)
+        whole, lost = self.waited + now - self.began, self.waited + self.stalled(stalls, now)
         return any(
             seconds >= _MIN_LOST_SECONDS and seconds > share * whole
             for seconds, share in ((self.waited, _WAITED_SHARE), (lost, _LOST_SHARE))

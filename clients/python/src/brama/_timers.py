@@ -24,7 +24,7 @@ class Timers:
         self._calls[call], call.timed = None, True
         if (at := min(call.slow_at, call.fail_at)) < self.next_at:
             self.next_at = at
-            self._shared.agenda.check(self._key, at)
+            self._shared.work_queue.check(self._key, at)
 
     def remove(self, call: Running) -> None:
         self._calls.pop(call, None)
@@ -36,7 +36,7 @@ class Timers:
         """Counts the call if it has passed a limit without stalls. Returns when to check again."""
         if now < (at := min(call.slow_at, call.fail_at)):
             return at
-        stalled = call.stalled(self._shared.ticker, now)
+        stalled = call.stalled(self._shared.stalls, now)
         if now - stalled >= call.slow_at:
             call.slow_at = inf
             self._recorder.count_slow(call, now)

@@ -33,7 +33,7 @@ class Stream:
             {
                 "name": gate.name,
                 "seen": gate.registration.seen,
-                "tag": gate.standing.view.tag if gate.standing.streamed else "",
+                "tag": gate.state.view.tag if gate.state.streamed else "",
             }
             for gate in gates
         ]
@@ -58,7 +58,7 @@ class Stream:
             if connection.stopped:
                 break
             if not message.get("has_quorum"):
-                leave_at = min(leave_at, now + _NO_QUORUM_SECONDS + shared.patience)
+                leave_at = min(leave_at, now + _NO_QUORUM_SECONDS + shared.extra_time)
                 if now >= leave_at or not self.expected_at or message.get("views"):
                     raise no_quorum(connection.node)
                 connection.allow_silence(leave_at - now)
@@ -133,7 +133,7 @@ class Watcher(Feed):
         with self._shared.lock:
             at = real_time() + self._shared.settings.unreachable_after
             for gate in self.gates[self._current.size :] if self._current else ():
-                gate.set_offline_at(min(at, gate.standing.offline_at))
+                gate.set_offline_at(min(at, gate.state.offline_at))
         self.log_state(error)
 
     def _adopt(self, stream: Stream, planner: Connection) -> None:
@@ -178,7 +178,7 @@ class Watcher(Feed):
                     return
                 delay = jitter.uniform(0.5, 2) * stream.spread
                 self._current, self._loss, link.streaming = None, (error, delay), False
-                if shared.patience:
+                if shared.extra_time:
                     link.reconnect_at = now + delay
                 self._on_loss(min(now, stream.expected_at))
                 self._changed.notify_all()

@@ -11,7 +11,7 @@ from ._circuit import Circuit
 from ._decorator import run_part
 from ._errors import Rejected, convert_rejection
 from ._failure import is_failure_status
-from ._http import Upload, judge_headers
+from ._http import Upload, classify_headers
 from ._later import Owner
 
 
@@ -64,7 +64,7 @@ class Adapter(BaseAdapter):
         owner = Owner(attempt, "successes")
         # Authentication repeats a request through this.
         response.connection = cast(Any, self)
-        judge_headers(attempt, request, response, self._is_failure)
+        classify_headers(attempt, request, response, self._is_failure)
         if stream or response._content is not False:
             attempt.succeed()
         elif not attempt.ended:

@@ -12,7 +12,7 @@ from brama import Client
 
 
 @pytest.mark.parametrize("end", ["value", "error", "future"])
-def test_a_call_from_before_a_limit_lends_until_its_end(brama_client: Client, end: str) -> None:
+def test_a_call_from_before_a_limit_shares_its_slot_until_its_end(brama_client: Client, end: str) -> None:
     circuit, future, contexts = show(brama_client.circuit("pay")), Future[None](), list[Context]()
 
     @circuit
