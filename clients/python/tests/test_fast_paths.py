@@ -8,15 +8,15 @@ from random import Random
 
 import pytest
 
-from brama import Client, Policy, _reason
+from brama import Client, Policy, _verdict
 from brama._gate import Gate
 from brama._json import Json
 from brama._link import Link
-from brama._reason import Failure
 from brama._recorder import Recorder
 from brama._reporter import Reporter
 from brama._shared import Shared
 from brama._ticket import Running
+from brama._verdict import Failure
 from support import fail, throw, totals
 
 REPORTS: list[Json] = [
@@ -118,7 +118,7 @@ def test_calls_are_sampled_with_the_share_of_the_view(style: str, failure_rate: 
 
 def test_many_failures_prepare_one_reason(brama_client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     prepared: list[str] = []
-    monkeypatch.setattr(_reason, "reason_of", prepared.append)
+    monkeypatch.setattr(_verdict, "reason_of", prepared.append)
     circuit = brama_client.circuit("pay", Policy(max_attempts=1000))
     guarded = circuit(throw)
     for number in range(1000):

@@ -10,10 +10,9 @@ import pytest
 from brama import Client
 from brama._gate import Gate
 from brama._json import Json
-from brama._outcomes import Kind
-from brama._reason import Failure
 from brama._shared import Shared
 from brama._ticket import Running, Ticket
+from brama._verdict import Failure, Kind
 
 ROOT = Path(__file__).parents[3]
 SUITE = ROOT / "tests/conformance"

@@ -4,8 +4,8 @@ import os
 import threading
 from math import inf
 
+from ._jitter import jitter
 from ._json import Key
-from ._nodes import jitter
 
 
 class WorkQueue:

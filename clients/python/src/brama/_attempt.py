@@ -7,27 +7,19 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from contextvars import ContextVar
 from math import inf
 
-from ._errors import CallTimeout, Rejected, log
+from ._errors import CallTimeout, Rejected
 from ._failure import TIMEOUT, is_interruption, is_rejection_by
 from ._gate import Gate
 from ._load import SHARED_SLOT, Cohort
-from ._loops import (
-    AsyncWakeup,
-    Wakeup,
-    asyncio_loop,
-    cancel_after,
-    in_event_loop,
-    in_task,
-    interrupt_after,
-    visible_deadline,
-)
-from ._outcomes import Kind
-from ._reason import Failure
-from ._rules import Outcome, Rules, Verdict
+from ._log import log
+from ._loops import asyncio_loop, in_event_loop, in_task, visible_deadline
+from ._rules import Outcome, Rules
 from ._runtime import Runtime
 from ._shared import Shared
 from ._takers import goes_to_await
 from ._ticket import OVERDUE, Caller, Running, Ticket
+from ._verdict import Failure, Kind, Verdict
+from ._waits import AsyncWakeup, Wakeup, cancel_after, interrupt_after
 
 # The shares of a deadline for which a call waits.
 _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25

@@ -2,7 +2,8 @@
 
 from collections.abc import Callable
 
-from ._half_open import LateRounds, Probes
+from ._half_open import Probes
+from ._late_rounds import LateRounds
 from ._view import OfflineRules
 
 

@@ -16,10 +16,10 @@ from ._errors import ConfigError
 from ._gate import Gate
 from ._json import Json
 from ._later import run_async
-from ._loops import Wakeup
 from ._policy import Policy, to_json
 from ._rules import Matcher, Rules
 from ._runtime import Runtime
+from ._waits import Wakeup
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -6,9 +6,8 @@ from urllib.parse import quote
 from ._clock import real_time
 from ._errors import ClusterError
 from ._gate import Gate
-from ._json import Json
+from ._json import Json, seconds
 from ._runtime import Runtime
-from ._view import seconds
 
 
 def register(runtime: Runtime, gate: Gate, timeout: float | None) -> None:

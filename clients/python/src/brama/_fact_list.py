@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from ._failure import TIMEOUT
 from ._json import Json
-from ._reason import MAX_FACTS_BYTES, NO_FACTS, TIMED_OUT, Facts, Failure
+from ._verdict import MAX_FACTS_BYTES, NO_FACTS, TIMED_OUT, Facts, Failure
 
 _MAX_ENTRIES = 16
 _MAX_NUMBER = 1_000_000_000

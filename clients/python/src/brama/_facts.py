@@ -17,7 +17,7 @@ from ._databases import DRIVER_ERRORS, bulk_numbers, cancellation_codes, number_
 from ._failure import TIMEOUT, parse_retry_after, traits_of
 from ._fields import BODIES, CODES, DETAILS, HEADERS, NAMES, SECONDS_OF
 from ._reading import Part, parts_of
-from ._reason import MAX_FACTS_BYTES, MAX_RETRY_SECONDS, MAX_TYPE_NAMES, NO_FACTS, TIMED_OUT, Facts
+from ._verdict import MAX_FACTS_BYTES, MAX_RETRY_SECONDS, MAX_TYPE_NAMES, NO_FACTS, TIMED_OUT, Facts
 
 _MAX_HEADERS, _MAX_CODES, _MAX_MEMBERS = 128, 4, 8
 _CODE = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")

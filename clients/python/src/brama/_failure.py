@@ -13,15 +13,8 @@ from traceback import walk_stack, walk_tb
 from typing import Any, NamedTuple
 
 from ._errors import Rejected
-from ._reason import (
-    MAX_TYPE_NAMES,
-    READ_CHARACTERS,
-    TIMED_OUT,
-    Facts,
-    Failure,
-    class_name,
-    without_redis_command,
-)
+from ._reason import READ_CHARACTERS, class_name, without_redis_command
+from ._verdict import MAX_TYPE_NAMES, TIMED_OUT, Facts, Failure
 
 TIMEOUT = "timeout"
 _MAX_CAUSES = 8

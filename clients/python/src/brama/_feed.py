@@ -5,9 +5,10 @@ from abc import ABC, abstractmethod
 from math import inf
 
 from ._clock import real_time
-from ._errors import ClusterError, log
+from ._errors import ClusterError
 from ._gate import Gate
 from ._link import Link
+from ._log import log
 from ._transport import Connection
 
 POLL_SECONDS = 1
@@ -54,26 +55,3 @@ class Feed(ABC):
         elif self._warned and not error:
             self._warned = False
             log.info("the cluster decides again, through %s", self._link.node)
-
-
-class Poller(Feed):
-    """Asks for the views once a second: "Without a stream" in docs/internals/protocol.md."""
-
-    def step(self, connection: Connection) -> None:
-        with self._shared.lock:
-            asked_at = self._shared.wake_time()
-            circuits = [gate.wanted() for gate in self.gates]
-        for wanted in circuits:
-            wanted.pop("register", None)  # Otherwise the cluster could remove no idle circuit.
-        try:
-            self._link.sync(connection, {"circuits": circuits})
-        except ClusterError as error:
-            with self._shared.lock:
-                self._on_loss(asked_at)
-            self.log_state(error)
-            self._link.fail_over(connection, error)
-            return
-        with self._shared.lock:
-            self._set_offline_at(inf)
-        self.log_state(None)
-        connection.pause(POLL_SECONDS)

@@ -15,10 +15,7 @@ from ._failure import TIMEOUT
 from ._half_open import Probes
 from ._json import Json, key_of
 from ._load import SHARED_SLOT
-from ._outcomes import Kind
 from ._permits import Permits
-from ._policy import offline_view
-from ._reason import Failure
 from ._recorder import Recorder
 from ._registration import Registration
 from ._rejection_log import Rejections
@@ -26,7 +23,8 @@ from ._shared import Shared
 from ._standing import State
 from ._ticket import OVERDUE, UNCOUNTED, Caller, Running, Ticket
 from ._timers import Timers
-from ._view import Reporting, View
+from ._verdict import Failure, Kind
+from ._view import Reporting, View, offline_view
 
 _RETRY_SOON = 0.1
 _OFFLINE_PROBE_SECONDS = 30

@@ -7,37 +7,15 @@ import threading
 from dataclasses import dataclass
 from math import inf
 
+from ._late_rounds import LateRounds
 from ._ticket import Caller, Running, Ticket
 
 # A call that begins before a probe is this old is its sibling.
 _SIBLING_SECONDS = 0.1
 # The rejection of a sibling is the cause of a cancellation that follows within this time.
 _BLAME_SECONDS = 0.25
-# After so many late rounds, the siblings of one probe wait.
-_LATE_ROUNDS = 3
 # The siblings of one probe that pass without a permit.
 _MAX_OVERDUE = 8
-
-
-class LateRounds:
-    """Counts the cancellations of probes that a rejection may have caused. It outlasts openings."""
-
-    def __init__(self) -> None:
-        # The number of the round to which a new probe belongs.
-        self.current = 0
-        self._first = 0
-
-    def add(self, number: int) -> None:
-        """Counts a round, unless it has counted or has begun before the last reset."""
-        if number == self.current:
-            self.current += 1
-
-    def reset(self) -> None:
-        self.current += 1
-        self._first = self.current
-
-    def are_enough(self) -> bool:
-        return self.current - self._first >= _LATE_ROUNDS
 
 
 @dataclass(slots=True)

@@ -7,7 +7,7 @@ from typing import Any
 from ._attempt import Attempt
 from ._facts import retry_ms_of
 from ._failure import is_failure_status, parse_retry_after
-from ._reason import Facts
+from ._verdict import Facts
 
 
 def classify_headers(

@@ -12,6 +12,10 @@ def key_of(name: Json) -> Key:
     return name.get("scope"), name["identifier"]
 
 
+def seconds(message: Json, field: str, default: float = 0) -> float:
+    return float(message.get(field, default)) / 1000
+
+
 def encode(value: object) -> bytes:
     return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
 

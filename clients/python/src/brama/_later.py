@@ -15,9 +15,9 @@ from weakref import proxy
 
 from ._attempt import Attempt
 from ._failure import is_failure_status
-from ._outcomes import Kind
 from ._takers import goes_to_await
 from ._unseen import AWAIT_IT
+from ._verdict import Kind
 
 # The results of most calls, for a quick check.
 FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})

@@ -10,14 +10,14 @@ from math import inf
 from weakref import WeakSet
 
 from ._clock import process_age, real_time
-from ._errors import ClusterError, log
+from ._errors import ClusterError
 from ._gate import Gate
-from ._json import Json, Key, key_of
+from ._json import Json, Key, key_of, seconds
+from ._log import log
 from ._nodes import Node
 from ._settings import VERSION
 from ._shared import Shared
 from ._transport import Connection, Redirected
-from ._view import seconds
 
 MAX_CIRCUITS = 1000
 _ATTEMPT_SECONDS = 2

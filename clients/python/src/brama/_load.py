@@ -3,11 +3,9 @@
 from collections import deque
 
 from ._failure import TIMEOUT
-from ._json import Json
-from ._outcomes import Kind
-from ._reason import Failure
+from ._json import Json, seconds
 from ._shared import Shared
-from ._view import seconds
+from ._verdict import Failure, Kind
 
 _DEFAULT_COHORT_SECONDS = 600
 _LARGEST = 2**32 - 1

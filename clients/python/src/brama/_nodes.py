@@ -3,12 +3,10 @@
 import encodings.idna  # noqa: F401 - else the first lookup loads it, while a call waits.
 import socket
 from collections.abc import Callable
-from random import SystemRandom
 from typing import Any, NamedTuple
 
+from ._jitter import jitter
 from ._settings import Endpoint
-
-jitter = SystemRandom()
 
 
 class Node(NamedTuple):

@@ -4,14 +4,12 @@ import re
 from collections import Counter
 from itertools import islice
 from math import inf
-from typing import Literal
 
 from ._fact_list import FactList
 from ._json import Json
-from ._reason import Failure
+from ._verdict import Failure, Kind
 from ._view import Reporting
 
-Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
 KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
 MAX_ITEMS = 128
 _MAX_COUNT = 1_000_000_000

@@ -8,8 +8,7 @@ from typing import Any, Literal
 from ._errors import ConfigError
 from ._json import Json
 
-_OFF = 2**32 - 1
-_ADAPTIVE_PAUSE_MS = 3000
+OFF = 2**32 - 1
 _DURATIONS = ("_expiry", "_timeout", "_duration")
 _SHARES = ("_rate_threshold", "ramp_min", "expiry_jitter")
 _COUNTS = ("_attempts", "_probes", "_successes", "_failures", "_calls", "_reporters")
@@ -81,11 +80,11 @@ def _option(name: str, value: Any) -> tuple[str, object]:
     if name == "classes":
         return name, {"rules": {str(key): _class_rule(rule) for key, rule in value.items()}}
     if (name, value) == ("max_attempts", "off"):
-        return name, _OFF
+        return name, OFF
     if (name, value) == ("expiry", "never"):
         return name, {"never": True}
     whole = name.endswith((*_COUNTS, "_count_threshold"))
-    least, most = int(name.endswith(_COUNTS)), 1 if name.endswith(_SHARES) else _OFF
+    least, most = int(name.endswith(_COUNTS)), 1 if name.endswith(_SHARES) else OFF
     if type(value) not in ((int,) if whole else (int, float)) or not least <= value <= most:
         kind = "an integer" if whole else "a number"
         raise ConfigError(f"{name} must be {kind} from {least} to {most}, not {value!r}")
@@ -105,26 +104,3 @@ def cluster_options(policy: Json) -> list[str]:
     """The options of a policy that only a cluster applies, with their names in `Policy`."""
     names = [name.removesuffix("_ms") for name in policy if name not in _LOCAL_OPTIONS]
     return [*names, "window_calls"] if "calls" in policy.get("window", {}) else names
-
-
-def offline_view(policy: Json, defaults: Json, standalone: bool = False) -> Json:
-    """The rules of a circuit that the cluster does not have: its policy over `defaults`."""
-    rules = {"failures": 5, "rate": 0, "min_calls": 20, "window_ms": 10_000, "open_ms": 60_000} | defaults
-    own = {"max_attempts": "failures", "failure_rate_threshold": "rate", "minimum_calls": "min_calls"}
-    rules |= {rule: policy[option] for option, rule in own.items() if option in policy}
-    window = policy.get("window", {})
-    rules["window_ms"] = window.get("ms", rules["window_ms"])
-    rules["min_calls"] = min(rules["min_calls"], window.get("calls", _OFF))
-    if "expiry" in policy:
-        rules["open_ms"] = policy["expiry"].get("ms", math.inf)
-    further = {} if standalone else policy  # A standalone client ignores these options.
-    rules["failures"] = min(rules["failures"] or _OFF, further.get("failure_count_threshold") or _OFF)
-    if further.get("expiry_strategy") == "progressive":
-        rules["open_ms"] = further.get("initial_expiry_ms", rules["open_ms"])
-    if further.get("adaptive"):
-        rules["open_ms"] = min(rules["open_ms"], _ADAPTIVE_PAUSE_MS)
-    classes = {
-        name: rule | {"hold_after": rule.get("max_attempts", 0)}
-        for name, rule in policy.get("classes", {}).get("rules", {}).items()
-    }
-    return {"offline": rules, "classes": classes}

@@ -11,14 +11,14 @@ from ._breaker import OfflineBreaker, Window
 from ._failure import TIMEOUT
 from ._json import Json, Key
 from ._load import Load
-from ._outcomes import FAILED, SUCCEEDED, Item, Kind, Outcomes
-from ._reason import Failure
+from ._outcomes import FAILED, SUCCEEDED, Item, Outcomes
 from ._recovery import OfflineCalls
 from ._registration import Registration
 from ._shared import Shared
 from ._standing import Hold, Run, State
 from ._streak import Streak
 from ._ticket import UNCOUNTED, Running, Ticket
+from ._verdict import Failure, Kind
 
 _RATE_REPORT_GAP = 0.1
 _MAX_STREAK = 4096

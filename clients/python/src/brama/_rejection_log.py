@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
 
-from ._errors import log
+from ._log import log
 
 # The seconds between two pairs of lines of a circuit, and the lines of a client in that time.
 _PERIOD, _MAX_LINES = 10, 20

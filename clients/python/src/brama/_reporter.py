@@ -5,11 +5,12 @@ from dataclasses import dataclass
 from math import inf
 
 from ._clock import real_time
-from ._errors import ClusterError, log
+from ._errors import ClusterError
 from ._gate import Gate
+from ._jitter import jitter
 from ._json import Json, Key, encode
 from ._link import Link
-from ._nodes import jitter
+from ._log import log
 from ._outcomes import KINDS
 from ._transport import Connection
 

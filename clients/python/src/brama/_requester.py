@@ -6,11 +6,10 @@ from math import inf
 from ._clock import real_time
 from ._errors import ClusterError
 from ._gate import Gate
-from ._json import Json
+from ._json import Json, seconds
 from ._link import Link
 from ._ticket import Ticket
 from ._transport import Connection
-from ._view import seconds
 
 _PERMITS_PER_REQUEST, _VIEWS_PER_REQUEST = 16, 16
 _MIN_PAUSE = 0.02

@@ -5,7 +5,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from ._errors import log
 from ._facts import facts_of, facts_of_group, plain_facts
 from ._failure import (
     TIMEOUT,
@@ -17,15 +16,15 @@ from ._failure import (
     plain_failure,
     text_of,
 )
-from ._outcomes import Kind
-from ._reason import NO_FACTS, Failure, class_name, describe
+from ._log import log
+from ._reason import class_name
 from ._settings import Reasons
+from ._verdict import NO_FACTS, Failure, Verdict, describe
 
 Outcome = Literal["success", "failure", "ignored", "rejected"]
 Matcher = Callable[[Exception], bool]
 # Gives a reason or a class. None stands for the client's own.
 Namer = Callable[[Exception], str | None]
-Verdict = tuple[Kind, Failure | None]
 # In a group of exceptions, the first of these decides.
 _WEIGHTS = ("failures", "successes", "ignored")
 

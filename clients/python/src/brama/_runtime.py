@@ -8,13 +8,14 @@ from math import inf
 
 from . import _process
 from ._clock import real_time
-from ._errors import log
-from ._feed import POLL_SECONDS, Feed, Poller
+from ._feed import POLL_SECONDS, Feed
 from ._gate import Gate
 from ._inline import Inline
 from ._json import Json, Key, key_of
 from ._link import MAX_CIRCUITS, Link
+from ._log import log
 from ._policy import cluster_options
+from ._poller import Poller
 from ._reporter import Reporter
 from ._requester import Requester
 from ._search import NodeSearch

@@ -10,9 +10,10 @@ from typing import Protocol
 
 from ._agenda import WorkQueue
 from ._clock import program_time, real_time
-from ._errors import log
+from ._jitter import jitter
 from ._json import Json
-from ._nodes import Nodes, jitter
+from ._log import log
+from ._nodes import Nodes
 from ._rejection_log import RejectionLog
 from ._settings import Settings
 from ._stalls import Stalls

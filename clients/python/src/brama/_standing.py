@@ -8,12 +8,13 @@ from math import inf
 
 from ._advice import Advice
 from ._breaker import OfflineBreaker
-from ._half_open import LateRounds, Probes
-from ._json import Json
+from ._half_open import Probes
+from ._json import Json, seconds
+from ._late_rounds import LateRounds
 from ._own_breaker import OwnBreaker
 from ._shared import Shared
 from ._ticket import Ticket
-from ._view import Reporting, View, seconds
+from ._view import Reporting, View
 
 
 @dataclass(slots=True)

@@ -1,8 +1,8 @@
 """The fast path for the calls that follow a failure. All methods need the lock of the client."""
 
 from ._outcomes import FAILED, SUCCEEDED, Item
-from ._reason import Failure
 from ._standing import Run, State
+from ._verdict import Failure
 from ._view import Reporting
 
 

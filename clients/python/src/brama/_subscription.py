@@ -10,9 +10,10 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from ._errors import ClusterError, log
+from ._errors import ClusterError
 from ._json import Json, encode, key_of
 from ._link import no_quorum
+from ._log import log
 from ._process import is_uwsgi_master
 from ._runtime import Runtime
 from ._threads import new_thread

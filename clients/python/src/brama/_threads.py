@@ -6,8 +6,8 @@ from contextlib import closing
 from contextvars import Context
 
 from ._clock import real_time
-from ._errors import log
 from ._link import Link
+from ._log import log
 from ._transport import Connection
 
 

@@ -5,8 +5,8 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from ._load import Cohort
-from ._outcomes import Kind
 from ._stalls import Stalls, Ticks
+from ._verdict import Kind
 
 if TYPE_CHECKING:
     from ._half_open import Probes

@@ -4,10 +4,10 @@ from math import inf
 
 from ._failure import TIMEOUT
 from ._json import Key
-from ._reason import Failure
 from ._recorder import Recorder
 from ._shared import Shared
 from ._ticket import Running
+from ._verdict import Failure
 
 _OVERDUE = Failure("CallTimeout", TIMEOUT, None)
 _RECHECK = 0.01

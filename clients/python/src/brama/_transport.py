@@ -7,50 +7,24 @@ import threading
 from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse
-from io import BytesIO
 from math import inf
-from typing import Any
 
 from ._clock import real_time
 from ._errors import ClusterError
+from ._jitter import jitter
 from ._json import Json, decode, encode
-from ._nodes import Node, Nodes, jitter
+from ._nodes import Node, Nodes
+from ._response import Response
 from ._settings import Settings
 
 _MAX_IDLE_SECONDS = 30
 _MAX_MESSAGE_BYTES = 16 << 20
-_MAX_HEAD_BYTES = 128 << 10
-_FRAMING = (b"content-length:", b"transfer-encoding:", b"connection:")
 # The ids and the data of server-sent events.
 Messages = Generator[tuple[str, Json], None, None]
 
 
 class Redirected(ClusterError):
     """The client has ended an attempt, because another node has answered first."""
-
-
-class _Response(HTTPResponse):
-    """http.client takes `103 Early Hints` for the answer, and refuses more than 100 headers."""
-
-    def begin(self) -> None:
-        stream: Any = self.fp
-        head: list[bytes] = []
-        room = _MAX_HEAD_BYTES
-        while line := stream.readline(room):
-            if not (room := room - len(line)):
-                raise HTTPException("the headers of the response are too long")
-            if not head or line.lower().startswith(_FRAMING):
-                head.append(line)
-            elif line.isspace() and head[0].partition(b" ")[2].startswith(b"1"):
-                head.clear()
-            elif line.isspace():
-                break
-        filtered: Any = BytesIO(b"".join(head))
-        self.fp = filtered
-        try:
-            super().begin()
-        finally:
-            self.fp = stream
 
 
 class Connection:
@@ -206,7 +180,7 @@ class Connection:
             sock.do_handshake()
         http = self._http = HTTPConnection(endpoint.host, endpoint.port, timeout)
         # A connection that http.client opens by itself would have no TLS.
-        http.sock, http.auto_open, http.response_class = sock, False, _Response
+        http.sock, http.auto_open, http.response_class = sock, False, Response
         return http
 
     @contextmanager

@@ -2,9 +2,9 @@
 
 from types import AsyncGeneratorType
 
-from ._errors import log
 from ._failure import package_of
 from ._fields import stored_in
+from ._log import log
 
 AWAIT_IT = "await it inside a guarded `async def`"
 _READ_IT = "open it and read it to its end inside `with circuit.guard()` or `async with circuit.guard()`"

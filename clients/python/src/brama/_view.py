@@ -7,13 +7,11 @@ import re
 from copy import copy
 from math import inf
 
-from ._json import Json
+from ._json import Json, seconds
+from ._policy import OFF
 
 _STATUS = re.compile("[45][0-9][0-9]")
-
-
-def seconds(message: Json, field: str, default: float = 0) -> float:
-    return float(message.get(field, default)) / 1000
+_ADAPTIVE_PAUSE_MS = 3000
 
 
 class Reporting:
@@ -99,3 +97,26 @@ class View:
         if now >= self.ramp_until:
             return 1
         return max(self.ramp_min, (now - self.ramp_from) / (self.ramp_until - self.ramp_from))
+
+
+def offline_view(policy: Json, defaults: Json, standalone: bool = False) -> Json:
+    """The rules of a circuit that the cluster does not have: its policy over `defaults`."""
+    rules = {"failures": 5, "rate": 0, "min_calls": 20, "window_ms": 10_000, "open_ms": 60_000} | defaults
+    own = {"max_attempts": "failures", "failure_rate_threshold": "rate", "minimum_calls": "min_calls"}
+    rules |= {rule: policy[option] for option, rule in own.items() if option in policy}
+    window = policy.get("window", {})
+    rules["window_ms"] = window.get("ms", rules["window_ms"])
+    rules["min_calls"] = min(rules["min_calls"], window.get("calls", OFF))
+    if "expiry" in policy:
+        rules["open_ms"] = policy["expiry"].get("ms", inf)
+    further = {} if standalone else policy  # A standalone client ignores these options.
+    rules["failures"] = min(rules["failures"] or OFF, further.get("failure_count_threshold") or OFF)
+    if further.get("expiry_strategy") == "progressive":
+        rules["open_ms"] = further.get("initial_expiry_ms", rules["open_ms"])
+    if further.get("adaptive"):
+        rules["open_ms"] = min(rules["open_ms"], _ADAPTIVE_PAUSE_MS)
+    classes = {
+        name: rule | {"hold_after": rule.get("max_attempts", 0)}
+        for name, rule in policy.get("classes", {}).get("rules", {}).items()
+    }
+    return {"offline": rules, "classes": classes}

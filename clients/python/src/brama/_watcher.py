@@ -11,11 +11,12 @@ from ._clock import real_time
 from ._errors import ClusterError
 from ._feed import Feed
 from ._gate import Gate
+from ._jitter import jitter
+from ._json import seconds
 from ._link import Link, no_quorum
-from ._nodes import Node, jitter
+from ._nodes import Node
 from ._threads import Threads
 from ._transport import Connection
-from ._view import seconds
 
 _NO_QUORUM_SECONDS = 0.5
 # A new stream names all circuits again. So a stream lasts at least this long for each of them.

@@ -1,0 +1,25 @@
+"""When the siblings of a probe wait on trial: "Probes" in docs/internals/protocol.md."""
+
+# After so many late rounds, the siblings of one probe wait.
+_LATE_ROUNDS = 3
+
+
+class LateRounds:
+    """Counts the cancellations of probes that a rejection may have caused. It outlasts openings."""
+
+    def __init__(self) -> None:
+        # The number of the round to which a new probe belongs.
+        self.current = 0
+        self._first = 0
+
+    def add(self, number: int) -> None:
+        """Counts a round, unless it has counted or has begun before the last reset."""
+        if number == self.current:
+            self.current += 1
+
+    def reset(self) -> None:
+        self.current += 1
+        self._first = self.current
+
+    def are_enough(self) -> bool:
+        return self.current - self._first >= _LATE_ROUNDS
