@@ -11,6 +11,7 @@ import pytest
 from test_facts import ApiError
 
 from brama import Rejected
+from brama._classifier import classify_error
 from brama._json import Json
 from brama._rules import Rules
 from support import throw
@@ -60,6 +61,6 @@ def without_types(facts: Json) -> Json:
 def test_facts_are_those_of_all_clients(vector: Json) -> None:
     with pytest.raises(type(build(vector["error"]))) as caught:
         work(vector["error"])
-    _, failure = Rules().classify_error(caught.value, 0, works=False)
+    _, failure = classify_error(Rules(), caught.value, 0, works=False)
     assert failure
     assert without_types(failure.facts.to_json()) == vector["facts"]

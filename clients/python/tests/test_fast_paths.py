@@ -11,9 +11,8 @@ import pytest
 from brama import Client, Policy, _verdict
 from brama._gate import Gate
 from brama._json import Json
-from brama._link import Link
 from brama._recorder import Recorder
-from brama._reporter import Reporter
+from brama._runtime import Runtime
 from brama._shared import Shared
 from brama._ticket import Running
 from brama._verdict import Failure
@@ -30,7 +29,7 @@ REPORTS: list[Json] = [
 
 def unconnected() -> Shared:
     """These parts of a client start no thread, so nothing connects or reports."""
-    shared = Shared(Client("127.0.0.1:1")._settings, False, lambda: None, lambda: None)
+    shared = Runtime(Client("127.0.0.1:1")._settings, alone=False).shared
     shared.cluster = "c"
     return shared
 
@@ -141,11 +140,11 @@ def test_a_failure_that_waits_keeps_no_exception(brama_client: Client) -> None:
 
 
 def test_a_regular_report_leaves_out_idle_circuits() -> None:
-    shared = unconnected()
+    runtime = Runtime(Client("127.0.0.1:1")._settings, alone=False)
+    shared, reporter = runtime.shared, runtime._reporter
+    shared.cluster = "c"
     _, busy = gates = [gate_with(shared, {}, name) for name in ("idle", "busy")]
-    link = Link.__new__(Link)
-    vars(link).update(shared=shared, gates={gate.key: gate for gate in gates}, reconnect_at=0)
-    reporter = Reporter(link)
+    runtime.gates.update({gate.key: gate for gate in gates})
     end(busy, None, 0.5)
     reporter.ask_for_flush()
     with shared.lock:

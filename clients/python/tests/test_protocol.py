@@ -10,7 +10,7 @@ import pytest
 from brama import Client
 from brama._gate import Gate
 from brama._json import Json
-from brama._shared import Shared
+from brama._runtime import Runtime
 from brama._ticket import Running, Ticket
 from brama._verdict import Failure, Kind
 
@@ -30,7 +30,7 @@ def without_defaults(fields: Json) -> Json:
 @pytest.mark.parametrize("vector", VECTORS, ids=[vector["name"] for vector in VECTORS])
 def test_calls_give_their_items(vector: Json) -> None:
     # These parts of a client start no thread, so nothing connects or reports.
-    shared = Shared(Client("127.0.0.1:1")._settings, False, lambda: None, lambda: None)
+    shared = Runtime(Client("127.0.0.1:1")._settings, alone=False).shared
     shared.cluster, shared.max_share = "c", vector.get("max_share", 1)
     gate = Gate(shared, {"identifier": "a"}, {})
     recorder, now = gate.recorder, shared.now()

@@ -59,7 +59,7 @@ def test_a_node_that_accepts_no_connection(nodes: Cluster, owner: ExitStack) -> 
     owner.enter_context(socket.create_connection(full))
     client = start(owner, f"127.0.0.1:{full[1]},127.0.0.1:{nodes.leader()}")
     link = client._runtime().link
-    link.node = next(node for node in link.shared.nodes.all() if node.endpoint.port == full[1])
+    link.node = next(node for node in link.nodes.all() if node.endpoint.port == full[1])
     assert client.circuit("forced").state == "open"
     until(lambda: client.health().connected)
 

@@ -1,7 +1,7 @@
 """The work that circuits ask of the threads. All methods need the lock of the client."""
 
 import os
-import threading
+from collections.abc import Callable
 from math import inf
 
 from ._jitter import jitter
@@ -9,8 +9,10 @@ from ._json import Key
 
 
 class WorkQueue:
-    def __init__(self, lock: threading.RLock, regular_at: float) -> None:
-        self.reporter, self.requester = threading.Condition(lock), threading.Condition(lock)
+    def __init__(
+        self, regular_at: float, wake_reporter: Callable[[], None], wake_requester: Callable[[], None]
+    ) -> None:
+        self._wake_reporter, self._wake_requester = wake_reporter, wake_requester
         # The circuits to report. The value says whether the report is a regular one.
         self.due: dict[Key, bool] = {}
         self.can_wait = True
@@ -23,25 +25,25 @@ class WorkQueue:
 
     def hurry(self, key: Key, can_wait: bool = False, regular: bool = False) -> None:
         if not self.due or (self.can_wait and not can_wait):
-            self.reporter.notify_all()
+            self._wake_reporter()
         self.due[key] = regular or self.due.get(key, False)
         self.can_wait &= can_wait
 
     def report_within(self, seconds: float, now: float) -> None:
         if now + seconds < self.regular_at:
             self.regular_at = now + jitter.random() * seconds
-            self.reporter.notify_all()
+            self._wake_reporter()
 
     def check(self, key: Key, at: float) -> None:
         if at < self.checks.get(key, inf):
             self.checks[key] = at
-            self.reporter.notify_all()
+            self._wake_reporter()
 
     def fetch_view(self, key: Key) -> None:
         self.views[key] = None
-        self.requester.notify()
+        self._wake_requester()
 
     def acquire(self, key: Key) -> None:
         if key not in self.permits:
             self.permits[key] = os.urandom(16).hex()
-            self.requester.notify()
+            self._wake_requester()

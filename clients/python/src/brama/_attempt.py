@@ -7,6 +7,8 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from contextvars import ContextVar
 from math import inf
 
+from ._classifier import classify_abandoned, classify_error, failure_from_text
+from ._decide import decide
 from ._errors import CallTimeout, Rejected
 from ._failure import TIMEOUT, is_interruption, is_rejection_by
 from ._gate import Gate
@@ -95,6 +97,7 @@ class Attempt(Running):
         gate = self.gate
         now = self.began = gate.shared.now()
         self.success_mark = gate.recorder.success_mark
+        # The fast path: `gate.fast` is a cached result of the list in `decide`.
         if (ticket := gate.fast) and now < gate.shared.stalls.trusted_until and not self.timeout:
             self.ticket = ticket
             if gate.state.report.load:
@@ -104,6 +107,7 @@ class Attempt(Running):
             if gate.state.view.slow:
                 self._start_timers()
             return True
+        # 1. Inside a probe: the call shares that probe's permit. `decide` has the further steps.
         if self._join_outer_calls():
             self.cohort = self.slot_owner = None
             return True
@@ -159,12 +163,12 @@ class Attempt(Running):
 
     def _decide(self, first: bool = False) -> float | None:
         """Admits the call, or returns the seconds for which it waits for a change."""
-        gate, inline = self.gate, self._runtime.inline
+        gate, inline, self.thread = self.gate, self._runtime.inline, threading.get_ident()
         try:
-            answer = gate.decide(self._caller, self)
+            answer = decide(gate, self._caller, self)
             if inline and not first and not isinstance(answer, Ticket):
                 inline.work(answer - gate.shared.now())
-                answer = gate.decide(self._caller, self)
+                answer = decide(gate, self._caller, self)
         except Rejected:
             self.ended = True
             gate.shared.log_rejections()
@@ -276,10 +280,12 @@ class Attempt(Running):
                 self.rejected_inside = is_rejection_by(str(self.gate), error)
         works = self.gate.recorder.success_mark > self.success_mark
         duration = self.duration()
-        kind, failure = self.rules.classify_error(error, duration, works, in_block)
+        kind, failure = classify_error(self.rules, error, duration, works, in_block)
         has_hung = kind == "ignored" and duration >= self._block_timeout and not works
         if has_hung and is_interruption(error) and not isinstance(error, _EXITS):
-            return "failures", self.rules.failure(f"a block was cancelled after {duration:.3f} s", TIMEOUT)
+            return "failures", failure_from_text(
+                self.rules, f"a block was cancelled after {duration:.3f} s", TIMEOUT
+            )
         return kind, failure
 
     def on_failed_fallback(self) -> None:
@@ -291,7 +297,7 @@ class Attempt(Running):
     def abandon(self) -> None:
         """Ends a call that was cancelled without an exception."""
         self.cancelled = True
-        self.end(*self.rules.classify_abandoned(self.duration()))
+        self.end(*classify_abandoned(self.rules, self.duration()))
 
     def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
         """`draw` is the random number with which a fast path has declined the call, if any."""

@@ -11,6 +11,8 @@ from typing import Any, ParamSpec, TypeVar, cast
 
 from . import _commands
 from ._attempt import Attempt, caller_of, waiting
+from ._classifier import failure_from_text
+from ._decide import awaits_view
 from ._decorator import decorate, run
 from ._errors import ConfigError
 from ._gate import Gate
@@ -137,7 +139,7 @@ class Circuit:
             while True:
                 with shared.lock:
                     now = shared.wake_time()
-                    if (seconds := gate.awaits_view(caller, now) - now) <= 0:
+                    if (seconds := awaits_view(gate, caller, now) - now) <= 0:
                         gate.check(now)
                         return gate.state.name_at(now)
                 (runtime.inline.work if runtime.inline else wakeup.wait)(seconds)
@@ -198,7 +200,9 @@ class Call:
     def fail(self, reason: str, *, error_class: str = "", retry_after: float | None = None) -> None:
         """Counts a failure. `retry_after` is the seconds for which the dependency asks to wait."""
         if attempt := self._attempt:
-            attempt.end("failures", attempt.rules.failure(str(reason), str(error_class or ""), retry_after))
+            attempt.end(
+                "failures", failure_from_text(attempt.rules, str(reason), str(error_class or ""), retry_after)
+            )
 
     def ignore(self) -> None:
         """Counts the call as one that says nothing about the dependency."""

@@ -22,6 +22,7 @@ from ._rules import Matcher, Namer, Outcome, Rules
 from ._runtime import Runtime
 from ._settings import Endpoint, File, OnUnreachable, Reasons, Settings, default_timeout, variable
 from ._subscription import Event, Subscription
+from ._tls import check_tls
 
 Exceptions = type[Exception] | Iterable[type[Exception]] | Matcher
 _MAX_METADATA_ENTRIES, _MAX_METADATA_BYTES = 32, 1024
@@ -105,6 +106,7 @@ class Client:
             warn_unseen=variable("WARN_UNSEEN") not in ("0", "false") if warn_unseen is None else warn_unseen,
         )
         self._settings.check()
+        check_tls(self._settings)
         _check_functions(reason=reason, classify=classify, on_call=on_call, on_connectivity=on_connectivity)
         chosen: Any = reasons or variable("REASONS") or "text"
         if chosen not in get_args(Reasons):
@@ -216,7 +218,7 @@ class Client:
         """What this process knows. A new client connects, and waits as its first call would."""
         runtime = self._runtime()
         connected = runtime.connected(view_seconds(runtime.shared))
-        return Health(connected, runtime.shared.dropped, runtime.shared.last_error)
+        return Health(connected, runtime.shared.dropped, runtime.link.last_error)
 
     def flush(self, timeout: float | None = None) -> bool:
         """Reports all outcomes so far. Returns whether the cluster took them within `timeout`."""

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 from . import _attempt
 from ._attempt import Attempt, outer_calls_without
+from ._classifier import classify_error
 from ._errors import Rejected
 from ._gate import Gate
 from ._later import FINISHED, Deferred, Followed, follow, resolved, run_async
@@ -145,7 +146,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
                     error
                 )
                 raise
-            kind, failure = rules.classify_error(error, shared.now() - began, recorder.success_mark > mark)
+            kind, failure = classify_error(rules, error, shared.now() - began, recorder.success_mark > mark)
             draw = shared.random()
             if not (failure and gate.fail_quietly(ticket, began, failure, draw)):
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).end(kind, failure, draw)

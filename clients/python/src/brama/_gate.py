@@ -1,7 +1,7 @@
-"""Decides about the calls of one circuit in one process: "Decide" in docs/internals/protocol.md.
+"""All that one process knows about one circuit.
 
-`decide`, `is_probing`, `end`, `fail_quietly` and `succeed` take the lock of the client. All else
-needs it held.
+`is_probing`, `end`, `fail_quietly` and `succeed` take the lock of the client. `delays_siblings`
+needs no lock. The other methods need it held.
 """
 
 import os
@@ -10,24 +10,19 @@ from math import inf
 
 from ._backlog import Backlog
 from ._breaker import OfflineBreaker
-from ._errors import Rejected, explain
 from ._failure import TIMEOUT
-from ._half_open import Probes
 from ._json import Json, key_of
-from ._load import SHARED_SLOT
 from ._permits import Permits
 from ._recorder import Recorder
 from ._registration import Registration
 from ._rejection_log import Rejections
 from ._shared import Shared
 from ._standing import State
-from ._ticket import OVERDUE, UNCOUNTED, Caller, Running, Ticket
+from ._ticket import Running, Ticket
 from ._timers import Timers
 from ._verdict import Failure, Kind
 from ._view import Reporting, View, offline_view
 
-_RETRY_SOON = 0.1
-_OFFLINE_PROBE_SECONDS = 30
 # The pause between requests for a permit while the circuit is offline for lack of answers.
 _UNANSWERED_PAUSE = 1
 
@@ -47,49 +42,11 @@ class Gate:
         # The ticket of all calls, if they need no decision.
         self.fast: Ticket | None = None
         self.waiters: set[Callable[[], None]] = set()
-        self._rejections = Rejections(str(self))
-        self._backlog = Backlog()
+        self.rejections = Rejections(str(self))
+        self.backlog = Backlog()
 
     def __str__(self) -> str:
         return " / ".join(self.name.values())
-
-    # Admission
-
-    def decide(self, caller: Caller, call: Running) -> Ticket | float:
-        """A ticket, or the time until which the caller waits for a change. Raises `Rejected`."""
-        shared, state = self.shared, self.state
-        with shared.lock:
-            now = shared.wake_time()
-            if now >= self.timers.next_at:
-                self.check(now)
-            if now < (until := self.awaits_view(caller, now)):
-                return until
-            if (hold := state.hold) and shared.nodes.down:
-                hold.until = now
-            if breaker := state.offline_breaker(now):
-                return self._decide_offline(breaker, call, caller, now)
-            view = state.view
-            if hold:
-                if now < caller.until:
-                    return min(caller.until, hold.until)
-                raise self._reject(view.state, hold.reason, _RETRY_SOON, now, "hold")
-            if view.admit == "none":
-                cause = "forced" if view.mode_until else ""
-                wait = view.retry_at - now if now < view.retry_at else self._advise(now)
-                raise self._reject(view.state, view.reason, wait, now, cause)
-            if view.admit == "ask":
-                return self._decide_probe(call, caller, now)
-            if call.cohort is SHARED_SLOT and view.shed_share is not None:
-                return state.ticket
-            if view.limit is not None:
-                if not self.load.admits(now):
-                    raise self._shed(now)
-                call.cohort = self.load.begin()  # Under the lock, so no other thread takes it.
-            elif (share := view.admitted_share(now)) < 1 and shared.random() >= share:
-                if view.shed_share is not None:
-                    raise self._shed(now)
-                raise self._reject(view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
-            return state.ticket
 
     def delays_siblings(self) -> bool:
         return (self.state.breaker or self.state).probes.delays_siblings()
@@ -98,107 +55,10 @@ class Gate:
         with self.shared.lock:
             return (self.state.breaker or self.state).probes.is_probing()
 
-    def awaits_view(self, caller: Caller, now: float) -> float:
-        """The time until which a call waits for a view, before it asks again."""
-        shared, state, registration = self.shared, self.state, self.registration
-        if now >= state.offline_at:
-            return -inf
-        if state.view.missing:
-            registration.register(now)
-        if (asked_at := registration.asked_at) is None:
-            return -inf
-        has_mode = state.heard and now < state.heard.mode_until
-        if not (shared.nodes.down or (has_mode and registration.tried.issuperset(shared.nodes.all()))):
-            search_at = shared.on_wait(min(caller.until - caller.began, caller.view_seconds), now)
-            if now < (until := min(caller.until, asked_at + caller.view_seconds)):
-                return min(until, search_at)
-        state.obey_newest_mode(now)
-        return -inf
-
-    def _decide_probe(self, call: Running, caller: Caller, now: float) -> Ticket | float:
-        shared, state, until = self.shared, self.state, caller.permit_until
-        probes, pause = state.probes, self.permits.ask_at - now
-        if grant := self.permits.take():
-            return probes.begin(grant, call, caller, now)
-        if probes.siblings_wait:  # After its wait for a probe, a call has new time for a permit.
-            until = max(until, min(caller.probe_until, probes.answered_at + until - caller.began))
-        if pause <= 0 and not shared.nodes.down and (now < until or not self.waiters):
-            shared.work_queue.acquire(self.key)
-            if now < until:
-                return until
-        until = -inf if shared.nodes.down else min(caller.probe_until, state.offline_at)
-        return self._without_probe_slot(probes, call, caller, until, state.view.reason, pause, now)
-
-    def _decide_offline(
-        self, breaker: OfflineBreaker, call: Running, caller: Caller, now: float
-    ) -> Ticket | float:
-        shared, state = self.shared, self.state
-        if max(state.unanswered_at, self.permits.ask_at) <= now < state.offline_at:
-            shared.work_queue.acquire(self.key)  # The call does not wait for the answer.
-        if (choice := self._offline_choice()) == "reject":
-            raise self._reject("open", "the cluster does not decide about this circuit now", 1, now)
-        if choice == "allow" or breaker.state_at(now) == "closed":
-            return state.ticket
-        if breaker.state == "open":
-            raise self._reject("open", breaker.reason, breaker.retry_at - now, now)
-        if breaker.probe:
-            return self._without_probe_slot(
-                breaker.probes, call, caller, caller.probe_until, breaker.reason, 0, now
-            )
-        ticket = Ticket(0, "", probe=True)
-        breaker.probe, breaker.retry_at = ticket, now + _OFFLINE_PROBE_SECONDS
-        return breaker.probes.begin(ticket, call, caller, now)
-
-    def _offline_choice(self) -> str:
+    def offline_choice(self) -> str:
+        """What decides offline: "local" (the offline breaker), "allow" or "reject"."""
         alone = self.state.suspended or self.shared.alone
         return "local" if alone else self.shared.settings.on_unreachable
-
-    def _without_probe_slot(
-        self,
-        probes: Probes,
-        call: Running,
-        caller: Caller,
-        until: float,
-        reason: str | None,
-        wait: float,
-        now: float,
-    ) -> Ticket | float:
-        """Decides about a call that cannot be a probe now."""
-        if probes.admits_all():
-            return UNCOUNTED
-        if now < until and probes.delays(caller):
-            call.waited_for_probe = True
-            if now < caller.overdue_at:
-                return min(until, caller.overdue_at)
-            return OVERDUE if probes.passes_overdue(caller) else until
-        if caller.cannot_wait and probes.passes_overdue(caller):
-            return OVERDUE
-        probes.on_rejection(call, now)
-        raise self._reject(self.state.name_at(now), reason, max(wait, self._advise(now)), now)
-
-    def _advise(self, now: float) -> float:
-        return self.state.advice.give(self.shared.random(), now)
-
-    def _shed(self, now: float) -> Rejected:
-        view = self.state.view
-        wait = self._backlog.add(view, self.shared.random(), now)
-        return self._reject(view.state, view.shed_failure, wait or _RETRY_SOON, now, "shedding")
-
-    def _reject(self, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
-        """`cause` is that of a rejection by the view, unless it is the state."""
-        self.recorder.count_rejection(now)
-        if cause not in ("forced", "ramp", "shedding"):
-            self.state.own_breaker.add(1, False, self.state.view.offline, now)
-        if self.state.breaker and not self.shared.standalone:
-            cause = "suspended" if self.state.suspended else "offline"
-        rejected = Rejected(str(self), state, reason, max(wait, 0) if wait < inf else None)
-        rejected._cause = cause
-        if cause == "shedding":
-            rejected._shedding = self.state.view.shed_reason
-        elif cause == "ramp":
-            self.shared.work_queue.check(self.key, self.state.view.ramp_until)
-        self.shared.rejection_log.note(self._rejections, explain(rejected), now)
-        return rejected
 
     # The end of a call
 
@@ -289,13 +149,13 @@ class Gate:
             steady = settled and admits_all and not view.only_mode
         self.fast = state.ticket if steady and self.watched else None
         self.recorder.allow_quiet(steady)
-        if self._rejections.cause:
+        if self.rejections.cause:
             self._note_end_of_rejections(breaker, now)
 
     def _note_end_of_rejections(self, breaker: OfflineBreaker | None, now: float) -> None:
         view = self.state.view
         if breaker:
-            choice = self._offline_choice()
+            choice = self.offline_choice()
             admits_all = choice == "allow" or (choice == "local" and breaker.state == "closed")
         else:
             is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
@@ -303,7 +163,7 @@ class Gate:
             if now < view.ramp_until:  # No view announces its end.
                 self.shared.work_queue.check(self.key, view.ramp_until)
         if admits_all:
-            self.shared.rejection_log.note(self._rejections, None, now)
+            self.shared.rejection_log.note(self.rejections, None, now)
 
     def changed(self) -> None:
         self.refresh(self.shared.now())

@@ -3,7 +3,6 @@
 All methods but `delays_siblings` need the lock of the client.
 """
 
-import threading
 from dataclasses import dataclass
 from math import inf
 
@@ -53,7 +52,7 @@ class Probes:
             call.probes = self
             self.by_ticket[ticket] = _Probe(
                 siblings_until=now + _SIBLING_SECONDS,
-                thread=threading.get_ident(),
+                thread=call.thread,
                 round=self._late_rounds.current,
                 lost_a_sibling=self._rejected_at >= caller.began,
                 raised_at=self._raised_at if self._raised_at >= caller.began else -inf,

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ._attempt import Attempt
+from ._classifier import failure_from_text
 from ._facts import retry_ms_of
 from ._failure import is_failure_status, parse_retry_after
 from ._verdict import Facts
@@ -31,7 +32,7 @@ def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
 
 
 def _fail(attempt: Attempt, status: int, headers: Mapping[str, str], retry_after: float | None) -> None:
-    failure = attempt.rules.failure(f"HTTP status {status}", str(status), retry_after)
+    failure = failure_from_text(attempt.rules, f"HTTP status {status}", str(status), retry_after)
     if 100 <= status < 600:
         failure.facts = Facts(status, retry_after_ms=retry_ms_of(headers))
     attempt.end("failures", failure)

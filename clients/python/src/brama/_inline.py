@@ -40,21 +40,21 @@ class Inline:
         if (real_time() < self._rest_until and not insist) or not self._busy.acquire(blocking=False):
             return
         try:
-            shared.nodes.forget_failures()
+            self._link.nodes.forget_failures()
             with closing(self._link.connect()) as connection:
                 while not shared.alone:
                     with shared.lock:
                         reports = self._reporter.plan() <= 0
                     if not (reports or self._requester.has_work()):
                         return
-                    if (left := deadline - real_time()) <= 0 or shared.nodes.down:
+                    if (left := deadline - real_time()) <= 0 or self._link.nodes.down:
                         if connection.failures:
                             self._rest_until, self.connected = real_time() + _REST_SECONDS, False
                             self._link.node = connection.node
-                            shared.warn("deciding without the cluster: %s", shared.last_error)
+                            self._link.warn("deciding without the cluster: %s", self._link.last_error)
                         return
                     if shared.work_queue.views:
-                        if not (connection.failures or self.connected) and len(shared.nodes.all()) > 1:
+                        if not (connection.failures or self.connected) and len(self._link.nodes.all()) > 1:
                             left /= 2  # One thread asks one node at a time, and that can be silent.
                         has_failed = connection.failures or self._rest_until > -inf
                         if has_failed and not self._read_views(connection, left):

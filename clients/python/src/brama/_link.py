@@ -14,13 +14,14 @@ from ._errors import ClusterError
 from ._gate import Gate
 from ._json import Json, Key, key_of, seconds
 from ._log import log
-from ._nodes import Node
+from ._nodes import Node, Nodes
 from ._settings import VERSION
 from ._shared import Shared
 from ._transport import Connection, Redirected
 
 MAX_CIRCUITS = 1000
 _ATTEMPT_SECONDS = 2
+_WARNING_GAP = 10
 # From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies.
 _CROWDED_SPREAD = 0.1
 _OLD_NODE = (
@@ -30,8 +31,11 @@ _OLD_NODE = (
 
 
 class Link:
-    def __init__(self, shared: Shared, gates: dict[Key, Gate]) -> None:
-        self.shared, self.gates = shared, gates
+    def __init__(self, shared: Shared, nodes: Nodes, gates: dict[Key, Gate]) -> None:
+        self.shared, self.nodes, self.gates = shared, nodes, gates
+        # Why the latest attempt has failed, or the latest policy was refused.
+        self.last_error: str | None = None
+        self._quiet_until: dict[str, float] = {}
         # The node to which requests go first, and whether it has a stream.
         self.node: Node | None = None
         self.streaming = False
@@ -60,7 +64,7 @@ class Link:
 
     def connect(self, node: Node | None = None) -> Connection:
         shared = self.shared
-        connection = Connection(shared.settings, shared.nodes, node or self.node or shared.nodes.all()[0])
+        connection = Connection(shared.settings, self.nodes, node or self.node or self.nodes.all()[0])
         with shared.lock:
             connection.stopped = shared.alone
             self._connections.add(connection)
@@ -70,19 +74,25 @@ class Link:
         with self.shared.lock:
             return list(self._connections)
 
+    def warn(self, message: str, *arguments: object) -> None:
+        """Logs a message at most once in ten seconds. Handlers can block, so hold no lock."""
+        if real_time() >= self._quiet_until.get(message, -inf):
+            self._quiet_until[message] = real_time() + _WARNING_GAP
+            log.warning(message, *arguments)
+
     def note_error(self, error: ClusterError) -> None:
         """Logs why an attempt has failed, and keeps that for `health`."""
         shared = self.shared
         if shared.alone or isinstance(error, Redirected):
             return
         log.debug("an attempt failed: %s", error)
-        shared.last_error = str(error)
+        self.last_error = str(error)
         if error.status in (404, 501):
-            shared.warn("this client needs a cluster at feature level 7: %s", error)
+            self.warn("this client needs a cluster at feature level 7: %s", error)
         elif error.status in (401, 403) or isinstance(error.__cause__, ssl.SSLError):
-            shared.warn("check the token and the certificates: %s", error)
+            self.warn("check the token and the certificates: %s", error)
         elif error.status == 400:
-            shared.warn("a node refuses this client: %s", error)
+            self.warn("a node refuses this client: %s", error)
 
     def fail_over(self, connection: Connection, error: ClusterError) -> None:
         self.note_error(error)
@@ -124,7 +134,7 @@ class Link:
             if len(response.get(answered, ())) < len(request.get(asked, ())):
                 raise ClusterError(f"{connection.node}: the answer lacks its {answered}")
         if warning := response.get("warning"):
-            self.shared.warn("the cluster warns: %s", warning)
+            self.warn("the cluster warns: %s", warning)
         if response.get("has_quorum"):
             self.note_quorum(connection.node)
             self._on_registered(registering, response)
@@ -258,9 +268,9 @@ class Link:
             log.warning("the cluster was replaced by %s; circuits are registered again", cluster)
         for view in views:
             if "error" in view:
-                shared.last_error = _refusal(view)
+                self.last_error = _refusal(view)
                 if not _needs_upgrade(view):
-                    shared.warn("the cluster refuses %s", shared.last_error)
+                    self.warn("the cluster refuses %s", self.last_error)
 
 
 def no_quorum(node: Node) -> ClusterError:

@@ -3,10 +3,10 @@
 All methods need the lock of the client.
 """
 
+from collections.abc import Hashable
 from math import inf
 
 from ._json import Json, key_of
-from ._nodes import Node
 from ._shared import Shared
 from ._view import View
 
@@ -21,7 +21,7 @@ class Registration:
         self.asked_at: float | None = None
         self.answered_at = -inf
         # The nodes that a search has asked since then, and that have answered or failed.
-        self.tried: frozenset[Node] = frozenset()
+        self.tried: frozenset[Hashable] = frozenset()
         self._shared, self._name, self._declared = shared, name, declared
         self._retry_at = -inf
         self._was_missing = False

@@ -1,17 +1,23 @@
 """Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate."""
 
 import logging
-import threading
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
+from typing import Protocol
 
 from ._log import log
 
 # The seconds between two pairs of lines of a circuit, and the lines of a client in that time.
 _PERIOD, _MAX_LINES = 10, 20
 _CHECK_GAP = 1
+
+
+class Mutex(Protocol):
+    def acquire(self, blocking: bool) -> bool: ...
+
+    def release(self) -> None: ...
 
 
 @dataclass(eq=False, slots=True)
@@ -30,12 +36,12 @@ class Rejections:
 class RejectionLog:
     """`note` and `check` need the lock of the client. `write` must not have it."""
 
-    def __init__(self, wake: Callable[[], None]) -> None:
-        """`wake` hears when `check` and `write` become due earlier."""
+    def __init__(self, wake: Callable[[], None], writer: Mutex) -> None:
+        """Calls `wake` when `check` and `write` become due earlier. `write` holds `writer`."""
         self.due_at = inf
         self._wake = wake
         self._lines: deque[tuple[int, str, tuple[object, ...]]] = deque()
-        self._writer = threading.Lock()
+        self._writer = writer
         self._waiting: dict[Rejections, None] = {}
         self._room, self._period_until = 0, -inf
         # The changes that had no room for a line, by whether calls are rejected.

@@ -1,6 +1,7 @@
 """Reports outcomes exactly once: "Report" in docs/internals/protocol.md."""
 
 import os
+import threading
 from dataclasses import dataclass
 from math import inf
 
@@ -40,7 +41,9 @@ class Round:
 class Reporter:
     """One thread at a time calls `step` or `send`."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, changed: threading.Condition) -> None:
+        """`changed` announces new work to the reporter, and the end of a round to a flush."""
+        self._changed = changed
         self._link, self._shared, self._work_queue = link, link.shared, link.shared.work_queue
         self._sequence = 1
         self._round: Round | None = None
@@ -52,7 +55,7 @@ class Reporter:
         """Makes all outcomes so far due. Returns a number for `has_flushed`."""
         with self._shared.lock:
             self._flushes += 1
-            self._work_queue.reporter.notify_all()
+            self._changed.notify_all()
             return self._flushes
 
     def has_flushed(self, number: int) -> bool:
@@ -64,7 +67,7 @@ class Reporter:
             while not shared.alone and (wait := self.plan()) > 0:
                 if (until_log := shared.rejection_log.due_at - shared.now()) <= 0:
                     break
-                self._work_queue.reporter.wait(min(wait, until_log))
+                self._changed.wait(min(wait, until_log))
         shared.log_rejections()
         if wait <= 0 and not shared.alone:
             self.send(connection)
@@ -124,7 +127,7 @@ class Reporter:
                     self._round.due.setdefault(gate.key, False)
             if not self._round.due:
                 self._flushed, self._round = self._round.flushes, None
-                self._work_queue.reporter.notify_all()
+                self._changed.notify_all()
 
     def give_up(self) -> None:
         """Counts and logs all that a closed client has not delivered."""
@@ -135,7 +138,7 @@ class Reporter:
             self._batch = None
             self._shared.dropped += (count := _count(items))
         if count:
-            cause = self._shared.last_error or "the cluster has not answered in time"
+            cause = self._link.last_error or "the cluster has not answered in time"
             log.warning("%d outcomes are dropped, because the client is closed: %s", count, cause)
 
     def _take(self, due: dict[Key, bool]) -> Batch:
@@ -197,7 +200,7 @@ class Reporter:
         with self._shared.lock:
             self._shared.dropped += (count := _count(items))
         log.debug("dropped %d outcomes: %s", count, cause)
-        self._shared.warn("outcomes are dropped: %s", cause)
+        self._link.warn("outcomes are dropped: %s", cause)
 
 
 def _count(items: list[Json]) -> int:

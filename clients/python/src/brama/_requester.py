@@ -1,5 +1,6 @@
 """Asks for what calls wait for: views, registrations and permits."""
 
+import threading
 from itertools import islice, zip_longest
 from math import inf
 
@@ -18,7 +19,9 @@ _MIN_PAUSE = 0.02
 class Requester:
     """One thread at a time calls `step` or `send`."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, changed: threading.Condition) -> None:
+        """`changed` announces new work."""
+        self._changed = changed
         self._link, self._shared, self._work_queue = link, link.shared, link.shared.work_queue
 
     def has_work(self) -> bool:
@@ -26,7 +29,7 @@ class Requester:
 
     def step(self, connection: Connection) -> None:
         with self._shared.lock:
-            self._work_queue.requester.wait_for(lambda: self.has_work() or self._shared.alone)
+            self._changed.wait_for(lambda: self.has_work() or self._shared.alone)
         self.send(connection)
 
     def send(self, connection: Connection, timeout: float = inf) -> None:
@@ -51,7 +54,7 @@ class Requester:
                 self._link.fail_over(connection, error)
                 return
             self._link.note_error(error)
-            self._shared.warn("cannot register circuits: %s", error)
+            self._link.warn("cannot register circuits: %s", error)
         with self._shared.lock:
             for gate in gates:
                 del self._work_queue.views[gate.key]
@@ -71,7 +74,7 @@ class Requester:
         deadline = asked_at + shared.settings.acquire_timeout
         results: list[Json] = []
         unsure = False
-        while not (results or shared.alone or shared.nodes.down) and (left := deadline - real_time()) > 0:
+        while not (results or shared.alone or self._link.nodes.down) and (left := deadline - real_time()) > 0:
             try:
                 results = self._link.sync(connection, request, left)["permits"][: len(permits)]
             except ClusterError as error:

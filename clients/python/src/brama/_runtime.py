@@ -7,15 +7,19 @@ from contextlib import suppress
 from math import inf
 
 from . import _process
+from ._agenda import WorkQueue
 from ._clock import real_time
 from ._feed import POLL_SECONDS, Feed
 from ._gate import Gate
 from ._inline import Inline
+from ._jitter import jitter
 from ._json import Json, Key, key_of
 from ._link import MAX_CIRCUITS, Link
 from ._log import log
+from ._nodes import Nodes
 from ._policy import cluster_options
 from ._poller import Poller
+from ._rejection_log import RejectionLog
 from ._reporter import Reporter
 from ._requester import Requester
 from ._search import NodeSearch
@@ -31,18 +35,30 @@ _REPORT_BUDGET, _REPORT_SHARE = 2, 0.1
 
 class Runtime:
     def __init__(self, settings: Settings, alone: bool) -> None:
-        self.shared = Shared(settings, alone or not settings.endpoints, self._on_down, self._on_pause)
+        lock, nodes = threading.RLock(), Nodes(settings.endpoints, self._on_down)
+        reports, requests = threading.Condition(lock), threading.Condition(lock)
+        first_report_at = real_time() + jitter.random() * settings.report_interval
+        self.shared = Shared(
+            settings,
+            standalone=alone or not settings.endpoints,
+            lock=lock,
+            nodes=nodes,
+            work_queue=WorkQueue(first_report_at, reports.notify_all, requests.notify),
+            rejection_log=RejectionLog(reports.notify_all, threading.Lock()),
+            on_pause=self._on_pause,
+        )
         self.gates: dict[Key, Gate] = {}
-        self.link = Link(self.shared, self.gates)
+        self.link = Link(self.shared, nodes, self.gates)
         # Set while the callers do the work of the threads.
         self.inline: Inline | None = None
         # Whether the end of a call must call `after_call`.
         self.needs_caller = False
-        self._reporter, self._requester = Reporter(self.link), Requester(self.link)
+        self._reporter, self._requester = Reporter(self.link, reports), Requester(self.link, requests)
         self._threads = Threads(self.link)
         self._node_search = NodeSearch(self.link, self._threads)
         self._feeds: list[Feed] = []
-        self._feeds_changed = threading.Condition(self.shared.lock)
+        self._reports_changed, self._requests_changed = reports, requests
+        self._feeds_changed = threading.Condition(lock)
         self._started_at: float | None = None
         self._threads_fail = False
         self._in_debt_until = -inf
@@ -137,7 +153,7 @@ class Runtime:
         with shared.lock:
             if self._started_at is not None:
                 self._feeds_changed.wait_for(
-                    lambda: self._offline_at() == inf or shared.nodes.down or shared.alone,
+                    lambda: self._offline_at() == inf or self.link.nodes.down or shared.alone,
                     self._started_at + wait - real_time(),
                 )
             return not shared.alone and (self.inline.connected if self.inline else self._offline_at() == inf)
@@ -165,7 +181,7 @@ class Runtime:
             for gate in self.gates.values():
                 if gate.waiters:
                     gate.changed()
-            self.shared.work_queue.reporter.notify_all()
+            self._reports_changed.notify_all()
             if real_time() < (self._started_at or 0) + self.shared.settings.acquire_timeout:
                 self._feeds_changed.notify_all()
 
@@ -187,7 +203,7 @@ class Runtime:
         if shared.pid != os.getpid():
             return
         if shared.alone:
-            shared.warn("the client is closed, so the outcomes of further calls are dropped")
+            self.link.warn("the client is closed, so the outcomes of further calls are dropped")
         elif self.inline:
             if _process.is_uwsgi_master():
                 self._reporter.ask_for_flush()
@@ -208,11 +224,11 @@ class Runtime:
                     gate.permits.give_back(real_time())
             dropped, number = shared.dropped, reporter.ask_for_flush()
             if not self.inline:
-                shared.work_queue.reporter.wait_for(
+                self._reports_changed.wait_for(
                     lambda: (
                         reporter.has_flushed(number)
                         or shared.alone
-                        or (not wait_if_down and shared.nodes.down)
+                        or (not wait_if_down and self.link.nodes.down)
                     ),
                     timeout,
                 )
@@ -225,7 +241,7 @@ class Runtime:
         if shared.pid != os.getpid():
             return True
         if not wait_if_down:  # Each node gets one more attempt.
-            shared.nodes.forget_failures()
+            self.link.nodes.forget_failures()
             for connection in self.link.connections():
                 connection.end_pause()
         flushed = self.flush(timeout, wait_if_down)
@@ -234,7 +250,7 @@ class Runtime:
             for gate in self.gates.values():
                 gate.recorder.settle(shared.now())
             was_alone, shared.alone, self.needs_caller = shared.alone, True, not shared.standalone
-            for condition in (shared.work_queue.reporter, shared.work_queue.requester, self._feeds_changed):
+            for condition in (self._reports_changed, self._requests_changed, self._feeds_changed):
                 condition.notify_all()
             for gate in self.gates.values():
                 gate.set_offline_at(-inf)

@@ -44,7 +44,7 @@ class NodeSearch:
         since = max(silences.values(), default=inf)
         if (due := since + limit + self._shared.stalls.stalled(since, now, None, 0)) > now:
             return min(due, now + limit)
-        for node in self._shared.nodes.all():
+        for node in self._link.nodes.all():
             if node not in silences and now >= self._rests.get(node, -inf):
                 self._start(node, self._without_views(now), rests=True)
                 break
@@ -61,7 +61,7 @@ class NodeSearch:
         if link.streaming or max(self._refusals.values(), default=-inf) <= link.quorum_at:
             return
         gates = self._without_views(now)
-        for node in set(self._shared.nodes.all()).difference(each.node for each in self._asking):
+        for node in set(self._link.nodes.all()).difference(each.node for each in self._asking):
             is_due = now >= self._rests.get(node, -inf)
             asked = [gate for gate in gates if is_due or node not in gate.registration.tried]
             self._start(node, asked, rests=is_due)
@@ -75,7 +75,7 @@ class NodeSearch:
 
     def _with(self, times: dict[Node, float], node: Node, at: float) -> dict[Node, float]:
         """Also forgets the addresses that no name has any more."""
-        return {known: times[known] for known in self._shared.nodes.all() if known in times} | {node: at}
+        return {known: times[known] for known in self._link.nodes.all() if known in times} | {node: at}
 
     def _start(self, node: Node, gates: list[Gate], rests: bool) -> None:
         if gates and not self._shared.alone:
@@ -104,7 +104,7 @@ class NodeSearch:
             # A stalled node states a quorum for circuits with modes, but serves nothing else.
             elif not failure and now >= self._refusals.get(node, -inf) + link.attempt_seconds:
                 link.gather_at(node, began)
-            known = shared.nodes.all()
+            known = self._link.nodes.all()
             for gate in gates:
                 gate.registration.tried = gate.registration.tried.intersection(known) | {node}
                 if gate.waiters:

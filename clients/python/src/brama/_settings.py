@@ -3,7 +3,6 @@
 import ipaddress
 import os
 import re
-import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -75,10 +74,6 @@ class Settings:
             raise ConfigError(f"on_unreachable must be one of {get_args(OnUnreachable)}")
         if self.endpoints and self.read_token() and not all(e.keeps_secrets() for e in self.endpoints):
             raise ConfigError("a token needs an encrypted connection: set BRAMA_CA, or use https://")
-        if any(endpoint.tls for endpoint in self.endpoints):
-            self.read_tls()
-        elif self.endpoints and self.cert:
-            raise ConfigError("a certificate needs an encrypted connection: set BRAMA_CA, or use https://")
 
     def read_token(self) -> str:
         try:
@@ -88,16 +83,6 @@ class Settings:
         if not (token.isascii() and token.isprintable()):
             raise ConfigError("the token must be one line, as `brama token create` prints it")
         return token
-
-    def read_tls(self) -> ssl.SSLContext:
-        try:
-            context = ssl.create_default_context(cafile=self.ca)
-            if self.cert:
-                context.load_cert_chain(self.cert, self.key)
-        except OSError as error:
-            files = ", ".join(str(file) for file in (self.ca, self.cert, self.key) if file)
-            raise ConfigError(f"cannot use the PEM files {files}: {error}") from error
-        return context
 
 
 def variable(name: str) -> str | None:

@@ -1,25 +1,20 @@
 """What the circuits and the threads of a client share in one process."""
 
 import os
-import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Sequence
+from contextlib import AbstractContextManager
 from math import inf
 from random import Random
 from typing import Protocol
 
 from ._agenda import WorkQueue
 from ._clock import program_time, real_time
-from ._jitter import jitter
 from ._json import Json
-from ._log import log
-from ._nodes import Nodes
 from ._rejection_log import RejectionLog
 from ._settings import Settings
 from ._stalls import Stalls
 from ._unseen import Unseen
-
-_WARNING_GAP = 10
 
 
 class Listener(Protocol):
@@ -30,22 +25,37 @@ class Listener(Protocol):
     def close(self, timeout: float) -> None: ...
 
 
+class KnownNodes(Protocol):
+    """What a decision needs to know about the nodes of the cluster."""
+
+    @property
+    def down(self) -> bool:
+        """Whether the latest attempt on every node has failed at once, so no wait can help."""
+
+    def all(self) -> Sequence[Hashable]: ...
+
+
 class Shared:
     def __init__(
-        self, settings: Settings, standalone: bool, on_down: Callable[[], None], on_pause: Callable[[], None]
+        self,
+        settings: Settings,
+        standalone: bool,
+        lock: AbstractContextManager[object],
+        nodes: KnownNodes,
+        work_queue: WorkQueue,
+        rejection_log: RejectionLog,
+        on_pause: Callable[[], None],
     ) -> None:
         self.settings, self.standalone = settings, standalone
         # Standalone, or closed.
         self.alone = standalone
         self.pid = os.getpid()
         # Never held during I/O. Reentrant, because a finalizer or signal handler can end a call.
-        self.lock = threading.RLock()
+        self.lock = lock
         self.now: Callable[[], float] = program_time if standalone else real_time
         self.random: Callable[[], float] = Random().random
         self.stalls = Stalls()
-        self.nodes = Nodes(settings.endpoints, on_down)
-        self.work_queue = WorkQueue(self.lock, real_time() + jitter.random() * settings.report_interval)
-        self.rejection_log = RejectionLog(self.work_queue.reporter.notify_all)
+        self.nodes, self.work_queue, self.rejection_log = nodes, work_queue, rejection_log
         self.unseen = Unseen(settings.warn_unseen)
         self.listeners: set[Listener] = set()
         # The previous session and the current one.
@@ -55,11 +65,9 @@ class Shared:
         # What each timeout gets in addition. 0 unless the node is crowded.
         self.extra_time = 0.0
         self.dropped = 0
-        self.last_error: str | None = None
         # `Search.on_wait`, once threads run.
         self.on_wait: Callable[[float, float], float] = lambda _seconds, _now: inf
         self._on_pause = on_pause
-        self._quiet_until: dict[str, float] = {}
 
     def report_interval(self) -> float:
         return max(self.settings.report_interval, self.pace)
@@ -81,9 +89,3 @@ class Shared:
             with self.lock:
                 self.rejection_log.check(now)
             self.rejection_log.write()
-
-    def warn(self, message: str, *arguments: object) -> None:
-        """Logs a message at most once in ten seconds. Handlers can block, so hold no lock."""
-        if real_time() >= self._quiet_until.get(message, -inf):
-            self._quiet_until[message] = real_time() + _WARNING_GAP
-            log.warning(message, *arguments)

@@ -77,6 +77,8 @@ class Running:
     # The event loop of the call, and the id of its task.
     loop: Ticks | None = None
     task = 0
+    # The id of the thread that has last asked for its admission.
+    thread = 0
 
     def has_passed_a_limit(self, now: float) -> bool:
         return bool(self.counted) or self.was_slow or now >= min(self.slow_at, self.fail_at)

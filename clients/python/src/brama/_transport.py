@@ -16,6 +16,7 @@ from ._json import Json, decode, encode
 from ._nodes import Node, Nodes
 from ._response import Response
 from ._settings import Settings
+from ._tls import read_tls
 
 _MAX_IDLE_SECONDS = 30
 _MAX_MESSAGE_BYTES = 16 << 20
@@ -173,7 +174,7 @@ class Connection:
         sock.connect(address[1])
         self._count_silence(inf)
         if endpoint.tls:
-            sock = self._socket = self._settings.read_tls().wrap_socket(
+            sock = self._socket = read_tls(self._settings).wrap_socket(
                 sock, server_hostname=endpoint.host, do_handshake_on_connect=False
             )
             self._count_silence(real_time())

@@ -105,7 +105,7 @@ class Watcher(Feed):
             goes_home = self._current is not None and self._current.size == len(self.gates)
             if goes_home:
                 self._go_home_at = real_time() + jitter.uniform(5, 30)
-            stream = Stream(link, shared.nodes.all()[0] if goes_home else connection.node, self.gates)
+            stream = Stream(link, self._link.nodes.all()[0] if goes_home else connection.node, self.gates)
         if loss:
             self.log_state(loss[0])
             connection.pause(loss[1])
@@ -128,7 +128,7 @@ class Watcher(Feed):
             return -inf
         if stream.size < len(self.gates):
             return self._reopen_at
-        return self._go_home_at if stream.connection.node != self._shared.nodes.all()[0] else inf
+        return self._go_home_at if stream.connection.node != self._link.nodes.all()[0] else inf
 
     def _on_refusal(self, error: ClusterError) -> None:
         with self._shared.lock:
