@@ -13,7 +13,7 @@ import redis
 import sqlalchemy.exc
 from test_facts import ApiError, caused, entry_after
 
-from brama._json import Json
+from brama._base.wire import Json
 from support import throw
 
 SHAPES = [

@@ -11,8 +11,8 @@ import pytest
 from test_facts import ApiError
 
 from brama import Rejected
-from brama._classifier import classify_error
-from brama._json import Json
+from brama._base.wire import Json
+from brama._outcome.classifier import classify_error
 from brama._rules import Rules
 from support import throw
 

@@ -27,7 +27,7 @@ from test_fast_paths import gate_with, unconnected
 
 import brama.httpx
 from brama import Circuit, Client
-from brama._json import Json, encode
+from brama._base.wire import Json, encode
 from support import throw
 
 Code = Enum("Code", {"NOT_FOUND": "not_found", "DEADLINE_EXCEEDED": "deadline_exceeded"})

@@ -8,14 +8,15 @@ from random import Random
 
 import pytest
 
-from brama import Client, Policy, _verdict
-from brama._gate import Gate
-from brama._json import Json
-from brama._recorder import Recorder
-from brama._runtime import Runtime
-from brama._shared import Shared
-from brama._ticket import Running
-from brama._verdict import Failure
+from brama import Client, Policy
+from brama._admission.gate import Gate
+from brama._admission.recorder import Recorder
+from brama._admission.shared import Shared
+from brama._admission.ticket import Running
+from brama._base.wire import Json
+from brama._outcome import verdict
+from brama._outcome.verdict import Failure
+from brama._session.runtime import Runtime
 from support import fail, throw, totals
 
 REPORTS: list[Json] = [
@@ -75,7 +76,7 @@ def history(report: Json, seed: int) -> list[object]:
 def test_a_streak_changes_no_report(report: Json, monkeypatch: pytest.MonkeyPatch) -> None:
     # No outcome becomes old, however slow the machine is.
     monkeypatch.setattr(Recorder, "old_before", lambda *_: 0)
-    monkeypatch.setattr("brama._shared.real_time", lambda: 1.0)
+    monkeypatch.setattr("brama._admission.shared.real_time", lambda: 1.0)
     fast = [history(report, seed) for seed in range(2)]
     monkeypatch.setattr(Recorder, "begin_streak", lambda *_: None)
     assert fast == [history(report, seed) for seed in range(2)]
@@ -117,7 +118,7 @@ def test_calls_are_sampled_with_the_share_of_the_view(style: str, failure_rate: 
 
 def test_many_failures_prepare_one_reason(brama_client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     prepared: list[str] = []
-    monkeypatch.setattr(_verdict, "reason_of", prepared.append)
+    monkeypatch.setattr(verdict, "reason_of", prepared.append)
     circuit = brama_client.circuit("pay", Policy(max_attempts=1000))
     guarded = circuit(throw)
     for number in range(1000):

@@ -8,7 +8,7 @@ import pytest
 from clocks import Clock
 
 from brama import Client, Policy, Rejected
-from brama._late_rounds import LateRounds
+from brama._admission.late_rounds import LateRounds
 from conformance.expect import until
 from support import fail, half_open, throw
 

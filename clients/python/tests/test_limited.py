@@ -6,7 +6,7 @@ import pytest
 from test_shedding import passes
 
 from brama import Circuit, Client
-from brama._json import Json
+from brama._base.wire import Json
 from support import fail
 
 SHED = {"shedding": {"share": 0}}

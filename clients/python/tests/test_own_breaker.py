@@ -4,8 +4,8 @@ from math import inf
 
 import pytest
 
-from brama._own_breaker import OwnBreaker
-from brama._view import OfflineRules
+from brama._admission.own_breaker import OwnBreaker
+from brama._admission.view import OfflineRules
 
 COUNT = {"failures": 5, "open_ms": 60_000}
 RATE = {"rate": 0.5, "min_calls": 5, "window_ms": 10_000, "open_ms": 60_000}

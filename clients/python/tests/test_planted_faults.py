@@ -22,31 +22,31 @@ class Fault(NamedTuple):
 
 FAULTS = {
     "reused sequence": Fault(
-        "_reporter.py", "self._sequence += 1", "pass", "sessions/each batch*", "'totals'|acknowledged"
+        "_session/reporter.py", "self._sequence += 1", "pass", "sessions/each batch*", "'totals'|acknowledged"
     ),
     "retry in a new session": Fault(
-        "_reporter.py",
+        "_session/reporter.py",
         "if error.maybe_applied:",
         "if self._new_session():",
         "sessions/*without a reply*",
         "'totals'",
     ),
     "ignored generation": Fault(
-        "_outcomes.py",
+        "_admission/outcomes.py",
         'item["generation"] = self.generation',
         "pass",
         "generations/a late failure*",
         "'state': 'open'",
     ),
     "lost permit": Fault(
-        "_outcomes.py",
+        "_admission/outcomes.py",
         'item["permit_id"] = self.permit',
         "pass",
         "probes/an ignored*",
         "'probes_in_flight': 1",
     ),
     "all failures sampled": Fault(
-        "_recorder.py",
+        "_admission/recorder.py",
         "report.failure_factor if",
         "inf if",
         "fleet/*alike",

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from brama import Client
-from brama._gate import Gate
-from brama._json import Json
-from brama._runtime import Runtime
-from brama._ticket import Running, Ticket
-from brama._verdict import Failure, Kind
+from brama._admission.gate import Gate
+from brama._admission.ticket import Running, Ticket
+from brama._base.wire import Json
+from brama._outcome.verdict import Failure, Kind
+from brama._session.runtime import Runtime
 
 ROOT = Path(__file__).parents[3]
 SUITE = ROOT / "tests/conformance"

@@ -8,7 +8,8 @@ from uuid import uuid4
 
 import pytest
 
-from brama import Client, Rejected, _link, _process, _search
+from brama import Client, Rejected
+from brama._session import node_search, process
 from conformance.cluster import Cluster
 from conformance.expect import until
 from conformance.proxy import Proxy
@@ -30,7 +31,7 @@ def nodes() -> Iterator[Cluster]:
 @pytest.fixture(autouse=True)
 def _endless_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     """So a client that waits for the end of an attempt fails, on a machine of any speed."""
-    monkeypatch.setattr(_link, "_ATTEMPT_SECONDS", 600)
+    monkeypatch.setattr("brama._session.link._ATTEMPT_SECONDS", 600)
 
 
 def start(owner: ExitStack, endpoints: str, stream: bool = True, wait: float = 40) -> Client:
@@ -41,7 +42,7 @@ def start(owner: ExitStack, endpoints: str, stream: bool = True, wait: float = 4
 
 @pytest.mark.parametrize("way", ["thread", "task", "no stream", "no threads"])
 def test_a_silent_node(way: str, nodes: Cluster, owner: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_process, "lacks_threads", lambda: way == "no threads")
+    monkeypatch.setattr(process, "lacks_threads", lambda: way == "no threads")
     proxy = Proxy(owner, [nodes.leader()] * 3)
     proxy.begin_with(0)
     proxy.set("freeze")
@@ -67,7 +68,7 @@ def test_a_node_that_accepts_no_connection(nodes: Cluster, owner: ExitStack) -> 
 def test_a_node_that_answers_is_the_only_one(
     nodes: Cluster, owner: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_search, "_MAX_SILENCE", 40)
+    monkeypatch.setattr(node_search, "_MAX_SILENCE", 40)
     proxies = [Proxy(owner, [nodes.leader()]) for _ in range(3)]
     start(owner, ",".join(proxy.endpoints for proxy in proxies)).circuit("lifted").call(int)
     assert sum(bool(proxy.requests) for proxy in proxies) == 1

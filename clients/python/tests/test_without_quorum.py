@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from brama import Client, Rejected
-from brama._json import Json
+from brama._base.wire import Json
 from support import throw
 
 FORCED = {"admit": "none", "mode": {"remaining_ms": 10_000}}

@@ -9,19 +9,19 @@ from inspect import iscoroutinefunction
 from math import inf
 from typing import Any, ParamSpec, TypeVar, cast
 
-from . import _commands
-from ._attempt import Attempt, caller_of, waiting
-from ._classifier import failure_from_text
-from ._decide import awaits_view
-from ._decorator import decorate, run
+from ._admission.decide import awaits_view
+from ._admission.gate import Gate
+from ._api import commands
+from ._api.attempt import Attempt, caller_of, waiting
+from ._api.decorator import decorate, run
+from ._api.later import run_async
+from ._api.waits import Wakeup
+from ._base.wire import Json
 from ._errors import ConfigError
-from ._gate import Gate
-from ._json import Json
-from ._later import run_async
+from ._outcome.classifier import failure_from_text
 from ._policy import Policy, to_json
 from ._rules import Matcher, Rules
-from ._runtime import Runtime
-from ._waits import Wakeup
+from ._session.runtime import Runtime
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -150,11 +150,11 @@ class Circuit:
         Raises `ClusterError` if the cluster refuses the policy, or has not answered in `timeout`
         seconds (default: that of the client). If the error is `temporary`, the client keeps trying.
         """
-        _commands.register(self._runtime(), self._gate(), timeout)
+        commands.register(self._runtime(), self._gate(), timeout)
 
     def status(self) -> Status:
         """Reports the outcomes so far, and reads the status. Raises `ClusterError`."""
-        data = _commands.status(self._runtime(), self._gate())
+        data = commands.status(self._runtime(), self._gate())
         totals = {key: data["totals"].get(key, 0) for key in ("successes", "failures", "ignored", "rejected")}
         return Status(data["state"], data.get("failure_count", 0), **totals, data=data)
 
@@ -164,11 +164,11 @@ class Circuit:
         Needs the role `operate`. Raises `ClusterError`.
         """
         body = {"reason": reason} | to_json(Policy(expiry=expiry))
-        _commands.set_state(self._runtime(), self._gate(), "open", body)
+        commands.set_state(self._runtime(), self._gate(), "open", body)
 
     def reset(self, reason: str | None = None) -> None:
         """Closes the circuit and clears its failure count. Role and errors are as for `open`."""
-        _commands.set_state(self._runtime(), self._gate(), "closed", {"reason": reason})
+        commands.set_state(self._runtime(), self._gate(), "closed", {"reason": reason})
 
     def _gate(self) -> Gate:
         return self._begin().gate

@@ -12,17 +12,17 @@ from functools import partial
 from typing import Any, ClassVar, get_args
 from weakref import WeakSet, finalize
 
-from ._attempt import view_seconds
+from ._api.attempt import view_seconds
+from ._base.wire import Json
 from ._circuit import Circuit, checked_seconds
 from ._errors import ConfigError
-from ._json import Json
+from ._outcome.reason import CONTROL
 from ._policy import Policy, to_json
-from ._reason import CONTROL
 from ._rules import Matcher, Namer, Outcome, Rules
-from ._runtime import Runtime
+from ._session.runtime import Runtime
 from ._settings import Endpoint, File, OnUnreachable, Reasons, Settings, default_timeout, variable
 from ._subscription import Event, Subscription
-from ._tls import check_tls
+from ._transport.tls import check_tls
 
 Exceptions = type[Exception] | Iterable[type[Exception]] | Matcher
 _MAX_METADATA_ENTRIES, _MAX_METADATA_BYTES = 32, 1024

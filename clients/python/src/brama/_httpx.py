@@ -7,12 +7,12 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from ._attempt import Attempt
+from ._api.adapters import Upload, classify_headers
+from ._api.attempt import Attempt
+from ._api.decorator import run_part
+from ._api.later import Owner, run_async
 from ._circuit import Circuit
-from ._decorator import run_part
 from ._errors import Rejected, convert_rejection
-from ._http import Upload, classify_headers
-from ._later import Owner, run_async
 
 Circuits = Circuit | Callable[[Any], Circuit]
 

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from ._base.wire import Json
 from ._errors import ConfigError
-from ._json import Json
 
 OFF = 2**32 - 1
 _DURATIONS = ("_expiry", "_timeout", "_duration")

@@ -10,14 +10,14 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
+from ._base.log import log
+from ._base.wire import Json, encode, key_of
 from ._errors import ClusterError
-from ._json import Json, encode, key_of
-from ._link import no_quorum
-from ._log import log
-from ._process import is_uwsgi_master
-from ._runtime import Runtime
-from ._threads import new_thread
-from ._transport import Connection
+from ._session.link import no_quorum
+from ._session.process import is_uwsgi_master
+from ._session.runtime import Runtime
+from ._session.threads import new_thread
+from ._transport.connection import Connection
 
 _SILENCE_SECONDS = 7
 _MAX_LOCAL_EVENTS = 10_000

@@ -7,8 +7,8 @@ import httpx2
 
 from ._circuit import Circuit
 from ._errors import Rejected
-from ._failure import is_failure_status
 from ._httpx import Guard, wrap_transports
+from ._outcome.failure import is_failure_status
 
 Circuits = Circuit | Callable[[httpx2.Request], Circuit]
 _Client = TypeVar("_Client", bound=httpx2.Client | httpx2.AsyncClient)

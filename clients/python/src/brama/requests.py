@@ -7,12 +7,12 @@ from weakref import ref
 import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 
+from ._api.adapters import Upload, classify_headers
+from ._api.decorator import run_part
+from ._api.later import Owner
 from ._circuit import Circuit
-from ._decorator import run_part
 from ._errors import Rejected, convert_rejection
-from ._failure import is_failure_status
-from ._http import Upload, classify_headers
-from ._later import Owner
+from ._outcome.failure import is_failure_status
 
 
 class RequestRejected(Rejected, requests.ConnectionError):

@@ -1,0 +1,22 @@
+"""Spreads the times to retry under a limit: "Shedding" in docs/internals/protocol.md."""
+
+from math import inf
+
+from .view import View
+
+
+class Backlog:
+    """The rejected calls of one circuit whose time to retry has not come. Needs the lock."""
+
+    def __init__(self) -> None:
+        self._ends_at = -inf
+
+    def add(self, view: View, draw: float, now: float) -> float:
+        """Appends a rejected call, and returns its seconds to retry. `draw` is random."""
+        if not view.shed_spacing:
+            return view.shed_wait
+        ahead = max(self._ends_at - now, 0)
+        if ahead > view.max_backlog:  # Most callers never return, so a full backlog begins again.
+            ahead = 0
+        self._ends_at = now + ahead + view.shed_spacing
+        return ahead + view.shed_wait * (0.5 + draw)

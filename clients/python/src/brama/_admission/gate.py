@@ -1,0 +1,271 @@
+"""All that one process knows about one circuit.
+
+`is_probing`, `end`, `fail_quietly` and `succeed` take the lock of the client. `delays_siblings`
+needs no lock. The other methods need it held.
+"""
+
+import os
+from collections.abc import Callable
+from math import inf
+
+from .._base.wire import Json, key_of
+from .._outcome.failure import TIMEOUT
+from .._outcome.verdict import Failure, Kind
+from .backlog import Backlog
+from .offline_breaker import OfflineBreaker
+from .permits import Permits
+from .recorder import Recorder
+from .registration import Registration
+from .rejection_log import Rejections
+from .shared import Shared
+from .state import State
+from .ticket import Running, Ticket
+from .timers import Timers
+from .view import Reporting, View, offline_view
+
+# The pause between requests for a permit while the circuit is offline for lack of answers.
+_UNANSWERED_PAUSE = 1
+
+
+class Gate:
+    def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
+        self.shared, self.name, self.key = shared, name, key_of(name)
+        self.registration = Registration(shared, name, declared)
+        own = offline_view(self.registration.policy, {}, shared.standalone)
+        self.state = State(shared, name, View(own, shared.now()))
+        self.recorder = Recorder(shared, self.key, self.state, self.registration)
+        self.load = self.recorder.load
+        self.permits = Permits(shared, self.key, self.recorder)
+        self.timers = Timers(shared, self.key, self.recorder)
+        # Whether nothing must be started for a call: a thread keeps the view current, or none can.
+        self.watched = shared.standalone
+        # The ticket of all calls, if they need no decision.
+        self.fast: Ticket | None = None
+        self.waiters: set[Callable[[], None]] = set()
+        self.rejections = Rejections(str(self))
+        self.backlog = Backlog()
+
+    def __str__(self) -> str:
+        return " / ".join(self.name.values())
+
+    def delays_siblings(self) -> bool:
+        return (self.state.breaker or self.state).probes.delays_siblings()
+
+    def is_probing(self) -> bool:
+        with self.shared.lock:
+            return (self.state.breaker or self.state).probes.is_probing()
+
+    def offline_choice(self) -> str:
+        """What decides offline: "local" (the offline breaker), "allow" or "reject"."""
+        alone = self.state.suspended or self.shared.alone
+        return "local" if alone else self.shared.settings.on_unreachable
+
+    # The end of a call
+
+    def succeed(self, call: Running) -> None:
+        shared = self.shared
+        draw = shared.random()
+        with shared.lock:
+            timed = call.timed
+            if (
+                not (timed and call.has_passed_a_limit(shared.now()))
+                and call.began >= shared.stalls.resumed_at
+                and self.recorder.count_quietly(call.ticket, draw)
+            ):
+                call.counted = "successes"
+                if timed:
+                    self.timers.remove(call)
+                return
+        self.end(call, "successes", None, draw)
+
+    def fail_quietly(self, ticket: Ticket, began: float, failure: Failure, draw: float) -> bool:
+        """Counts the failure of a call that is not timed, if it changes nothing."""
+        shared, stalls = self.shared, self.shared.stalls
+        if shared.pid != os.getpid():
+            return False
+        with shared.lock:
+            streak, now = self.recorder.streak, shared.now()
+            return (
+                streak is not None
+                and ticket is streak.ticket
+                and stalls.resumed_at <= began
+                and now < stalls.trusted_until
+                and not (failure.error_class == TIMEOUT and stalls.stalled(began, now, None, 0))
+                and not (failure.types and self.recorder.class_of(failure) != failure.error_class)
+                and streak.add_failure(failure, draw, began, now)
+            )
+
+    def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:
+        """Counts the end of a call, unless it has counted.
+
+        `draw` is random, and picks the call. A call has one draw on all its paths: the fast paths
+        decline a picked call, so a second draw would pick it with the probability share * share.
+        """
+        if self.shared.pid != os.getpid():
+            return  # The call began before a fork, and the parent reports it.
+        if failure and not (call.timed or call.counted or call.slot_owner):
+            # Only the general path knows the waits of a call, and the stalls of its event loop.
+            excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
+            if not excusable and self.fail_quietly(call.ticket, call.began, failure, draw):
+                call.counted = kind
+                return
+        with self.shared.lock:
+            now = self.shared.wake_time()
+            self.recorder.settle(now)
+            if failure:
+                call.fail_at = inf  # Its own failure says more.
+            if not call.counted:
+                self.timers.check(call, now)
+            if not call.counted:
+                self.recorder.count_end(call, kind, failure, draw, now)
+            self.timers.remove(call)
+            self.refresh(now)
+            if call.probes:
+                call.probes.on_end(call, now)
+                self.changed()
+            if failure and self.fast:
+                self.recorder.begin_streak(call, failure)
+        self.shared.log_rejections()
+
+    def check(self, now: float) -> float:
+        """Does what has become due without a call. Returns when to check again."""
+        self.recorder.settle(now)
+        self.timers.check_all(now)
+        if now >= self.permits.return_at:
+            self.permits.give_back(now)
+        self.refresh(now)
+        return min(self.timers.next_at, self.permits.return_at, self.recorder.check(now))
+
+    def refresh(self, now: float) -> None:
+        """Opens or closes the fast path."""
+        shared, state = self.shared, self.state
+        breaker, view = state.offline_breaker(now), state.view
+        if breaker:
+            decides = shared.standalone or (not shared.alone and shared.settings.on_unreachable != "reject")
+            steady = decides and now >= state.offline_at and breaker.state == "closed"
+        else:
+            settled = state.offline_at == inf and self.registration.asked_at is None and not state.hold
+            admits_all = view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
+            steady = settled and admits_all and not view.only_mode
+        self.fast = state.ticket if steady and self.watched else None
+        self.recorder.allow_quiet(steady)
+        if self.rejections.cause:
+            self._note_end_of_rejections(breaker, now)
+
+    def _note_end_of_rejections(self, breaker: OfflineBreaker | None, now: float) -> None:
+        view = self.state.view
+        if breaker:
+            choice = self.offline_choice()
+            admits_all = choice == "allow" or (choice == "local" and breaker.state == "closed")
+        else:
+            is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
+            admits_all = view.admit == "all" and not (is_limited or self.state.hold)
+            if now < view.ramp_until:  # No view announces its end.
+                self.shared.work_queue.check(self.key, view.ramp_until)
+        if admits_all:
+            self.shared.rejection_log.note(self.rejections, None, now)
+
+    def changed(self) -> None:
+        self.refresh(self.shared.now())
+        for wake in tuple(self.waiters):
+            wake()
+
+    # News from the threads
+
+    def wanted(self) -> Json:
+        """The entry of `circuits` in a Sync."""
+        wanted = self.registration.wanted(self.state.view)
+        if self.state.heard or self.recorder.offline_calls.has_news():
+            wanted["tag"] = ""  # Both wait for a view, also for one that has not changed.
+        return wanted
+
+    def on_reported(self, permit: str = "") -> None:
+        if permit:
+            self.state.probes.on_answer(permit, now := self.shared.now())
+            if self.state.probes.siblings_wait:
+                self.permits.ask_at = now  # The place of that probe is free.
+            self.changed()
+        if self.state.hold and self.state.hold.sent:
+            self.state.end_hold()
+            self.changed()
+
+    def on_refused(self) -> None:
+        self.registration.on_refused(self.shared.now())
+        self.changed()
+
+    def on_view(self, message: Json, streamed: bool) -> None:
+        shared, state, now = self.shared, self.state, self.shared.now()
+        self.recorder.settle(now)
+        view = View(message, now)
+        if view.missing:
+            own = offline_view(self.registration.policy, message.get("offline", {}))
+            view = View(message | own, now)
+        if "report" in message and (streamed or not state.streamed):
+            state.report, state.streamed = Reporting(message["report"]), streamed
+            self.recorder.report_next_success |= state.report.next_success
+            shared.work_queue.report_within(state.report.every, now)
+        if view.revision >= state.view.revision:
+            if renewed := state.replace_view(view):
+                self.recorder.begin_generation()
+                self.permits.give_back(now)
+            if renewed or view.mode_until:
+                # Otherwise all clients of a large fleet would ask for a permit at once.
+                self.permits.ask_at = now + shared.random() * shared.extra_time
+            self.registration.on_view(view, bool(message.get("unregistered")), now)
+            self.load.follow(view.limit, now)
+            state.obey(message.get("suspension", {}), now)
+            if now < state.unanswered_at:
+                self._on_online()
+        if "error" in message:
+            self.on_refused()
+        elif view.missing and not self.registration.seen:
+            self.registration.register(now)
+        self.changed()
+
+    def on_heard_view(self, message: Json) -> None:
+        """Takes a view without a quorum."""
+        now = self.shared.now()
+        self.state.note_heard(View(message, now), now)
+        self.changed()
+
+    def _on_online(self) -> None:
+        if self.recorder.offline_calls.on_online(self.state.view):
+            self.shared.work_queue.hurry(self.key)
+
+    def on_permit(self, grant: Ticket | None, pause: float = 0) -> None:
+        now = self.shared.now()
+        self.permits.ask_at, self.state.unanswered_at = now + pause, inf
+        self._on_online()
+        if grant:
+            self.permits.keep(grant, now)
+            if grant.generation != self.state.view.generation:
+                self.permits.give_back(now)
+        self.changed()
+
+    def on_no_answer(self, asked_at: float, pause: float) -> None:
+        """A request for a permit has been neither granted nor refused."""
+        state, now = self.state, self.shared.now()
+        if state.view.admit == "ask" and state.unanswered_at == inf:
+            state.unanswered_at = asked_at + self.shared.settings.unreachable_after
+        self.permits.ask_at = now + (_UNANSWERED_PAUSE if now >= state.unanswered_at else pause)
+        self.changed()
+
+    def set_offline_at(self, at: float) -> None:
+        if at != self.state.offline_at:
+            self.state.offline_at = at
+            self.state.streamed &= at == inf
+            self.changed()
+
+    def distrust_view(self) -> None:
+        """Makes calls wait for a new view."""
+        self.state.view.tag, self.state.streamed = "", False
+        self.registration.ask(self.shared.now())
+        self.changed()
+
+    def on_new_cluster(self) -> None:
+        self.recorder.settle(self.shared.now())
+        self.recorder.outcomes.expire(inf)
+        self.recorder.offline_calls.clear()
+        self.registration.start_over()
+        self.state.view.tag = ""
+        self.state.view.revision = self.state.last_suspension = 0

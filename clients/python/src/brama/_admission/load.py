@@ -1,0 +1,83 @@
+"""Counts and limits the running calls of one circuit: "Limit" in docs/internals/protocol.md."""
+
+from collections import deque
+
+from .._base.wire import Json, seconds
+from .._outcome.failure import TIMEOUT
+from .._outcome.verdict import Failure, Kind
+from .shared import Shared
+
+_DEFAULT_COHORT_SECONDS = 600
+_LARGEST = 2**32 - 1
+# An entry for each running call that began in one turn. Calls that never end are forgotten with it.
+# Unlike a number, it changes safely without a lock.
+Cohort = deque[None]
+# The cohort of a call inside another one. It stays empty: such a call is timed, but does not count.
+SHARED_SLOT = Cohort()
+
+
+class Load:
+    """All methods but `begin` and `end` need the lock of the client."""
+
+    def __init__(self, shared: Shared) -> None:
+        # Seconds: the last success, the last known time limit, and the last call that timed out.
+        self.success = self.timeout = self.timed_out = 0.0
+        self._shared = shared
+        self._limit: Json = {}
+        self._young, self._old = Cohort(), Cohort()
+        self._cohort_seconds: float = _DEFAULT_COHORT_SECONDS
+        self._cohort_began = self._filled_at = shared.now()
+        self._tokens = 1.0
+        # Decides whether the fraction of the limit is a place. The end of a call clears it.
+        self._rounding: float | None = None
+
+    def follow(self, limit: Json | None, now: float) -> None:
+        self._advance(now)
+        self._limit = limit or {}
+        self._cohort_seconds = seconds(self._limit, "max_call_ms") or _DEFAULT_COHORT_SECONDS
+        # A shorter turn must not forget the calls that have just begun.
+        self._cohort_began = max(self._cohort_began, now - self._cohort_seconds)
+
+    def admits(self, now: float) -> bool:
+        """Takes a token if the call passes."""
+        if (rounding := self._rounding) is None:
+            rounding = self._rounding = self._shared.random()
+        is_full = self._advance(now) >= max(1, int(self._limit.get("running", 0) + rounding))
+        if self._shared.random() >= self._limit.get("share", 0) or is_full or self._tokens < 1:
+            return False
+        self._tokens -= 1
+        return True
+
+    def begin(self) -> Cohort:
+        (cohort := self._young).append(None)
+        return cohort
+
+    def end(self, cohort: Cohort, began: float, kind: Kind, failure: Failure | None = None) -> None:
+        if cohort:  # Two threads can end one call at once.
+            cohort.pop()
+        if cohort is not SHARED_SLOT:
+            self._rounding = None
+        if kind == "successes":
+            took = self.success = self._shared.now() - began
+            if took > self.timed_out:  # That refutes the guess.
+                self.timed_out = 0.0
+        elif failure and (failure.error_class == TIMEOUT or failure.facts.timeout):
+            self.timed_out = self._shared.now() - began
+
+    def state(self, share: float, now: float) -> Json:
+        return {
+            "running": self._advance(now),
+            "success_us": min(int(self.success * 1e6) + bool(self.success), _LARGEST),
+            "timeout_ms": min(round((self.timeout or self.timed_out) * 1000), _LARGEST),
+            "share": share,
+        }
+
+    def _advance(self, now: float) -> int:
+        """Lets the time pass, and returns the running calls."""
+        rate = self._limit.get("rate", 0)
+        self._tokens = min(2 + rate / 2, self._tokens + rate * (now - self._filled_at)) if rate else 1
+        self._filled_at = now
+        if (age := now - self._cohort_began) >= self._cohort_seconds:
+            self._old, self._young = self._young if age < 2 * self._cohort_seconds else Cohort(), Cohort()
+            self._cohort_began = now - age % self._cohort_seconds
+        return len(self._young) + len(self._old)

@@ -1,0 +1,186 @@
+"""The outcomes of one circuit that wait for their report: "Items" in docs/internals/protocol.md."""
+
+import re
+from collections import Counter
+from itertools import islice
+from math import inf
+
+from .._base.wire import Json
+from .._outcome.verdict import Failure, Kind
+from .fact_list import FactList
+from .view import Reporting
+
+KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
+MAX_ITEMS = 128
+_MAX_COUNT = 1_000_000_000
+_MAX_CLASSES = 16
+_MAX_RUNS = 256
+SUCCEEDED, FAILED = 0, 1
+_RUN_CODES = {"successes": SUCCEEDED, "failures": FAILED, "slow": 2}
+_RUN = re.compile(b"\0+|\1+")
+
+
+class Tally:
+    """The summary, classes and order of a sequence of calls."""
+
+    def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()
+        self.classes: Counter[str] = Counter()
+        self.order: list[int] = []
+        self.lacks_order = False
+        self.calls = 0
+
+    def add(self, kind: Kind, count: int = 1, error_class: str = "") -> None:
+        if not count:
+            return
+        counts = self.counts
+        counts[kind] += count
+        if kind == "successes":
+            counts["trailing_failures"] = 0
+            counts["leading_successes"] += 0 if counts["failures"] else count
+        elif kind == "failures":
+            counts["trailing_failures"] += count
+            counts["longest_failures"] = max(counts["longest_failures"], counts["trailing_failures"])
+            counts["leading_failures"] += 0 if counts["successes"] else count
+            if error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
+                self.classes[error_class] += count
+        if (code := _RUN_CODES.get(kind)) is not None:
+            self.calls += count
+            self._extend_order(code, count)
+
+    def extend(self, calls: bytes, error_class: str, with_order: bool) -> None:
+        """Adds calls, of which each is `SUCCEEDED` or `FAILED`. Their order can be given up."""
+        counts, size, failures = self.counts, len(calls), calls.count(FAILED)
+        runs = calls.split(b"\0")
+        if not counts["failures"]:
+            counts["leading_successes"] += size - len(calls.lstrip(b"\0"))
+        if not counts["successes"]:
+            counts["leading_failures"] += len(runs[0])
+        first = counts["trailing_failures"] + len(runs[0])
+        counts["longest_failures"] = max(counts["longest_failures"], first, *map(len, runs))
+        counts["trailing_failures"] = len(runs[-1]) if failures < size else first
+        counts["failures"] += failures
+        counts["successes"] += size - failures
+        self.calls += size
+        if failures and error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
+            self.classes[error_class] += failures
+        self.lacks_order |= not with_order or len(self.order) > _MAX_RUNS
+        if not self.lacks_order:
+            for run in islice(_RUN.finditer(calls), _MAX_RUNS + 1):
+                self._extend_order(calls[run.start()], run.end() - run.start())
+
+    def _extend_order(self, code: int, count: int) -> None:
+        if self.order and self.order[-1] % 4 == code:
+            self.order[-1] += 4 * count
+        elif len(self.order) <= _MAX_RUNS:
+            self.order.append(4 * count + code)
+
+    def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
+        summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
+        fields: Json = {"summary": summary, "classes": self.classes}
+        if sample:
+            counts = sample.counts
+            fields["sample"] = +Counter(calls=sample.calls, failures=counts["failures"], slow=counts["slow"])
+        ordered = sample or self
+        if (
+            with_order
+            and not ordered.lacks_order
+            and len(ordered.order) <= _MAX_RUNS
+            and ordered.calls < 2**30
+        ):
+            fields["order"] = ordered.order
+        return fields
+
+
+class Item:
+    def __init__(self, generation: int | None = 0, began: float = inf, permit: str = "") -> None:
+        self.generation, self.began, self.permit = generation, began, permit
+        self.summary, self.results, self.sampled = Tally(), Tally(), Tally()
+        self.facts = FactList()
+        self.has_slow = False
+        self.complete = bool(permit)
+        self.failure: Failure | None = None
+        # The class whose rule counts the failures, or "" for the rule of the circuit.
+        self.rule: str | None = None
+
+    def add(self, kind: Kind, count: int = 1, failure: Failure | None = None, was_slow: bool = False) -> None:
+        error_class = failure.error_class if failure else ""
+        if not was_slow:
+            self.summary.add(kind, count, error_class)
+        if kind in ("successes", "failures"):
+            self.results.add(kind, count, error_class)
+        self.has_slow |= was_slow or kind == "slow"
+        self.failure = failure or self.failure
+
+    def to_json(self, report: Reporting, period: "Item | None") -> Json:
+        item = self.summary.to_json(period.summary if period else None, report.order)
+        if self.has_slow or (period and period.has_slow):
+            item["results"] = self.results.to_json(period.results if period else None, report.order)
+        if self.generation != 0 and (report.share is not None or self.sampled.calls != self.results.calls):
+            item["consecutive"] = +self.sampled.counts
+        if self.generation is not None:
+            item["generation"] = self.generation
+        if self.permit:
+            item["permit_id"] = self.permit
+        if facts := self.facts.to_json(report.load):
+            item["facts"] = facts
+        if self.failure:
+            item |= {"reason": self.failure.reason, "retry_after_ms": self.failure.retry_after_ms}
+        return item
+
+
+class Outcomes:
+    def __init__(self) -> None:
+        self.items: list[Item] = []
+        # The calls of the current generation since the last regular report.
+        self.period = Item()
+        # What counts in the totals only. It has a fixed size, however long an outage lasts.
+        self.old = Item()
+
+    def is_empty(self) -> bool:
+        return not (self.items or self.old.summary.counts or self.old.has_slow or self.period.began < inf)
+
+    def item_for(
+        self, generation: int | None, permit: str, failure: Failure | None, rule: str, now: float
+    ) -> Item:
+        """The item that takes the next outcome. At the limit, it counts in the totals only."""
+        is_crowded = len(self.items) >= MAX_ITEMS // 2
+        if self.items and not permit:
+            last = self.items[-1]
+            fits = not failure or (last.rule in (None, rule) and last.facts.has_room_for(failure))
+            if last.generation == generation and (fits or is_crowded) and not last.complete:
+                return last
+        if len(self.items) >= MAX_ITEMS:
+            return self.old
+        self.items.append(Item(generation, now, permit))
+        if is_crowded:  # All items of a circuit must fit into one request.
+            self.items[-1].facts = FactList(room=2)
+        return self.items[-1]
+
+    def expire(self, before: float) -> None:
+        """Gives old outcomes generation 0. Probes stay: the node knows if their permits last."""
+        if self.period.began < before:
+            self.period = Item()
+        for item in [item for item in self.items if item.began < before and not item.permit]:
+            self.items.remove(item)
+            for kind in KINDS:
+                self.old.summary.add(kind, item.summary.counts[kind])
+                self.old.results.add(kind, item.results.counts[kind])
+            self.old.has_slow |= item.has_slow
+            self.old.failure = item.failure or self.old.failure
+
+    def take(self, report: Reporting, generation: int | None, regular: bool) -> list[tuple[float, Json]]:
+        """Removes all items. Each comes with the time of its first outcome."""
+        items, self.items = self.items, []
+        if self.old.summary.counts or self.old.has_slow:
+            items.insert(0, self.old)
+            self.old = Item()
+        periods = {item: Item() for item in items if report.rates and item.generation}
+        if regular and self.period.began < inf:
+            if report.rates:
+                current = [item for item in items if item.generation == generation and not item.permit]
+                if not current:
+                    items.append(Item(generation, self.period.began))
+                periods[(current or items)[-1]] = self.period
+            self.period = Item()
+        return [(item.began, item.to_json(report, periods.get(item))) for item in items]

@@ -1,0 +1,128 @@
+"""The probes of this process in one half-open period: "Probes" in docs/internals/protocol.md.
+
+All methods but `delays_siblings` need the lock of the client.
+"""
+
+from dataclasses import dataclass
+from math import inf
+
+from .late_rounds import LateRounds
+from .ticket import Caller, Running, Ticket
+
+# A call that begins before a probe is this old is its sibling.
+_SIBLING_SECONDS = 0.1
+# The rejection of a sibling is the cause of a cancellation that follows within this time.
+_BLAME_SECONDS = 0.25
+# The siblings of one probe that pass without a permit.
+_MAX_OVERDUE = 8
+
+
+@dataclass(slots=True)
+class _Probe:
+    siblings_until: float
+    thread: int
+    round: int
+    lost_a_sibling: bool
+    # The time of the last rejection of a sibling whose caller has got an exception.
+    raised_at: float
+    ended: bool = False
+    passed_siblings: int = 0
+
+
+class Probes:
+    def __init__(self, late_rounds: LateRounds, siblings_wait: bool = False) -> None:
+        # A probe stays here until it has ended, or with a permit until its report is answered.
+        self.by_ticket: dict[Ticket, _Probe] = {}
+        self.answered_at = -inf
+        # The rejection of a sibling has cancelled a probe, as in a `TaskGroup`.
+        self.siblings_wait = siblings_wait
+        self._late_rounds = late_rounds
+        # The one probe whose siblings wait because of late rounds.
+        self._trial: Ticket | None = None
+        # The last rejection, and the last one whose caller has got an exception.
+        self._rejected_at = self._raised_at = -inf
+        # A probe has made a call where its context does not reach, as in a pool of threads.
+        self._hides_calls = False
+
+    def begin(self, ticket: Ticket, call: Running, caller: Caller, now: float) -> Ticket:
+        if ticket.probe:
+            if self._late_rounds.are_enough():
+                self._late_rounds.reset()
+                self._trial = ticket
+            call.probes = self
+            self.by_ticket[ticket] = _Probe(
+                siblings_until=now + _SIBLING_SECONDS,
+                thread=call.thread,
+                round=self._late_rounds.current,
+                lost_a_sibling=self._rejected_at >= caller.began,
+                raised_at=self._raised_at if self._raised_at >= caller.began else -inf,
+            )
+        return ticket
+
+    def admits_all(self) -> bool:
+        return self._hides_calls and self.is_probing()
+
+    def is_probing(self) -> bool:
+        return not all(probe.ended for probe in self.by_ticket.values())
+
+    def delays_siblings(self) -> bool:
+        """Whether the siblings of a running probe or of the next one wait."""
+        return self.siblings_wait or self._trial in self.by_ticket or self._late_rounds.are_enough()
+
+    def delays(self, caller: Caller) -> bool:
+        """Whether a call waits for a probe. It must not block the thread that the probe needs."""
+        return any(probe.ended or probe.thread != caller.blocks for probe in self._awaited_by(caller))
+
+    def passes_overdue(self, caller: Caller) -> bool:
+        """Whether an overdue sibling passes. If so, it is counted."""
+        for probe in self._awaited_by(caller):
+            if not probe.ended and probe.passed_siblings < _MAX_OVERDUE:
+                probe.passed_siblings += 1
+                return True
+        return False
+
+    def _awaited_by(self, caller: Caller) -> list[_Probe]:
+        return [
+            probe
+            for ticket, probe in self.by_ticket.items()
+            if caller.began < probe.siblings_until and (self.siblings_wait or ticket is self._trial)
+        ]
+
+    def on_rejection(self, call: Running, now: float) -> None:
+        if call.waited_for_probe:
+            return
+        call.probes = self
+        self._rejected_at = call.rejected_at = now
+        for probe in self.by_ticket.values():
+            probe.lost_a_sibling |= call.began < probe.siblings_until
+        if not call.has_fallback:
+            self.on_raised(call)
+
+    def on_raised(self, call: Running) -> None:
+        """The caller of a rejected call gets an exception, which can cancel its task group."""
+        self._raised_at = max(self._raised_at, call.rejected_at)
+        for probe in self.by_ticket.values():
+            if call.began < probe.siblings_until:
+                probe.raised_at = max(probe.raised_at, call.rejected_at)
+
+    def on_end(self, call: Running, now: float) -> None:
+        if not (probe := self.by_ticket.get(call.ticket)):
+            return
+        probe.ended = True
+        self._hides_calls |= call.rejected_inside
+        if call.cancelled:
+            if now - probe.raised_at <= _BLAME_SECONDS and not call.waited_for_probe:
+                self.siblings_wait = True
+            elif probe.lost_a_sibling:
+                self._late_rounds.add(probe.round)
+        elif call.counted != "ignored":
+            self._late_rounds.reset()
+            self.siblings_wait |= call.ticket is self._trial and call.counted == "successes"
+        if not call.ticket.permit:
+            del self.by_ticket[call.ticket]
+
+    def on_answer(self, permit: str, now: float) -> None:
+        self.by_ticket = {
+            ticket: probe for ticket, probe in self.by_ticket.items() if ticket.permit != permit
+        }
+        self.answered_at = now

@@ -1,0 +1,111 @@
+"""Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate."""
+
+import logging
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Protocol
+
+from .._base.log import log
+
+# The seconds between two pairs of lines of a circuit, and the lines of a client in that time.
+_PERIOD, _MAX_LINES = 10, 20
+_CHECK_GAP = 1
+
+
+class Mutex(Protocol):
+    def acquire(self, blocking: bool) -> bool: ...
+
+    def release(self) -> None: ...
+
+
+@dataclass(eq=False, slots=True)
+class Rejections:
+    """The rejections of one circuit."""
+
+    circuit: str
+    # The cause of the last one and its explanation. None while the circuit admits all calls.
+    cause: tuple[str, str] | None = None
+    # Whether the log says that calls are rejected, and whether it names the circuit or counts it.
+    logged: bool = False
+    named: bool = False
+    quiet_until: float = -inf
+
+
+class RejectionLog:
+    """`note` and `check` need the lock of the client. `write` must not have it."""
+
+    def __init__(self, wake: Callable[[], None], writer: Mutex) -> None:
+        """Calls `wake` when `check` and `write` become due earlier. `write` holds `writer`."""
+        self.due_at = inf
+        self._wake = wake
+        self._lines: deque[tuple[int, str, tuple[object, ...]]] = deque()
+        self._writer = writer
+        self._waiting: dict[Rejections, None] = {}
+        self._room, self._period_until = 0, -inf
+        # The changes that had no room for a line, by whether calls are rejected.
+        self._counts = Counter[bool]()
+
+    def note(self, rejections: Rejections, cause: tuple[str, str] | None, now: float) -> None:
+        changes = (cause is None) != (rejections.cause is None)
+        rejections.cause = cause
+        if changes:
+            self._update(rejections, now)
+
+    def check(self, now: float) -> None:
+        self._begin_period(now)
+        self.due_at = self._period_until if self._counts else inf
+        waiting, self._waiting = self._waiting, {}
+        for rejections in waiting:
+            self._update(rejections, now)
+
+    def write(self) -> None:
+        """One thread at a time writes, so the lines keep their order and no other thread waits."""
+        while self._lines and self._writer.acquire(blocking=False):
+            try:
+                while self._lines:
+                    level, message, arguments = self._lines.popleft()
+                    log.log(level, message, *arguments)
+            finally:
+                self._writer.release()
+
+    def _update(self, rejections: Rejections, now: float) -> None:
+        self._begin_period(now)
+        if (rejects := rejections.cause is not None) == rejections.logged:
+            return
+        if now < rejections.quiet_until or (not rejects and rejections.named and not self._room):
+            self._waiting[rejections] = None
+            self._check_at(max(rejections.quiet_until if rejects else self._period_until, now + _CHECK_GAP))
+            return
+        rejections.logged = rejects
+        if rejects:
+            rejections.named = self._room > 0
+        else:
+            rejections.quiet_until = now + _PERIOD
+        if not rejections.named:
+            self._counts[rejects] += 1
+            self._check_at(self._period_until)
+            return
+        self._room -= 1
+        if cause := rejections.cause:
+            self._add(logging.WARNING, "the circuit %s rejects calls (%s): %s", rejections.circuit, *cause)
+        else:
+            self._add(logging.INFO, "the circuit %s admits calls again", rejections.circuit)
+
+    def _begin_period(self, now: float) -> None:
+        if now >= self._period_until:
+            self._room, self._period_until = _MAX_LINES, now + _PERIOD
+            if count := self._counts.pop(True, 0):
+                self._add(logging.WARNING, "%d more circuits reject calls", count)
+            if count := self._counts.pop(False, 0):
+                self._add(logging.INFO, "%d more circuits admit calls again", count)
+
+    def _add(self, level: int, message: str, *arguments: object) -> None:
+        self._lines.append((level, message, arguments))
+        self._check_at(-inf)
+
+    def _check_at(self, at: float) -> None:
+        if at < self.due_at:
+            self.due_at = at
+            self._wake()

@@ -1,0 +1,48 @@
+"""Counts the calls of one circuit that pass a limit while they run. Needs the lock."""
+
+from math import inf
+
+from .._base.wire import Key
+from .._outcome.failure import TIMEOUT
+from .._outcome.verdict import Failure
+from .recorder import Recorder
+from .shared import Shared
+from .ticket import Running
+
+_OVERDUE = Failure("CallTimeout", TIMEOUT, None)
+_RECHECK = 0.01
+
+
+class Timers:
+    def __init__(self, shared: Shared, key: Key, recorder: Recorder) -> None:
+        # No call passes a limit before this time.
+        self.next_at = inf
+        self._shared, self._key, self._recorder = shared, key, recorder
+        self._calls: dict[Running, None] = {}
+
+    def add(self, call: Running) -> None:
+        self._calls[call], call.timed = None, True
+        if (at := min(call.slow_at, call.fail_at)) < self.next_at:
+            self.next_at = at
+            self._shared.work_queue.check(self._key, at)
+
+    def remove(self, call: Running) -> None:
+        self._calls.pop(call, None)
+
+    def check_all(self, now: float) -> None:
+        self.next_at = min([self.check(call, now) for call in list(self._calls)], default=inf)
+
+    def check(self, call: Running, now: float) -> float:
+        """Counts the call if it has passed a limit without stalls. Returns when to check again."""
+        if now < (at := min(call.slow_at, call.fail_at)):
+            return at
+        stalled = call.stalled(self._shared.stalls, now)
+        if now - stalled >= call.slow_at:
+            call.slow_at = inf
+            self._recorder.count_slow(call, now)
+        if now - stalled >= call.fail_at:
+            call.slow_at = call.fail_at = inf
+            self._recorder.count_end(call, "failures", _OVERDUE, self._shared.random(), now)
+        if (at := min(call.slow_at, call.fail_at)) == inf:
+            self.remove(call)
+        return max(at + stalled, now + _RECHECK)

@@ -1,0 +1,318 @@
+"""One guarded call, from its admission to its outcome. All ways to guard a call use it."""
+
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
+from math import inf
+
+from .._admission.decide import decide
+from .._admission.gate import Gate
+from .._admission.load import SHARED_SLOT, Cohort
+from .._admission.shared import Shared
+from .._admission.ticket import OVERDUE, Caller, Running, Ticket
+from .._base.log import log
+from .._base.loops import asyncio_loop, in_event_loop, in_task, visible_deadline
+from .._errors import CallTimeout, Rejected
+from .._outcome.classifier import classify_abandoned, classify_error, failure_from_text
+from .._outcome.failure import TIMEOUT, is_interruption, is_rejection_by
+from .._outcome.verdict import Failure, Kind, Verdict
+from .._rules import Outcome, Rules
+from .._session.runtime import Runtime
+from .takers import goes_to_await
+from .waits import AsyncWakeup, Wakeup, cancel_after, interrupt_after
+
+# The shares of a deadline for which a call waits.
+_VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
+# The seconds after which the sibling of a probe is overdue, and gives up if it has no deadline.
+_OVERDUE_AFTER, _LONGEST_SIBLING_WAIT = 30, 120
+# So many failures of its inner calls end the lending of a place. One does if the fleet is stopped.
+_MAX_FAILURES_INSIDE = 3
+_OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
+_UNLIMITED = nullcontext()
+# These interrupt a block, but no time limit raises them in a task.
+_EXITS = (GeneratorExit, KeyboardInterrupt, SystemExit)
+# The calls inside which the current code runs, if they lend a permit or a place.
+outer_calls: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_outer_calls", default=())
+
+
+def view_seconds(shared: Shared) -> float:
+    """How long a caller waits for a view. In an event loop, it can have a deadline that we miss."""
+    settings = shared.settings
+    hurried = settings.on_unreachable != "reject" and in_event_loop()
+    return settings.acquire_timeout * (_VIEW_SHARE if hurried else 1)
+
+
+def caller_of(gate: Gate, deadline: float, now: float) -> Caller:
+    """For a call that has `deadline` seconds, or infinity."""
+    limit = gate.shared.settings.acquire_timeout
+    return Caller(
+        began=now,
+        until=now + min(limit, deadline * _VIEW_SHARE),
+        permit_until=now + min(limit, deadline * _PERMIT_SHARE),
+        probe_until=now + (deadline if deadline < inf else _LONGEST_SIBLING_WAIT),
+        overdue_at=now + min(_OVERDUE_AFTER, deadline * _PERMIT_SHARE),
+        view_seconds=limit if deadline < inf else view_seconds(gate.shared),
+    )
+
+
+@contextmanager
+def waiting(gate: Gate, wakeup: Wakeup | AsyncWakeup) -> Iterator[None]:
+    """Each change of the circuit ends a wait of `wakeup` in the block."""
+    try:
+        with gate.shared.lock:
+            gate.waiters.add(wakeup.wake)
+        yield
+    finally:
+        with gate.shared.lock:
+            gate.waiters.discard(wakeup.wake)
+
+
+def outer_calls_without(left: "Attempt") -> tuple["Attempt", ...]:
+    return tuple(call for call in outer_calls.get() if call is not left)
+
+
+class Attempt(Running):
+    """Admit it once. Then end it; only its first end counts."""
+
+    ended = False
+    # Whether it is a probe, has passed beside one, or has a place of its own.
+    owns_slot = False
+    # The mark of the recorder when it was admitted.
+    success_mark = 0
+    _is_async = False
+    # Its `timeout`, once the caller's block has begun.
+    _block_timeout = inf
+    _caller: Caller
+
+    def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
+        self._circuit, self._runtime, self.gate = circuit, runtime, gate
+        self.rules, self.timeout = rules, rules.timeout
+
+    # Admission. Each of these raises `Rejected`.
+
+    def admit_at_once(self) -> bool:
+        """Returns false if the call must wait."""
+        gate = self.gate
+        now = self.began = gate.shared.now()
+        self.success_mark = gate.recorder.success_mark
+        # The fast path: `gate.fast` is a cached result of the list in `decide`.
+        if (ticket := gate.fast) and now < gate.shared.stalls.trusted_until and not self.timeout:
+            self.ticket = ticket
+            if gate.state.report.load:
+                if outer_calls.get():
+                    self._join_outer_calls()
+                self._count_as_running()
+            if gate.state.view.slow:
+                self._start_timers()
+            return True
+        # 1. Inside a probe: the call shares that probe's permit. `decide` has the further steps.
+        if self._join_outer_calls():
+            self.cohort = self.slot_owner = None
+            return True
+        if not gate.watched:
+            self._runtime.watch(gate)
+        self._caller = caller_of(gate, min(self.timeout or inf, visible_deadline()), now)
+        return self._decide(first=True) is None
+
+    def _join_outer_calls(self) -> bool:
+        """Shares the place of a running call of its circuit. Returns whether that is a probe."""
+        for call in outer_calls.get():
+            if call.gate is self.gate and not call.ended:
+                # A rejection inside an overdue sibling would cancel the probe, too.
+                if call.ticket.probe or (call.ticket is OVERDUE and self.gate.is_probing()):
+                    self.cohort = SHARED_SLOT
+                    return True
+                if call._can_share_slot():
+                    self.cohort, self.slot_owner = SHARED_SLOT, call
+        return False
+
+    def _can_share_slot(self) -> bool:
+        """A call can last for hours, and must not turn the guard off for the calls inside it."""
+        state = self.gate.state
+        return self.failures_inside < (1 if state.view.down else _MAX_FAILURES_INSIDE) and (
+            self.ticket is state.ticket or state.is_current(self.ticket)
+        )
+
+    def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort) -> "Attempt":
+        """Completes the bare object with which the fast path of a decorator lends a place."""
+        Attempt.__init__(self, circuit, runtime, self.gate, rules)
+        self.cohort, self.owns_slot = cohort, True
+        return self
+
+    def resume(self, ticket: Ticket, began: float, success_mark: int) -> "Attempt":
+        """Takes over a call that the fast path of a decorator has admitted."""
+        self.ticket, self.began, self.success_mark = ticket, began, success_mark
+        return self
+
+    def wait(self) -> None:
+        """Admits a call that `admit_at_once` has not."""
+        self._caller = self._caller._replace(blocks=threading.get_ident())
+        if in_task():  # No event loop stands still for as long as a probe takes.
+            is_awaited = self.gate.delays_siblings() and goes_to_await()
+            self._caller = self._caller._replace(probe_until=-inf, cannot_wait=is_awaited)
+        with waiting(self.gate, wakeup := Wakeup()):
+            while (seconds := self._decide()) is not None:
+                wakeup.wait(seconds)
+
+    async def wait_async(self) -> None:
+        with waiting(self.gate, wakeup := AsyncWakeup()):
+            while (seconds := self._decide()) is not None:
+                await wakeup.wait(seconds)
+
+    def _decide(self, first: bool = False) -> float | None:
+        """Admits the call, or returns the seconds for which it waits for a change."""
+        gate, inline, self.thread = self.gate, self._runtime.inline, threading.get_ident()
+        try:
+            answer = decide(gate, self._caller, self)
+            if inline and not first and not isinstance(answer, Ticket):
+                inline.work(answer - gate.shared.now())
+                answer = decide(gate, self._caller, self)
+        except Rejected:
+            self.ended = True
+            gate.shared.log_rejections()
+            self._finish("rejected")
+            raise
+        now = gate.shared.now()
+        if not isinstance(answer, Ticket):
+            return max(answer - now, 0)
+        self.waited = 0 if gate.shared.alone and first else now - self.began
+        self.ticket, self.began, self.owns_slot = answer, now, answer.probe or answer is OVERDUE
+        self.success_mark = gate.recorder.success_mark
+        if gate.state.report.load:
+            self._count_as_running()
+        if self.timeout or gate.state.view.slow:
+            self._start_timers()
+        return None
+
+    def _count_as_running(self) -> None:
+        if self.cohort is None:
+            self.cohort = self.gate.load.begin()
+        if self.cohort is not SHARED_SLOT:
+            self.owns_slot = True
+        if self.timeout or (self._is_async and not self.loop):
+            limit = min(self.timeout or inf, visible_deadline())
+            if limit < inf:
+                self.gate.load.timeout = limit
+
+    def _start_timers(self) -> None:
+        self.slow_at = self.began + (self.gate.state.view.slow or inf)
+        # What can be cancelled fails by `limit`, with an exception for its caller.
+        self.fail_at = self.began + (inf if self._is_async else self.timeout or inf)
+        if min(self.slow_at, self.fail_at) < inf:
+            with self.gate.shared.lock:
+                self.gate.timers.add(self)
+
+    # While it runs
+
+    def join_task(self) -> None:
+        """Says that the current task makes the call."""
+        self._is_async = True
+        if loop := asyncio_loop():
+            self.loop, self.task = (
+                self.gate.shared.stalls.of_loop(loop),
+                id(sys.modules["asyncio"].current_task()),
+            )
+
+    def enter(self) -> None:
+        """Until `leave`, calls of the same circuit in this context share its place or permit."""
+        if self.owns_slot:
+            calls = outer_calls.get()
+            outer_calls.set((*[call for call in calls if not call.ended], self) if calls else (self,))
+
+    def leave(self) -> None:
+        if self.owns_slot:
+            outer_calls.set(() if outer_calls.get() == (self,) else outer_calls_without(self))
+
+    def limit(self, awaits: bool) -> AbstractContextManager[None]:
+        """Ends its block with `CallTimeout` at the `timeout`, unless a thread runs the block."""
+        if not self.timeout:
+            return _UNLIMITED
+        left = max(self.timeout - self.duration(), 0)
+        error = CallTimeout(f"no result from the circuit {self.gate} within {self.timeout:g} s")
+        return (cancel_after if awaits else interrupt_after)(left, error)
+
+    def begin_block(self) -> None:
+        """In the caller's block, time alone makes the call neither slow nor a failure."""
+        self._block_timeout = self.timeout or inf
+        if self.timed:
+            with self.gate.shared.lock:
+                self.gate.timers.check(self, self.gate.shared.now())
+                self.slow_at = self.fail_at = inf
+
+    def begin_exit(self) -> bool:
+        """Lets the call fail if the exit of its block alone passes `timeout`. Returns if it can."""
+        if self._block_timeout == inf:
+            return False
+        with self.gate.shared.lock:
+            if self.ended or self.counted:
+                return False
+            self.fail_at = self.gate.shared.now() + self._block_timeout
+            self.gate.timers.add(self)
+        return True
+
+    def duration(self) -> float:
+        return self.gate.shared.now() - self.began
+
+    # The end
+
+    def succeed(self) -> None:
+        if not self.ended:
+            self.ended = True
+            if self.cohort is not None:
+                # After its `timeout`, it has counted as a failure.
+                self.gate.load.end(self.cohort, self.began, self.counted or "successes")
+            self.gate.succeed(self)
+            if self.rules.on_call or self._runtime.needs_caller:
+                self._finish(_OUTCOMES.get(self.counted, "ignored"))
+
+    def raised(self, error: BaseException, in_block: bool = False) -> None:
+        """`in_block` says that the error comes from the caller's `with` block."""
+        if not self.ended:
+            self.end(*self.classify(error, in_block))
+
+    def classify(self, error: BaseException, in_block: bool) -> Verdict:
+        """How the call counts if it ends with `error`."""
+        if self.ticket.probe:
+            with suppress(Exception):
+                self.cancelled = is_interruption(error)
+                self.rejected_inside = is_rejection_by(str(self.gate), error)
+        works = self.gate.recorder.success_mark > self.success_mark
+        duration = self.duration()
+        kind, failure = classify_error(self.rules, error, duration, works, in_block)
+        has_hung = kind == "ignored" and duration >= self._block_timeout and not works
+        if has_hung and is_interruption(error) and not isinstance(error, _EXITS):
+            return "failures", failure_from_text(
+                self.rules, f"a block was cancelled after {duration:.3f} s", TIMEOUT
+            )
+        return kind, failure
+
+    def on_failed_fallback(self) -> None:
+        """Says that the caller of a rejected call gets an exception after all."""
+        if self.probes:
+            with self.gate.shared.lock:
+                self.probes.on_raised(self)
+
+    def abandon(self) -> None:
+        """Ends a call that was cancelled without an exception."""
+        self.cancelled = True
+        self.end(*classify_abandoned(self.rules, self.duration()))
+
+    def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
+        """`draw` is the random number with which a fast path has declined the call, if any."""
+        if not self.ended:
+            self.ended = True
+            if self.cohort is not None:
+                self.gate.load.end(self.cohort, self.began, kind, failure)
+            self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
+            self._finish(_OUTCOMES.get(self.counted, "ignored"))
+
+    def _finish(self, outcome: Outcome) -> None:
+        if hook := self.rules.on_call:
+            try:
+                hook(self._circuit, outcome, 0.0 if outcome == "rejected" else self.duration())
+            except Exception:
+                log.exception("`on_call` failed")
+        if self._runtime.needs_caller:
+            self._runtime.after_call(can_block=not self._is_async)

@@ -1,0 +1,250 @@
+"""Guards functions."""
+
+import inspect
+import re
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from functools import partial, wraps
+from types import CoroutineType
+from typing import Any, Protocol
+
+from .._admission.gate import Gate
+from .._base.loops import asyncio_loop, in_task
+from .._errors import Rejected
+from .._outcome.classifier import classify_error
+from .._rules import Rules
+from .._session.runtime import Runtime
+from . import attempt as _attempt
+from .attempt import Attempt, outer_calls_without
+from .later import FINISHED, Deferred, Followed, follow, resolved, run_async
+from .takers import goes_to_await
+
+Function = Callable[..., Any]
+_allocate = object.__new__
+_UNARY_RPC = re.compile(r"grpc\.aio\..*UnaryMultiCallable")
+_AWAITABLE_TYPE = re.compile("Awaitable|Coroutine|RequestContextManager|^ResponseT$")
+
+
+class Guard(Protocol):
+    """A circuit."""
+
+    _runtime: Callable[[], Runtime]
+    _rules: Rules
+    # The gate of its last call.
+    _cached: Gate | None
+
+    def _begin(self) -> Attempt: ...
+
+
+def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: bool = False) -> Any:
+    """Makes an admitted call. `awaited` says that the client itself awaits the result."""
+    if attempt.timeout:
+        result = run_part(attempt, lambda: function(*args, **kwargs))
+    else:
+        if owns_slot := attempt.owns_slot:
+            attempt.enter()
+        try:
+            result = function(*args, **kwargs)
+        except BaseException as error:
+            attempt.raised(error)
+            raise
+        finally:
+            if owns_slot:
+                attempt.leave()
+    if type(result) not in FINISHED:
+        return follow(attempt, result, awaited=awaited)
+    attempt.succeed()
+    return result
+
+
+def run_part(attempt: Attempt, work: Callable[[], Any]) -> Any:
+    """Runs a part of an admitted call. Only an exception ends the call."""
+    attempt.enter()
+    try:
+        with attempt.limit(awaits=False):
+            return work()
+    except BaseException as error:
+        attempt.raised(error)
+        raise
+    finally:
+        attempt.leave()
+
+
+def decorate(circuit: Guard, function: Any, fallback: Function | None) -> Any:
+    if isinstance(function, classmethod | staticmethod):
+        return type(function)(decorate(circuit, function.__func__, fallback))
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError("a generator runs after its call: use `with circuit.guard()` inside it")
+    is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
+    return wraps(function)((_guard_async if is_async else _guard)(circuit, function, fallback))
+
+
+def _guard_async(circuit: Guard, function: Function, fallback: Function | None) -> Function:
+    async def guarded(*args: Any, **kwargs: Any) -> Any:
+        attempt = circuit._begin()
+        attempt.has_fallback = fallback is not None
+        attempt.join_task()
+        try:
+            if not attempt.admit_at_once():
+                await attempt.wait_async()
+        except Rejected as rejected:
+            if fallback is None:
+                raise
+            return await resolved(_fall_back(attempt, fallback, rejected, args, kwargs))
+        return await run_async(attempt, lambda: function(*args, **kwargs))
+
+    return guarded
+
+
+def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Function:
+    """The caller can await a `def`. Then it must wait and fall back as an `async def` does."""
+    is_rpc = bool(_UNARY_RPC.fullmatch(f"{type(function).__module__}.{type(function).__name__}"))
+    is_declared = is_rpc or _declares_awaitable(function)
+    # The type of all its results so far. `Awaitable` if all were awaited, else `object` for a mix.
+    returned: type | None = None
+
+    async def call_after_wait(attempt: Attempt, args: Any, kwargs: Any) -> Any:
+        try:
+            await attempt.wait_async()
+        except Rejected as rejected:
+            if fallback is None:
+                raise
+            return _fall_back(attempt, fallback, rejected, args, kwargs)
+        return noted(run(attempt, function, args, kwargs, awaited=True))
+
+    def guarded(*args: Any, **kwargs: Any) -> Any:
+        # A call of a steady circuit gets an `Attempt` only if its place or its end needs one.
+        nonlocal returned
+        runtime, gate, rules = circuit._runtime(), circuit._cached, circuit._rules
+        shared = runtime.shared
+        if (
+            gate is None
+            or gate.shared is not shared
+            or (ticket := gate.fast) is None
+            or (began := shared.now()) >= shared.stalls.trusted_until
+            or gate.state.view.slow
+            or rules.timeout
+            or rules.on_call
+            or runtime.needs_caller
+        ):
+            return admit_and_run(args, kwargs)
+        recorder, slot_owner = gate.recorder, None
+        mark = recorder.success_mark
+        if gate.state.report.load:
+            outer = _attempt.outer_calls  # cloudpickle could not copy it as a global.
+            if outer.get():
+                return admit_and_run(args, kwargs)
+            # Until `take_over`, it has only what an inner call reads.
+            slot_owner, cohort = _allocate(Attempt), gate.load.begin()
+            slot_owner.gate, slot_owner.ticket = gate, ticket
+            token = outer.set(calls := (slot_owner,))
+        try:
+            result = function(*args, **kwargs)
+        except BaseException as error:
+            if slot_owner:
+                slot_owner.take_over(circuit, runtime, rules, cohort).resume(ticket, began, mark).raised(
+                    error
+                )
+                raise
+            kind, failure = classify_error(rules, error, shared.now() - began, recorder.success_mark > mark)
+            draw = shared.random()
+            if not (failure and gate.fail_quietly(ticket, began, failure, draw)):
+                Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).end(kind, failure, draw)
+            raise
+        finally:
+            if slot_owner:
+                if outer.get() is calls:
+                    outer.reset(token)
+                else:  # A call has begun inside, and goes on.
+                    outer.set(outer_calls_without(slot_owner))
+        if is_finished := type(result) in FINISHED:
+            returned, draw = object, shared.random()
+            with shared.lock:
+                if began >= shared.stalls.resumed_at and recorder.count_quietly(ticket, draw):
+                    if slot_owner:
+                        slot_owner.ended = True
+                        gate.load.end(cohort, began, "successes")
+                    return result
+        attempt = (
+            slot_owner.take_over(circuit, runtime, rules, cohort)
+            if slot_owner
+            else Attempt(circuit, runtime, gate, rules)
+        )
+        attempt.resume(ticket, began, mark)
+        if not is_finished:
+            return noted(follow(attempt, result))
+        attempt.end("successes", None, draw)
+        return result
+
+    def admit_and_run(args: Any, kwargs: Any) -> Any:
+        attempt = circuit._begin()
+        attempt.has_fallback = fallback is not None
+        try:
+            if not attempt.admit_at_once():
+                if in_task() and is_awaited():
+                    later = Deferred(partial(call_after_wait, attempt, args, kwargs))
+                    return resolved(later) if returned is CoroutineType else later
+                attempt.wait()
+        except Rejected as rejected:
+            if fallback is None:
+                raise
+            value = _fall_back(attempt, fallback, rejected, args, kwargs)
+            if hasattr(returned, "_asyncio_future_blocking") and (loop := asyncio_loop()):
+                # The caller expects a future of asyncio. This attribute marks them.
+                return loop.create_task(resolved(value))
+            expected = is_rpc or (returned is Awaitable if returned else is_declared and in_task())
+            awaited = expected or is_awaited()
+            return Deferred(partial(_ready, value)) if awaited and not inspect.isawaitable(value) else value
+        return noted(run(attempt, function, args, kwargs))
+
+    def noted(result: Any) -> Any:
+        nonlocal returned
+        kind = result.__class__ if type(result) is Followed else type(result)
+        if type(result) is Followed and hasattr(kind, "__await__") and not issubclass(kind, Coroutine):
+            kind = Awaitable
+        if returned and returned is not kind:
+            all_awaited = all(each is Awaitable or issubclass(each, Coroutine) for each in (kind, returned))
+            kind = Awaitable if all_awaited else object
+        returned = kind
+        return result
+
+    def is_awaited() -> bool:
+        """A coroutine must be awaited. Other awaitables, such as models, have other uses, too."""
+        return (returned is not None and issubclass(returned, Coroutine)) or goes_to_await()
+
+    return guarded
+
+
+def _fall_back(attempt: Attempt, fallback: Function, rejected: Rejected, args: Any, kwargs: Any) -> Any:
+    """Runs a fallback. Only one that raises can make its task group cancel a probe."""
+    try:
+        value = fallback(rejected, *args, **kwargs)
+    except Exception:
+        attempt.on_failed_fallback()
+        raise
+    return _await_fallback(attempt, value) if attempt.probes and type(value) is CoroutineType else value
+
+
+async def _await_fallback(attempt: Attempt, value: Awaitable[Any]) -> Any:
+    try:
+        return await value
+    except Exception:
+        attempt.on_failed_fallback()
+        raise
+
+
+async def _ready(value: object) -> object:
+    return value
+
+
+def _declares_awaitable(function: Function) -> bool:
+    """Whether it wraps an `async def`, or is an annotated method of an async client."""
+    while isinstance(function, partial):
+        function = function.func
+    if inspect.iscoroutinefunction(inspect.unwrap(function)):
+        return True
+    method: Any = function
+    with suppress(Exception):  # It can lack these. From Python 3.14 on, annotations run when read.
+        is_client = hasattr(type(method.__self__), "__aenter__")
+        return is_client and bool(_AWAITABLE_TYPE.search(str(method.__annotations__["return"])))
+    return False

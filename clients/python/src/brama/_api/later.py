@@ -1,0 +1,313 @@
+"""Follows a result whose work ends after the guarded function has returned it.
+
+A result gets a stand-in only if nothing else shows the end of its work.
+"""
+
+import dis
+import inspect
+import sys
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator
+from contextlib import _GeneratorContextManagerBase
+from functools import cached_property, partial
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any
+from weakref import proxy
+
+from .._outcome.failure import is_failure_status
+from .._outcome.unseen import AWAIT_IT
+from .._outcome.verdict import Kind
+from .attempt import Attempt
+from .takers import goes_to_await
+
+# The results of most calls, for a quick check.
+FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})
+
+
+class Owner:
+    """Ends a call whose result becomes garbage before anybody has run it to its end."""
+
+    def __init__(self, attempt: Attempt, kind: Kind = "ignored") -> None:
+        self.attempt, self._kind = attempt, kind
+
+    def __del__(self) -> None:
+        self.attempt.cancelled = True
+        self.attempt.end(self._kind)
+
+
+def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool = False) -> Any:
+    """Ends `attempt` with the work of `result`. Returns what the caller gets."""
+    kind = type(result)
+    if kind is CoroutineType or (kind is GeneratorType and inspect.isawaitable(result)):
+        return _awaited(Owner(attempt), result)
+    if kind is GeneratorType and inspect.getgeneratorstate(result) == inspect.GEN_CREATED:
+        return _iterated(Owner(attempt), result, is_block)
+    if kind is AsyncGeneratorType and not _has_started(result):
+        return _iterated_async(Owner(attempt), result, is_block)
+    if issubclass(kind, _GeneratorContextManagerBase) and hasattr(result, "gen"):
+        result.gen = follow(attempt, result.gen, is_block=True)
+    elif issubclass(kind, Coroutine):
+        return Followed(attempt, result)
+    elif str(kind.__module__).startswith("grpc.") and hasattr(kind, "add_done_callback"):
+        return _follow_rpc(attempt, result)
+    elif hasattr(kind, "add_done_callback") and hasattr(kind, "exception") and hasattr(kind, "cancelled"):
+        result.add_done_callback(partial(_end_with, attempt))
+    elif ((awaitable := hasattr(kind, "__await__")) or hasattr(kind, "__aenter__")) and (
+        awaited or goes_to_await(is_awaitable=True)
+    ):
+        return Followed(attempt, result)
+    else:
+        attempt.succeed()
+        if id(kind) not in (unseen := attempt.gate.shared.unseen).examined:
+            unseen.examine(result, attempt.gate)
+        if awaitable:
+            unseen.warn(kind, attempt.gate, AWAIT_IT)
+    return result
+
+
+def _has_started(generator: Any) -> bool:
+    if sys.version_info >= (3, 12):
+        return inspect.getasyncgenstate(generator) != inspect.AGEN_CREATED
+    frame = generator.ag_frame
+    return not frame or (
+        frame.f_lasti >= 0 and dis.opname[frame.f_code.co_code[frame.f_lasti]] != "RETURN_GENERATOR"
+    )
+
+
+def _follow_rpc(attempt: Attempt, call: Any) -> Any:
+    """With `grpc.aio`, only a stand-in can raise `CallTimeout`, or see a reader leave its loop."""
+    if attempt.timeout and not hasattr(call, "exception"):
+        return Followed(attempt, call)
+    # gRPC cancels a call that is garbage, so the callback must not keep it alive.
+    type(call).add_done_callback(proxy(call), partial(_end_with_rpc, attempt))
+    return Followed(attempt, call) if hasattr(call, "__aiter__") else call
+
+
+def _end_with(attempt: Attempt, future: Any) -> None:
+    if future.cancelled():
+        attempt.abandon()
+    elif (error := future.exception()) is not None:
+        attempt.raised(error)
+    else:
+        attempt.succeed()
+
+
+def _end_with_rpc(attempt: Attempt, call: Any) -> None:
+    try:
+        if hasattr(call, "exception"):
+            _end_with(attempt, call)
+        elif not call.cancelled():
+            _raise_for_status(call).send(None)
+        elif hasattr(call, "__await__") or isinstance(
+            sys.exc_info()[1], sys.modules["asyncio"].CancelledError
+        ):
+            attempt.abandon()
+        else:  # The reader of a stream has had all that it wants.
+            attempt.succeed()
+    except (StopIteration, ReferenceError):
+        attempt.succeed()
+    except Exception as error:
+        attempt.raised(error)
+
+
+async def _raise_for_status(call: Any) -> None:
+    """For a call of `grpc.aio` that has ended, so nothing here waits."""
+    if (code := await call.code()).name != "OK":
+        metadata = await call.initial_metadata(), await call.trailing_metadata()
+        raise sys.modules["grpc.aio"].AioRpcError(code, *metadata, await call.details())
+
+
+async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends: bool = True) -> Any:
+    """Awaits a part of an admitted call. An exception ends the call, and with `ends` a result."""
+    attempt.enter()
+    try:
+        if attempt.timeout:
+            with attempt.limit(awaits=True):
+                result = await start()
+        else:
+            result = await start()
+    except BaseException as error:
+        attempt.raised(error)
+        raise
+    finally:
+        attempt.leave()
+    if ends:
+        attempt.succeed()
+        if id(type(result)) not in attempt.gate.shared.unseen.examined:
+            attempt.gate.shared.unseen.examine(result, attempt.gate)
+    return result
+
+
+async def _awaited(owner: Owner, work: Awaitable[Any]) -> Any:
+    owner.attempt.join_task()
+    return await run_async(owner.attempt, lambda: work)
+
+
+def _iterated(owner: Owner, generator: Generator[Any, Any, Any], is_block: bool) -> Generator[Any, Any, Any]:
+    attempt = owner.attempt
+    attempt.enter()
+    sent, thrown = None, None
+    try:
+        while True:
+            value = generator.send(sent) if thrown is None else generator.throw(thrown)
+            try:
+                sent, thrown = (yield value), None
+            except GeneratorExit:  # The caller has had all that it wants.
+                generator.close()
+                return None
+            except BaseException as error:
+                thrown = error
+    except StopIteration as stop:
+        return stop.value
+    except BaseException as error:
+        _end_iteration(attempt, error, thrown, is_block)
+        raise
+    finally:
+        thrown = None  # Its traceback has this frame.
+        attempt.succeed()
+        attempt.leave()
+
+
+async def _iterated_async(
+    owner: Owner, generator: AsyncGenerator[Any, Any], is_block: bool
+) -> AsyncGenerator[Any, Any]:
+    attempt = owner.attempt
+    attempt.join_task()
+    attempt.enter()
+    sent, thrown = None, None
+    try:
+        while True:
+            with attempt.limit(awaits=True):
+                value = await (generator.asend(sent) if thrown is None else generator.athrow(thrown))
+            if is_block:
+                attempt.timeout = None  # The next step is the exit, which must not be cancelled.
+            try:
+                sent, thrown = (yield value), None
+            except GeneratorExit:
+                await generator.aclose()
+                return
+            except BaseException as error:
+                thrown = error
+    except StopAsyncIteration:
+        return
+    except BaseException as error:
+        _end_iteration(attempt, error, thrown, is_block)
+        raise
+    finally:
+        thrown = None
+        attempt.succeed()
+        attempt.leave()
+
+
+def _end_iteration(attempt: Attempt, error: BaseException, thrown: object, is_block: bool) -> None:
+    """`thrown` is what the caller has thrown into the last step. `error` can be made from it."""
+    if error is thrown and isinstance(error, Exception) and not is_block:
+        attempt.end("ignored")
+    else:
+        attempt.raised(error, in_block=thrown is not None)
+
+
+class _Awaitable(Coroutine[Any, Any, Any]):
+    """An object that runs `_run` when it is awaited or becomes a task."""
+
+    async def _run(self) -> Any:
+        raise NotImplementedError
+
+    @cached_property
+    def _coroutine(self) -> Coroutine[Any, Any, Any]:
+        return self._run()
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self._run().__await__()
+
+    def send(self, value: Any) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+
+class Followed(_Awaitable):
+    """Stands for a coroutine with further methods, or for a result that the caller never sees."""
+
+    def __init__(self, attempt: Attempt, target: Any) -> None:
+        self._owner, self._attempt, self._target = Owner(attempt), attempt, target
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        return type(self._target)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._target, name)
+
+    def close(self) -> Any:
+        self._attempt.end("ignored")
+        return self._target.close()
+
+    async def _run(self) -> Any:
+        return await _awaited(self._owner, self._target)
+
+    async def __aenter__(self) -> Any:
+        self._attempt.join_task()
+        entered = await run_async(self._attempt, self._target.__aenter__, ends=False)
+        self._attempt.enter()
+        # The block of a request reads its response. In any other, the time is the caller's own.
+        if not isinstance(self._target, Coroutine):
+            self._attempt.begin_block()
+        # A cancelled exit can have committed a transaction, or can lose a connection.
+        self._attempt.timeout = None
+        # After a failed status of aiohttp, each error of the block counts.
+        has_failed = type(entered).__name__ == "ClientResponse" and is_failure_status(entered.status)
+        self._failed_response = entered if has_failed else None
+        return entered
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Any:
+        attempt, leave = self._attempt, partial(self._target.__aexit__, kind, error, traceback)
+        if error is None and self._failed_response is not None:
+            attempt.gate.shared.unseen.examine(self._failed_response, attempt.gate)
+        if error is None or attempt.ended:
+            attempt.begin_exit()
+            return await run_async(attempt, leave)
+        outcome, failure = attempt.classify(error, in_block=self._failed_response is None)
+        # The error of the block decides, unless it is no failure and the exit hangs.
+        if failure or not attempt.begin_exit():
+            attempt.end(outcome, failure)
+        try:
+            return await leave()
+        finally:
+            attempt.leave()
+            attempt.end(outcome, failure)
+
+    def __aiter__(self) -> AsyncIterator[Any]:
+        async def items() -> AsyncGenerator[Any, None]:
+            async for item in self._target:
+                yield item
+
+        return _iterated_async(self._owner, items(), is_block=False)
+
+
+class Deferred(_Awaitable):
+    """Stands for the awaitable, or the value of a fallback, that `start` returns."""
+
+    def __init__(self, start: Callable[[], Awaitable[Any]]) -> None:
+        self._start = start
+        self._entered: Any = None
+
+    async def _run(self) -> Any:
+        return await resolved(await self._start())
+
+    async def __aenter__(self) -> Any:
+        result = await self._start()
+        if not hasattr(type(result), "__aenter__"):
+            return await resolved(result)
+        self._entered = result
+        return await result.__aenter__()
+
+    async def __aexit__(self, *error: object) -> Any:
+        return None if self._entered is None else await self._entered.__aexit__(*error)
+
+
+async def resolved(result: Any) -> Any:
+    return await result if inspect.isawaitable(result) else result

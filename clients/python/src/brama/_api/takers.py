@@ -1,0 +1,140 @@
+"""Reads from the bytecode of a caller whether it awaits the result of its guarded call.
+
+The first reading of a place is slow, so hold no lock.
+"""
+
+import dis
+import sys
+from functools import lru_cache, partial
+from inspect import getattr_static
+from itertools import takewhile
+from types import CodeType, FrameType, FunctionType, MethodType, WrapperDescriptorType
+from typing import Any, NamedTuple
+
+from .bytecode import UNCONDITIONAL_JUMPS, Path, path_through
+
+# The packages of the guards: this one, and that of `Circuit`.
+_OWN_PACKAGES = (__package__, str(__package__).rpartition(".")[0])
+_AWAITS = {"GET_AWAITABLE": "await", "BEFORE_ASYNC_WITH": "await", "RETURN_VALUE": "return"}
+# The functions of asyncio that await their first argument, and the name of that.
+_AWAITED_ARGUMENTS = {"wait_for": "fut", "shield": "arg", "ensure_future": "coro_or_future"}
+# These neither take nor give a value.
+_SKIPPED = ("EXTENDED_ARG", "KW_NAMES", "NOP", "PRECALL", *UNCONDITIONAL_JUMPS)
+# Those without `*` and `**`.
+_CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION", "CALL_FUNCTION_KW", "CALL_METHOD")
+_VARIABLES = ("LOAD_DEREF", "LOAD_FAST", "LOAD_GLOBAL")
+
+
+class _Taker(NamedTuple):
+    # `await`, `return`, or the names with which the call of a function begins.
+    names: list[str]
+    # The position or the keyword of the result among the arguments of that function.
+    argument: int | str = ""
+
+
+def goes_to_await(is_awaitable: bool = False) -> bool:
+    """Whether the result goes straight to `await`, `async with` or asyncio, unseen by callers.
+
+    In `await f(*map(guarded, keys))`, `f` takes the results. That counts as an `await` only if `f`
+    is of asyncio, or if the result `is_awaitable`.
+    """
+    called, frame = None, sys._getframe(1)
+    while frame.f_back and frame.f_globals.get("__package__") in _OWN_PACKAGES:
+        called, frame = frame.f_code, frame.f_back
+    while True:
+        taker = _taker(frame.f_code, frame.f_lasti)
+        if not (taker.names[0] == "return" or _awaits(taker, frame)):
+            return False
+        if not is_awaitable and _is_unpacking(frame, called):
+            return False
+        if taker.names[0] != "return" or not frame.f_back:
+            return taker.names[0] != "return"
+        called, frame = frame.f_code, frame.f_back
+
+
+def _awaits(taker: _Taker, frame: FrameType) -> bool:
+    names, argument = taker
+    imported = getattr(frame.f_globals.get(names[0]), "__module__", "") == "asyncio.tasks"
+    name = names[1] if names[0] == "asyncio" else names[0] if imported else ""
+    if name in _AWAITED_ARGUMENTS:
+        return argument in (0, _AWAITED_ARGUMENTS[name])
+    return names[0] == "await" or (name == "gather" and isinstance(argument, int))
+
+
+def _is_unpacking(frame: FrameType, called: CodeType | None) -> bool:
+    """Whether `frame` is at `f(*items)`, and runs other code than `f`. That code makes an item."""
+    if not (steps := _callee(frame.f_code, frame.f_lasti)):
+        return False
+    variables = frame.f_globals if steps[0].opname == "LOAD_GLOBAL" else frame.f_locals
+    callee: Any = variables.get(steps[0].argval)
+    for step in steps[1:]:
+        if not isinstance(type(callee).__getattribute__, WrapperDescriptorType):
+            return False  # Only the program's code could tell the attribute.
+        callee = getattr_static(callee, step.argval, None)
+    while type(callee) in (MethodType, classmethod, staticmethod, partial):
+        callee = callee.func if type(callee) is partial else callee.__func__
+    if type(callee) is not FunctionType:
+        return False
+    return callee.__code__ is not called and callee.__module__ != "asyncio.tasks"
+
+
+@lru_cache(maxsize=1024)
+def _callee(code: CodeType, offset: int) -> list[dis.Instruction]:
+    """For a call like `a.b(*items)` at `offset`, the steps that load `a.b`. Empty for others."""
+    whole = path_through(code, offset)
+    path, at = _essentials(whole, offset)
+    call, height = path[at]
+    if call.opname != "CALL_FUNCTION_EX":
+        return []
+    parts = [pair for pair in path[_start(path, at, height) : at] if pair[0].opname != "PUSH_NULL"]
+    name = [*parts[:1], *takewhile(lambda pair: pair[0].opname == "LOAD_ATTR", parts[1:])]
+    rest = parts[len(name) :]
+    if not (rest and name[0][0].opname.startswith(_VARIABLES)):
+        return []
+    is_operand = any(after <= name[-1][1] for _, after in rest)
+    first, last = name[0][0].offset, rest[0][0].offset
+    is_branch = any(step.is_jump_target for step, _ in whole if first < step.offset <= last)
+    return [] if is_operand or is_branch else [step for step, _ in name]
+
+
+@lru_cache(maxsize=1024)
+def _taker(code: CodeType, offset: int) -> _Taker:
+    """What takes the result of the call at `offset`."""
+    whole = path_through(code, offset)
+    path, at = _essentials(whole, offset)
+    end = next((index for index in range(at + 1, len(path)) if _takes(*path[index], path[at][1])), at)
+    taker, height = path[end]
+    if taker.opname not in _CALLS or height >= path[at][1]:
+        return _Taker([_AWAITS.get(step.opname, "") for step, _ in path[at + 1 : at + 2]] or [""])
+    start = _start(path, at, height)
+    if any(step.opname.startswith("CALL") and after == height for step, after in path[start:at]):
+        return _Taker([""])  # It is a method of what the named function returns.
+    previous, top = path[end - 1]
+    keywords = _keywords(code, [step for step, _ in whole if previous.offset <= step.offset <= taker.offset])
+    arguments: list[int | str] = [*range(taker.argval - len(keywords)), *keywords]
+    later = top - path[at][1] - taker.opname.endswith("_KW")
+    names = [str(step.argval) for step, _ in path[start : at + 1] if step.opname != "PUSH_NULL"]
+    return _Taker(names, arguments[-1 - later] if 0 <= later < len(arguments) else "")
+
+
+def _takes(step: dis.Instruction, after: int, height: int) -> bool:
+    """Whether a step uses the value at `height`. One that drops a condition above it does not."""
+    return after < height or (after == height and not step.opname.startswith(("POP_", "JUMP_IF_")))
+
+
+def _essentials(whole: Path, offset: int) -> tuple[Path, int]:
+    """The steps that take or give a value, and the index of the one at `offset`."""
+    path = [(step, height) for step, height in whole if step.opname not in _SKIPPED]
+    return path, sum(step.offset <= offset for step, _ in path) - 1
+
+
+def _start(path: Path, at: int, height: int) -> int:
+    """Where the expression around the step `at` begins whose value has this `height`."""
+    return max((index + 1 for index in range(at) if path[index][1] < height), default=0)
+
+
+def _keywords(code: CodeType, steps: list[dis.Instruction]) -> tuple[str, ...]:
+    """`steps` are a call, with its prefixes and the step before them."""
+    if steps[-1].opname.endswith("_KW"):
+        return tuple(steps[0].argval)
+    return next((code.co_consts[step.arg or 0] for step in steps if step.opname == "KW_NAMES"), ())

@@ -1,0 +1,140 @@
+"""Finds what a dependency has said with a failure: "Facts" in docs/internals/protocol.md.
+
+It judges nothing, and reads no body.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from datetime import timedelta
+from enum import Enum
+from http import HTTPStatus
+from itertools import islice
+from typing import Any
+
+from .chains import Chain, chains_of
+from .databases import DRIVER_ERRORS, bulk_numbers, cancellation_codes, number_of, redis_code
+from .failure import TIMEOUT, parse_retry_after, traits_of
+from .fields import BODIES, CODES, DETAILS, HEADERS, NAMES, SECONDS_OF
+from .reading import Part, parts_of
+from .verdict import MAX_FACTS_BYTES, MAX_RETRY_SECONDS, MAX_TYPE_NAMES, NO_FACTS, TIMED_OUT, Facts
+
+_MAX_HEADERS, _MAX_CODES, _MAX_MEMBERS = 128, 4, 8
+_CODE = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
+# The type of an envelope, and the `reason` of a response.
+_NO_CODES = frozenset({"error", *(status.phrase for status in HTTPStatus)})
+# Each `OSError` has an `errno`.
+_TELLING = NAMES - {"errno"}
+
+
+def plain_facts(error: BaseException, error_class: str) -> Facts:
+    """A shortcut of `facts_of` for an exception that `plain_failure` has accepted."""
+    traits = traits_of(type(error))
+    if (
+        error.__context__ is None
+        and _TELLING.isdisjoint(error.__dict__)
+        and _TELLING.isdisjoint(traits.attributes)
+        and DRIVER_ERRORS.isdisjoint(traits.names)
+    ):
+        return traits.facts
+    return facts_of(error, error_class, with_codes=True)
+
+
+def facts_of(error: BaseException, error_class: str, with_codes: bool) -> Facts:
+    """Raises nothing, whatever the error does."""
+    if error_class == TIMEOUT:
+        return TIMED_OUT
+    with suppress(Exception):
+        found = [_facts_of_chain(chain, with_codes) if chain else NO_FACTS for chain in chains_of(error)]
+        return found[0] if len(found) == 1 else facts_of_group(found)
+    return NO_FACTS
+
+
+def facts_of_group(found: Iterable[Facts]) -> Facts:
+    """Joins the facts of the members of a group. It has at least one."""
+    distinct: dict[object, Facts] = {}
+    for member in (member for facts in found for member in facts.members or [facts]):
+        equal = distinct.setdefault(key := member.key(), member)
+        if (member.retry_after_ms or 0) > (equal.retry_after_ms or 0):
+            distinct[key] = member
+    members = tuple(distinct.values())[: _MAX_MEMBERS + 1]
+    while len(members) > _MAX_MEMBERS or Facts(members=members).size() > MAX_FACTS_BYTES:
+        members = (*members[:-2], NO_FACTS)
+    return members[0] if len(members) == 1 else Facts(members=members)
+
+
+def retry_ms_of(headers: Any) -> int | None:
+    """The time to retry in a mapping of headers, or in a list of pairs."""
+    with suppress(Exception):
+        pairs = headers if isinstance(headers, list | tuple) else headers.items()
+        found = {_text(name).lower(): _text(value) for name, value in islice(pairs, _MAX_HEADERS)}
+        for name, unit in (("retry-after-ms", 0.001), ("retry-after", 1)):
+            if (ms := _milliseconds(found.get(name), unit)) is not None:
+                return ms
+        return _milliseconds(parse_retry_after(found), 1)
+    return None
+
+
+def _facts_of_chain(chain: Chain, with_codes: bool) -> Facts:
+    source = next((reading for reading in chain if reading.answer), chain[-1])
+    depth = chain.index(source)
+    # An SDK adds its code to the error of its transport. That is still one answer.
+    telling = chain[:depth] + [reading for reading in chain[depth:] if reading.answer == source.answer]
+    responses = [part for reading in telling for part in reading.responses]
+    parts = parts_of(responses, DETAILS + BODIES)
+    last = _valid_codes(source.rpc_code, source.status and type(source.error).__name__)
+    codes = _codes(telling, parts)[: _MAX_CODES - len(last)] + last if with_codes else []
+    typed = [] if source.status or source.rpc_code else chain
+    types = dict.fromkeys(name for reading in typed for name in traits_of(type(reading.error)).qualified)
+    facts = Facts(
+        status=source.status,
+        codes=tuple(dict.fromkeys(codes)),
+        sqlstate=source.sqlstate,
+        types=tuple(types)[:MAX_TYPE_NAMES],
+        number=next(filter(None, (number_of(reading.error, reading.fields) for reading in typed)), 0),
+        timeout=any(reading.timeout for reading in chain),
+        network=any(reading.network for reading in chain),
+        retry_after_ms=next((ms for ms in _retry_times(responses, parts) if ms is not None), None),
+    )
+    numbers = [number for reading in typed for number in bulk_numbers(reading.fields)]
+    return facts_of_group(facts._replace(number=number) for number in numbers) if numbers else facts
+
+
+def _codes(readings: Chain, parts: list[Part]) -> list[str]:
+    found = _valid_codes(
+        *(redis_code(reading.error, reading.fields) for reading in readings),
+        *(code for part in parts for code in cancellation_codes(part.fields)),
+        *(part.fields[name] for name in CODES for part in parts if name in part.fields),
+    )
+    return [code for code in found if code not in _NO_CODES]
+
+
+def _valid_codes(*values: object) -> list[str]:
+    texts = (value.value if isinstance(value, Enum) else value for value in values)
+    matches = (_CODE.fullmatch(text) for text in texts if isinstance(text, str))
+    return list(dict.fromkeys(match[0] for match in matches if match))
+
+
+def _retry_times(responses: list[Part], parts: list[Part]) -> Iterator[int | None]:
+    for response in responses:
+        for name in HEADERS:
+            if (headers := response.fields.get(name)) is not None:
+                yield retry_ms_of(headers)
+    for part in parts:
+        for name, unit in SECONDS_OF.items():
+            if (time := part.fields.get(name)) is not None:
+                yield _milliseconds(time, unit) or None  # 0 is the default of many such fields.
+
+
+def _milliseconds(time: Any, unit: float) -> int | None:
+    with suppress(TypeError, ValueError, OverflowError):
+        seconds = time.total_seconds() if isinstance(time, timedelta) else float(time) * unit
+        if seconds >= 0:
+            return round(min(seconds, MAX_RETRY_SECONDS) * 1000)
+    return None
+
+
+def _text(value: object) -> str:
+    if isinstance(value, list) and value:
+        value = value[0]
+    return value.decode("latin-1") if isinstance(value, bytes) else str(value)
