@@ -1,4 +1,4 @@
-"""What a limited circuit advises, and for how long an outer call lends its place."""
+"""What a limited circuit advises, and for how long an outer call shares its slot."""
 
 from math import inf
 

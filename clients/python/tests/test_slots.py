@@ -1,4 +1,4 @@
-"""The fast path of a decorator lends its place, and gives it back at any end."""
+"""The fast path of a decorator shares its slot, and gives it back at any end."""
 
 from concurrent.futures import Future
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The public face of a circuit."""
+"""The public classes of a circuit: its guards, its commands and its status."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ class Circuit:
         return vars(self) | {"_cached": None}
 
     def __deepcopy__(self, _memo: object) -> Circuit:
-        return self  # It stands for a state that the whole fleet shares.
+        return self  # A circuit stands for a state that the whole fleet shares.
 
     def __call__(self, function: Function) -> Function:
         return cast(Function, decorate(self, function, None))

@@ -1,4 +1,7 @@
-"""The options of a program that say how the calls of a circuit count."""
+"""The options of a program that say how the calls of a circuit count.
+
+A pickled circuit names this module, so it stays outside `_outcome`, whose classifier applies it.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -8,7 +11,7 @@ from ._settings import Reasons
 
 Outcome = Literal["success", "failure", "ignored", "rejected"]
 Matcher = Callable[[Exception], bool]
-# Gives a reason or a class. None stands for the client's own.
+# A function that gives a reason or a class. With None, the client chooses one.
 Namer = Callable[[Exception], str | None]
 
 

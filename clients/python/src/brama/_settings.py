@@ -1,4 +1,7 @@
-"""The settings of a client, and how they are read and checked."""
+"""Reads and checks the settings of a client: "Variables" in docs/internals/protocol.md.
+
+A pickled client names this module, so it stays outside `_base`.
+"""
 
 import ipaddress
 import os

@@ -9,7 +9,7 @@ _GRACE_SECONDS = 1
 
 
 class Advice:
-    """A time that grows while rejected callers keep returning. Needs the lock of the client."""
+    """A time that grows while rejected callers keep returning. It needs the client's lock."""
 
     def __init__(self) -> None:
         self._since = self._advised_until = -inf

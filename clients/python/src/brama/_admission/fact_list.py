@@ -8,7 +8,7 @@ from .._outcome.verdict import MAX_FACTS_BYTES, NO_FACTS, TIMED_OUT, Facts, Fail
 
 _MAX_ENTRIES = 16
 _MAX_NUMBER = 1_000_000_000
-# With no more than these facts, the cluster judges a failure by its class.
+# With no more than these facts, the cluster decides by the class of a failure.
 _SILENT = (NO_FACTS, Facts(network=True))
 
 

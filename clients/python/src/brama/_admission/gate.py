@@ -37,9 +37,9 @@ class Gate:
         self.load = self.recorder.load
         self.permits = Permits(shared, self.key, self.recorder)
         self.timers = Timers(shared, self.key, self.recorder)
-        # Whether nothing must be started for a call: a thread keeps the view current, or none can.
+        # Whether a feed keeps the view current, or the client is standalone and needs none.
         self.watched = shared.standalone
-        # The ticket of all calls, if they need no decision.
+        # The ticket of all calls while `decide` would admit each one. `refresh` keeps it current.
         self.fast: Ticket | None = None
         self.waiters: set[Callable[[], None]] = set()
         self.rejections = Rejections(str(self))
@@ -98,8 +98,9 @@ class Gate:
     def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:
         """Counts the end of a call, unless it has counted.
 
-        `draw` is random, and picks the call. A call has one draw on all its paths: the fast paths
-        decline a picked call, so a second draw would pick it with the probability share * share.
+        `draw` is random, and decides whether the call is sampled. A call has one draw on all its
+        paths. The fast paths decline a sampled call, so a second draw would sample it with the
+        probability share * share.
         """
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
@@ -170,7 +171,7 @@ class Gate:
         for wake in tuple(self.waiters):
             wake()
 
-    # News from the threads
+    # News from the session
 
     def wanted(self) -> Json:
         """The entry of `circuits` in a Sync."""
@@ -183,7 +184,7 @@ class Gate:
         if permit:
             self.state.probes.on_answer(permit, now := self.shared.now())
             if self.state.probes.siblings_wait:
-                self.permits.ask_at = now  # The place of that probe is free.
+                self.permits.ask_at = now  # The slot of that probe is free.
             self.changed()
         if self.state.hold and self.state.hold.sent:
             self.state.end_hold()

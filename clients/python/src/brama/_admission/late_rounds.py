@@ -1,11 +1,14 @@
-"""When the siblings of a probe wait on trial: "Probes" in docs/internals/protocol.md."""
+"""Notices that probes are cancelled long after a sibling was rejected.
+
+See "Probes" in docs/internals/protocol.md.
+"""
 
 # After so many late rounds, the siblings of one probe wait.
 _LATE_ROUNDS = 3
 
 
 class LateRounds:
-    """Counts the cancellations of probes that a rejection may have caused. It outlasts openings."""
+    """Counts the cancellations of probes that a rejection may have caused, across openings."""
 
     def __init__(self) -> None:
         # The number of the round to which a new probe belongs.

@@ -9,8 +9,8 @@ from .shared import Shared
 
 _DEFAULT_COHORT_SECONDS = 600
 _LARGEST = 2**32 - 1
-# An entry for each running call that began in one turn. Calls that never end are forgotten with it.
-# Unlike a number, it changes safely without a lock.
+# A cohort has an entry for each running call that began in one interval. Calls that never end are
+# forgotten with their cohort. Unlike a number, a deque changes safely without a lock.
 Cohort = deque[None]
 # The cohort of a call inside another one. It stays empty: such a call is timed, but does not count.
 SHARED_SLOT = Cohort()
@@ -28,14 +28,14 @@ class Load:
         self._cohort_seconds: float = _DEFAULT_COHORT_SECONDS
         self._cohort_began = self._filled_at = shared.now()
         self._tokens = 1.0
-        # Decides whether the fraction of the limit is a place. The end of a call clears it.
+        # This random number rounds the limit to whole slots. The end of a call clears it.
         self._rounding: float | None = None
 
     def follow(self, limit: Json | None, now: float) -> None:
         self._advance(now)
         self._limit = limit or {}
         self._cohort_seconds = seconds(self._limit, "max_call_ms") or _DEFAULT_COHORT_SECONDS
-        # A shorter turn must not forget the calls that have just begun.
+        # A shorter interval must not forget the calls that have just begun.
         self._cohort_began = max(self._cohort_began, now - self._cohort_seconds)
 
     def admits(self, now: float) -> bool:
@@ -59,7 +59,7 @@ class Load:
             self._rounding = None
         if kind == "successes":
             took = self.success = self._shared.now() - began
-            if took > self.timed_out:  # That refutes the guess.
+            if took > self.timed_out:  # So the time limit is longer than that call.
                 self.timed_out = 0.0
         elif failure and (failure.error_class == TIMEOUT or failure.facts.timeout):
             self.timed_out = self._shared.now() - began

@@ -1,4 +1,4 @@
-"""The breaker that decides while the cluster cannot."""
+"""The breaker that decides while the cluster cannot: "Offline" in docs/internals/protocol.md."""
 
 from collections.abc import Callable
 
@@ -38,7 +38,7 @@ class OfflineBreaker:
         self.state = "closed"
         self.reason: str | None = None
         self.retry_at = 0.0
-        # The probe that has the only place.
+        # The probe that has the only slot.
         self.probe: object = None
         # Whether a view, a hold or a suspension has opened it, and it has not closed since.
         self.inherited = False
@@ -59,7 +59,7 @@ class OfflineBreaker:
 
     def state_at(self, now: float) -> str:
         if now >= self.retry_at:
-            self.probe = None  # That only frees its place. Its success still counts.
+            self.probe = None  # This only frees the slot. A success of that probe still counts.
             if self.state == "open":
                 self.enter("half_open", self.reason)
         return self.state

@@ -18,7 +18,7 @@ class OfflineCalls:
         self.failed_at: float | None = None
         # The successes from the first such probe on, or since a later failure.
         self.successes = 0
-        # That of its item. It is set when the item is due.
+        # The generation for the item that reports these calls. None until that item is due.
         self.generation: int | None = None
 
     def has_news(self) -> bool:

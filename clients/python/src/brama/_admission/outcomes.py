@@ -134,7 +134,7 @@ class Outcomes:
         self.items: list[Item] = []
         # The calls of the current generation since the last regular report.
         self.period = Item()
-        # What counts in the totals only. It has a fixed size, however long an outage lasts.
+        # The outcomes that count in the totals only. This item does not grow during an outage.
         self.old = Item()
 
     def is_empty(self) -> bool:

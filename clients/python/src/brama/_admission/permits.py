@@ -10,13 +10,14 @@ from .recorder import Recorder
 from .shared import Shared
 from .ticket import Ticket
 
-# Callers with short deadlines leave before their permit comes. It waits so long for the next one.
+# A caller with a short deadline leaves before its permit comes. The client keeps the permit so
+# long for the next call.
 _KEEP_SECONDS = 1
 
 
 class Permits:
     def __init__(self, shared: Shared, key: Key, recorder: Recorder) -> None:
-        # Until then, the client asks for no permit.
+        # Until this time, the client asks for no permit.
         self.ask_at = -inf
         self.return_at = inf
         self._shared, self._key, self._recorder = shared, key, recorder

@@ -13,7 +13,7 @@ from .ticket import Caller, Running, Ticket
 _SIBLING_SECONDS = 0.1
 # The rejection of a sibling is the cause of a cancellation that follows within this time.
 _BLAME_SECONDS = 0.25
-# The siblings of one probe that pass without a permit.
+# At most so many siblings of one probe pass without a permit.
 _MAX_OVERDUE = 8
 
 
@@ -39,7 +39,7 @@ class Probes:
         self._late_rounds = late_rounds
         # The one probe whose siblings wait because of late rounds.
         self._trial: Ticket | None = None
-        # The last rejection, and the last one whose caller has got an exception.
+        # The times of the last rejection, and of the last one whose caller has got an exception.
         self._rejected_at = self._raised_at = -inf
         # A probe has made a call where its context does not reach, as in a pool of threads.
         self._hides_calls = False

@@ -1,6 +1,6 @@
 """Counts the calls of one circuit, and says when to report them.
 
-See "Report" in docs/internals/protocol.md.
+See "When to report" in docs/internals/protocol.md.
 
 All methods need the lock of the client.
 """
@@ -32,7 +32,7 @@ class Recorder:
         self.report_next_success = False
         self._shared, self._key, self._state, self._registration = shared, key, state, registration
         self._recovered_at = -inf
-        # Grows with each success, so that a call can tell whether another one has succeeded.
+        # This grows with each success, so that a call can tell whether another one has succeeded.
         self.success_mark = 0
         # The calls of the current generation. If they reach the rate, a report is owed.
         self._window = Window()
@@ -46,7 +46,7 @@ class Recorder:
         self.streak: Streak | None = None
 
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
-        """Counts a success if it changes nothing. It is picked if `draw` is below the share."""
+        """Counts a success if it changes nothing. It is sampled if `draw` is below the share."""
         self.success_mark += 1
         if ticket is self._quiet and draw >= self._share and self._successes < self._room:
             self._successes += 1
@@ -219,7 +219,7 @@ class Recorder:
             self._count_for_rate(breaker, failure, now)
 
     def _share_of(self, failure: Failure | None) -> float:
-        """The probability that a call with this end is picked."""
+        """The probability that a call with this end is sampled."""
         report = self._state.report
         return self._share * (report.failure_factor if failure else 1)
 

@@ -17,10 +17,10 @@ class Registration:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
         self.seen = 0
         self.unregistered = False
-        # Since when calls wait for a view, and when the last one has come.
+        # Since when calls wait for a view, and when the last view has come.
         self.asked_at: float | None = None
         self.answered_at = -inf
-        # The nodes that a search has asked since then, and that have answered or failed.
+        # The nodes that the node search has asked since then, and that have answered or failed.
         self.tried: frozenset[Hashable] = frozenset()
         self._shared, self._name, self._declared = shared, name, declared
         self._retry_at = -inf

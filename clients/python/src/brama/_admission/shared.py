@@ -47,10 +47,11 @@ class Shared:
         on_pause: Callable[[], None],
     ) -> None:
         self.settings, self.standalone = settings, standalone
-        # Standalone, or closed.
+        # Whether the client is standalone or closed.
         self.alone = standalone
         self.pid = os.getpid()
-        # Never held during I/O. Reentrant, because a finalizer or signal handler can end a call.
+        # No thread holds the lock during I/O. It is reentrant, because a finalizer or a signal
+        # handler can end a call.
         self.lock = lock
         self.now: Callable[[], float] = program_time if standalone else real_time
         self.random: Callable[[], float] = Random().random
@@ -60,12 +61,12 @@ class Shared:
         self.listeners: set[Listener] = set()
         # The previous session and the current one.
         self.sessions = deque([os.urandom(16).hex()], maxlen=2)
-        # What the nodes have said.
+        # From the nodes: the cluster's id, the least seconds between reports, the largest share.
         self.cluster, self.pace, self.max_share = "", 0.0, 1.0
-        # What each timeout gets in addition. 0 unless the node is crowded.
+        # The seconds that each timeout gets in addition. They are 0 unless the node is crowded.
         self.extra_time = 0.0
         self.dropped = 0
-        # `Search.on_wait`, once threads run.
+        # `NodeSearch.on_wait`, once threads run.
         self.on_wait: Callable[[float, float], float] = lambda _seconds, _now: inf
         self._on_pause = on_pause
 
@@ -73,13 +74,13 @@ class Shared:
         return max(self.settings.report_interval, self.pace)
 
     def wake_time(self) -> float:
-        """The time. The first caller after a pause handles that. Needs the lock."""
+        """Returns the time, after it has handled a pause of the process. Needs the lock."""
         if self.now() >= self.stalls.trusted_until and self.stalls.take_pause():
             self._on_pause()
         return self.now()
 
     def announce(self, name: Json, previous: str, state: str, reason: str | None) -> None:
-        """Without a cluster, the transitions of the local breakers are the events."""
+        """Without a cluster, the transitions of the offline breakers are the events."""
         for listener in tuple(self.listeners) if self.alone else ():
             listener._offer(name, previous, state, reason)
 

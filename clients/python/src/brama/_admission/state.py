@@ -1,4 +1,4 @@
-"""The state of one circuit in one process: its view, its hold, and its local breaker.
+"""The state of one circuit in one process: its view, its hold, and its offline breaker.
 
 All methods need the lock of the client.
 """
@@ -28,7 +28,7 @@ class Run:
 
 @dataclass(slots=True)
 class Hold:
-    """Calls wait for the answer to a report. From `until` on, an open local breaker decides."""
+    """Calls wait for the answer to a report. From `until` on, an open offline breaker decides."""
 
     until: float
     reason: str
@@ -39,7 +39,7 @@ class State:
     def __init__(self, shared: Shared, name: Json, view: View) -> None:
         # The view that decides, and the last one with a quorum. They differ only in the mode.
         self.view = self._trusted = view
-        # The newest view, if that has no quorum, and the one of these whose mode is obeyed.
+        # The newest view, if it was heard without a quorum, and the heard view whose mode applies.
         self.heard: View | None = None
         self._obeyed: View | None = None
         self.report = Reporting({})

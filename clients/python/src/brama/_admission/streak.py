@@ -36,9 +36,9 @@ class Streak:
         room: float,
         shares: tuple[float, float],
     ) -> None:
-        """A run of `limit` failures ends the streak, as do `room` calls and a picked call.
+        """A run of `limit` failures ends the streak, as do `room` calls and a sampled call.
 
-        `shares` are the probabilities that a success and a failure are picked.
+        `shares` are the probabilities that a success and a failure are sampled.
         """
         self.calls = bytearray()
         self.failed_at: float | None = None

@@ -17,19 +17,20 @@ _WAITED_SHARE, _LOST_SHARE = 0.1, 0.5
 
 
 class Caller(NamedTuple):
-    """Until when a call waits: for a view or a hold, for a permit, and for a sibling's probe."""
+    """A caller that asks for admission. Its deadlines are times of the client's clock."""
 
     began: float
+    # The deadlines of its waits: for a view or a hold, for a permit, and for a sibling's probe.
     until: float
     permit_until: float
     probe_until: float
-    # From then on, it can pass beside that probe.
+    # From this time on, the call can pass beside that probe.
     overdue_at: float
-    # It waits for a view only in so many seconds after the circuit has asked for it.
+    # The caller waits for a view only in so many seconds after the circuit has asked for one.
     view_seconds: float
-    # The id of the thread that its wait blocks.
+    # The id of the thread that the wait blocks.
     blocks: int | None = None
-    # Whether a task awaits it, but its wait for a probe would block the event loop.
+    # Whether a task awaits the call, but a wait for a probe would block the event loop.
     cannot_wait: bool = False
 
 
@@ -40,13 +41,13 @@ class Ticket:
     generation: int | None
     cluster: str
     permit: str = ""
-    # A probe of the cluster or of the local breaker.
+    # Whether the call is a probe of the cluster or of the offline breaker.
     probe: bool = False
 
 
-# For calls that count in the totals only.
+# The ticket of calls that count in the totals only.
 UNCOUNTED = Ticket(0, "")
-# For the siblings that pass beside a probe. They count in the totals only, too.
+# The ticket of siblings that pass beside a probe. They count in the totals only, too.
 OVERDUE = Ticket(0, "")
 
 
@@ -54,30 +55,32 @@ class Running:
     """One call. Most calls keep these defaults, so they cost nothing."""
 
     ticket = UNCOUNTED
-    # When it was admitted, and the seconds that it has waited before.
+    # When the call was admitted, and the seconds that it has waited before.
     began = waited = 0.0
-    # When it becomes slow, and when it fails although it has not ended.
+    # When the call becomes slow, and when it fails although it has not ended.
     slow_at = fail_at = inf
     timed = was_slow = False
     # Whether a probe was cancelled, or has ended with a rejection by its own circuit.
     cancelled = rejected_inside = False
-    # The half-open period in which it is a probe or was rejected, and the time of that rejection.
+    # The probes of the half-open period in which the call is a probe or was rejected.
     probes: "Probes | None" = None
+    # When the call was rejected in that period.
     rejected_at = -inf
     has_fallback = False
-    # Such a call is near its caller's time limit, so a cancellation after it shows no cause.
+    # A call that has waited is near its caller's deadline, so its cancellation shows no cause.
     waited_for_probe = False
-    # How it has counted. It counts once.
+    # How the call has counted. It counts once.
     counted: Kind | None = None
-    # Set if it counts as running, or shares the place of an outer call.
+    # Set if the call counts as running, or shares the slot of an outer call.
     cohort: Cohort | None = None
-    # The outer call whose place it shares, and the failures of the calls that share its own.
+    # The outer call whose slot this call shares.
     slot_owner: "Running | None" = None
+    # The failures of the inner calls that share this call's slot.
     failures_inside = 0
     # The event loop of the call, and the id of its task.
     loop: Ticks | None = None
     task = 0
-    # The id of the thread that has last asked for its admission.
+    # The id of the thread that has last asked for the call's admission.
     thread = 0
 
     def has_passed_a_limit(self, now: float) -> bool:
@@ -87,7 +90,7 @@ class Running:
         return stalls.stalled(self.began, now, self.loop, self.task)
 
     def lost_its_time(self, stalls: Stalls, now: float) -> bool:
-        """Whether this process has taken so much of its time that a timeout says nothing."""
+        """Whether this process has taken so much of the call's time that a timeout says nothing."""
         whole, lost = self.waited + now - self.began, self.waited + self.stalled(stalls, now)
         return any(
             seconds >= _MIN_LOST_SECONDS and seconds > share * whole

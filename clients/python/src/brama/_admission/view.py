@@ -50,7 +50,7 @@ class View:
         self.reason: str | None = view.get("reason")
         self.retry_at = now + seconds(view, "retry_after_ms", inf)
         self.mode_until = now + seconds(view["mode"], "remaining_ms", inf) if "mode" in view else 0
-        # Whether it says nothing about the time after the mode; see `with_mode_of`.
+        # Whether the view says nothing about the time after the mode; see `with_mode_of`.
         self.only_mode = False
         # With `shedding`, a ramp says the same to older clients.
         ramp = {} if "shedding" in view else view.get("ramp", {})
@@ -60,7 +60,7 @@ class View:
         shedding = view.get("shedding")
         self.shed_share = float(shedding.get("share", 0)) if shedding is not None else None
         self.shed_reason: str | None = (shedding or {}).get("reason")
-        # What a call gets that shedding or the limit rejects. Older nodes do not send it.
+        # The details of a rejection by shedding or by the limit. Older nodes do not send them.
         rejection = view.get("rejection", {})
         self.shed_failure: str | None = rejection.get("reason", self.shed_reason)
         self.shed_wait = seconds(rejection, "retry_after_ms")

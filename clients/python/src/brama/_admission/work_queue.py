@@ -1,4 +1,4 @@
-"""The work that circuits ask of the threads. All methods need the lock of the client."""
+"""The work that circuits ask of the session. All methods need the lock of the client."""
 
 import os
 from collections.abc import Callable

@@ -27,13 +27,14 @@ from .waits import AsyncWakeup, Wakeup, cancel_after, interrupt_after
 _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
 # The seconds after which the sibling of a probe is overdue, and gives up if it has no deadline.
 _OVERDUE_AFTER, _LONGEST_SIBLING_WAIT = 30, 120
-# So many failures of its inner calls end the lending of a place. One does if the fleet is stopped.
+# After so many failures of its inner calls, a call shares its slot no more. While the fleet is
+# stopped, one failure is enough.
 _MAX_FAILURES_INSIDE = 3
 _OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
 _UNLIMITED = nullcontext()
-# These interrupt a block, but no time limit raises them in a task.
+# These exceptions interrupt a block, but no time limit raises them in a task.
 _EXITS = (GeneratorExit, KeyboardInterrupt, SystemExit)
-# The calls inside which the current code runs, if they lend a permit or a place.
+# The calls inside which the current code runs, if they share a permit or a slot.
 outer_calls: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_outer_calls", default=())
 
 
@@ -45,7 +46,7 @@ def view_seconds(shared: Shared) -> float:
 
 
 def caller_of(gate: Gate, deadline: float, now: float) -> Caller:
-    """For a call that has `deadline` seconds, or infinity."""
+    """The caller of a call that has `deadline` seconds, which can be infinite."""
     limit = gate.shared.settings.acquire_timeout
     return Caller(
         began=now,
@@ -74,15 +75,15 @@ def outer_calls_without(left: "Attempt") -> tuple["Attempt", ...]:
 
 
 class Attempt(Running):
-    """Admit it once. Then end it; only its first end counts."""
+    """A guarded call. A guard admits it once, and then ends it. Only the first end counts."""
 
     ended = False
-    # Whether it is a probe, has passed beside one, or has a place of its own.
+    # Whether the call is a probe, has passed beside one, or has a slot of its own.
     owns_slot = False
-    # The mark of the recorder when it was admitted.
+    # The recorder's `success_mark` when the call was admitted.
     success_mark = 0
     _is_async = False
-    # Its `timeout`, once the caller's block has begun.
+    # The call's `timeout`, once the caller's block has begun.
     _block_timeout = inf
     _caller: Caller
 
@@ -117,7 +118,7 @@ class Attempt(Running):
         return self._decide(first=True) is None
 
     def _join_outer_calls(self) -> bool:
-        """Shares the place of a running call of its circuit. Returns whether that is a probe."""
+        """Shares the slot of a running call of its circuit. Returns whether that is a probe."""
         for call in outer_calls.get():
             if call.gate is self.gate and not call.ended:
                 # A rejection inside an overdue sibling would cancel the probe, too.
@@ -136,7 +137,7 @@ class Attempt(Running):
         )
 
     def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort) -> "Attempt":
-        """Completes the bare object with which the fast path of a decorator lends a place."""
+        """Completes the bare object with which the fast path of a decorator shares a slot."""
         Attempt.__init__(self, circuit, runtime, self.gate, rules)
         self.cohort, self.owns_slot = cohort, True
         return self
@@ -204,7 +205,7 @@ class Attempt(Running):
             with self.gate.shared.lock:
                 self.gate.timers.add(self)
 
-    # While it runs
+    # While the call runs
 
     def join_task(self) -> None:
         """Says that the current task makes the call."""
@@ -216,7 +217,7 @@ class Attempt(Running):
             )
 
     def enter(self) -> None:
-        """Until `leave`, calls of the same circuit in this context share its place or permit."""
+        """Until `leave`, calls of the same circuit in this context share its slot or permit."""
         if self.owns_slot:
             calls = outer_calls.get()
             outer_calls.set((*[call for call in calls if not call.ended], self) if calls else (self,))

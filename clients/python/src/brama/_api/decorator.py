@@ -26,7 +26,7 @@ _AWAITABLE_TYPE = re.compile("Awaitable|Coroutine|RequestContextManager|^Respons
 
 
 class Guard(Protocol):
-    """A circuit."""
+    """What a decorator needs of its circuit."""
 
     _runtime: Callable[[], Runtime]
     _rules: Rules
@@ -113,7 +113,8 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         return noted(run(attempt, function, args, kwargs, awaited=True))
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        # A call of a steady circuit gets an `Attempt` only if its place or its end needs one.
+        # A call of a steady circuit gets an `Attempt` only if its slot or its end needs one.
+        # `gate.fast` is a cached result of the list in `decide`.
         nonlocal returned
         runtime, gate, rules = circuit._runtime(), circuit._cached, circuit._rules
         shared = runtime.shared
@@ -134,7 +135,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             outer = _attempt.outer_calls  # cloudpickle could not copy it as a global.
             if outer.get():
                 return admit_and_run(args, kwargs)
-            # Until `take_over`, it has only what an inner call reads.
+            # Until `take_over`, the slot owner has only what an inner call reads.
             slot_owner, cohort = _allocate(Attempt), gate.load.begin()
             slot_owner.gate, slot_owner.ticket = gate, ticket
             token = outer.set(calls := (slot_owner,))
@@ -244,7 +245,7 @@ def _declares_awaitable(function: Function) -> bool:
     if inspect.iscoroutinefunction(inspect.unwrap(function)):
         return True
     method: Any = function
-    with suppress(Exception):  # It can lack these. From Python 3.14 on, annotations run when read.
+    with suppress(Exception):  # An attribute can be missing. In Python 3.14, annotations run here.
         is_client = hasattr(type(method.__self__), "__aenter__")
         return is_client and bool(_AWAITABLE_TYPE.search(str(method.__annotations__["return"])))
     return False

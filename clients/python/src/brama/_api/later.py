@@ -110,7 +110,7 @@ def _end_with_rpc(attempt: Attempt, call: Any) -> None:
 
 
 async def _raise_for_status(call: Any) -> None:
-    """For a call of `grpc.aio` that has ended, so nothing here waits."""
+    """Raises the error of a call of `grpc.aio`. The call has ended, so nothing here waits."""
     if (code := await call.code()).name != "OK":
         metadata = await call.initial_metadata(), await call.trailing_metadata()
         raise sys.modules["grpc.aio"].AioRpcError(code, *metadata, await call.details())

@@ -1,6 +1,6 @@
 """Reads from the bytecode of a caller whether it awaits the result of its guarded call.
 
-The first reading of a place is slow, so hold no lock.
+The first reading of a call site is slow, so hold no lock.
 """
 
 import dis
@@ -16,11 +16,11 @@ from .bytecode import UNCONDITIONAL_JUMPS, Path, path_through
 # The packages of the guards: this one, and that of `Circuit`.
 _OWN_PACKAGES = (__package__, str(__package__).rpartition(".")[0])
 _AWAITS = {"GET_AWAITABLE": "await", "BEFORE_ASYNC_WITH": "await", "RETURN_VALUE": "return"}
-# The functions of asyncio that await their first argument, and the name of that.
+# The functions of asyncio that await their first argument, with the name of that argument.
 _AWAITED_ARGUMENTS = {"wait_for": "fut", "shield": "arg", "ensure_future": "coro_or_future"}
-# These neither take nor give a value.
+# These instructions neither take nor give a value.
 _SKIPPED = ("EXTENDED_ARG", "KW_NAMES", "NOP", "PRECALL", *UNCONDITIONAL_JUMPS)
-# Those without `*` and `**`.
+# The instructions of calls without `*` and `**`.
 _CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION", "CALL_FUNCTION_KW", "CALL_METHOD")
 _VARIABLES = ("LOAD_DEREF", "LOAD_FAST", "LOAD_GLOBAL")
 

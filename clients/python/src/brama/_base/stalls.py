@@ -1,4 +1,7 @@
-"""Notices the times in which the process or an event loop stands still."""
+"""Notices when the process or an event loop stands still.
+
+See "Lost time" in docs/internals/protocol.md.
+"""
 
 import _thread
 import sys
@@ -24,9 +27,9 @@ class Ticks:
 
     def __init__(self, due: float) -> None:
         self.due = due
-        # The id of the task that keeps the loop from its tick. None until the ticker has looked.
+        # The id of the task that keeps the loop from its tick. None until `Stalls` has looked.
         self.blocker: int | None = None
-        # For the beginning of each stall, its end and its blocker.
+        # Maps the beginning of each stall to its end and its blocker.
         self._stalls: dict[float, tuple[float, int | None]] = {}
 
     def tick(self) -> None:
@@ -48,7 +51,7 @@ class Ticks:
 
 
 class Stalls:
-    """Ticks in a thread of the system, so a guarded function that blocks does not delay it."""
+    """Measures stalls with a timer in a native thread, which no blocking function delays."""
 
     def __init__(self) -> None:
         # From this time on, a call must ask `take_pause` before it relies on a view.

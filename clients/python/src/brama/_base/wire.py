@@ -1,4 +1,4 @@
-"""The JSON of the protocol."""
+"""The JSON of the protocol: "Encoding" in docs/internals/protocol.md."""
 
 import json
 from typing import Any
@@ -13,6 +13,7 @@ def key_of(name: Json) -> Key:
 
 
 def seconds(message: Json, field: str, default: float = 0) -> float:
+    """Converts a field of milliseconds. `default` is in milliseconds, too."""
     return float(message.get(field, default)) / 1000
 
 

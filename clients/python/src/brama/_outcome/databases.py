@@ -61,7 +61,7 @@ def cancellation_codes(response: Fields) -> list[object]:
 
 
 def has_no_connection(error: BaseException, fields: Fields) -> bool:
-    """For an error without a SQLSTATE. A driver in C wraps no error of a socket."""
+    """Whether an error without a SQLSTATE means no connection. C drivers wrap no socket error."""
     traits = traits_of(type(error))
     if "MySQLError" in traits.names:
         return number_of(error, fields) in _LOST_MYSQL_CONNECTION

@@ -1,6 +1,6 @@
 """Finds what a dependency has said with a failure: "Facts" in docs/internals/protocol.md.
 
-It judges nothing, and reads no body.
+This module classifies nothing, and reads no body.
 """
 
 import re
@@ -21,7 +21,7 @@ from .verdict import MAX_FACTS_BYTES, MAX_RETRY_SECONDS, MAX_TYPE_NAMES, NO_FACT
 
 _MAX_HEADERS, _MAX_CODES, _MAX_MEMBERS = 128, 4, 8
 _CODE = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
-# The type of an envelope, and the `reason` of a response.
+# These texts are no codes: the type of an envelope, and the `reason` of a response.
 _NO_CODES = frozenset({"error", *(status.phrase for status in HTTPStatus)})
 # Each `OSError` has an `errno`.
 _TELLING = NAMES - {"errno"}

@@ -64,13 +64,13 @@ _NETWORK_ERRNOS = (
     *(errno.EADDRNOTAVAIL, errno.ETIMEDOUT),
 )
 _SMTP_CLOSES = 421
-# Connections, resources, shutdowns and system errors.
+# The classes of SQLSTATE for connections, resources, shutdowns and system errors.
 _FAILED_SQL_CLASSES = ("08", "53", "57", "58")
 _MYSQL_DRIVERS = ("pymysql", "mysqldb", "mysql", "asyncmy", "mariadb")
 _FAILED_MYSQL_CODES = {
     *(1021, 1037, 1040, 1041, 1114, 1135, 1203, 1226),  # The server lacks a resource.
-    *(1045, 1047, 1053, 1129, 1290, 1836, 1969, 3024),  # It serves nobody, or not in time.
-    *(*range(1154, 1162), 1152, 1184, 1927, 4031),  # It has ended the connection.
+    *(1045, 1047, 1053, 1129, 1290, 1836, 1969, 3024),  # The server serves nobody, or too late.
+    *(*range(1154, 1162), 1152, 1184, 1927, 4031),  # The server has ended the connection.
     *range(2000, 2100),  # The driver has no answer.
 }
 _FAILED_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "INTERNAL", "UNKNOWN", "DATA_LOSS")
@@ -89,9 +89,9 @@ class _Traits(NamedTuple):
     kind: type
     # The names of the type and its bases.
     names: frozenset[str]
-    # Their names with modules, in order, without the general types.
+    # The same names with their modules, in order, without the general types.
     qualified: tuple[str, ...]
-    # The names of its public attributes.
+    # The names of the type's public attributes.
     attributes: frozenset[str]
     is_timeout: bool
     # The class of an exception that wraps no other. Empty if the type leaves that open.

@@ -24,7 +24,7 @@ SQLSTATES = ("sqlstate", "pgcode", "sql_state")
 NUMBERS = ("sqlite_errorcode", "number", "code")
 SECONDS_OF = {"retry_after_ms": 0.001, "retry_after": 1, "retry_after_seconds": 1}
 _OWN_CODES = ("code", "Code", "error_code", "errorCode", "sqlite_errorname")
-# The most specific come first.
+# The most specific names come first.
 CODES = (*_OWN_CODES, "reason", "type", "error_type", "error", "status")
 
 # The getters that run on any type. The class of a failure needs `response` anyway.
@@ -112,6 +112,6 @@ def _access_to(kind: type) -> _Access:
 
 
 def _is_deprecated(attribute: object) -> bool:
-    """Such as `code` in aiohttp. The program must get no warning for a field that we read."""
+    """Whether a getter warns, as `code` of aiohttp does. The program must get no such warning."""
     code = getattr(attribute.fget, "__code__", None) if type(attribute) is property else None
     return code is not None and "warn" in code.co_names

@@ -26,7 +26,7 @@ class Facts(NamedTuple):
     members: tuple["Facts", ...] = ()
 
     def key(self) -> object:
-        """Is equal for facts that differ only in the lengths of their times to retry."""
+        """A key that is equal for facts that differ only in the lengths of their times to retry."""
         return self[:-2], self.retry_after_ms is None, tuple(map(Facts.key, self.members))
 
     def size(self) -> int:

@@ -19,14 +19,14 @@ class Feed(ABC):
 
     def __init__(self, link: Link, changed: threading.Condition) -> None:
         self.gates: list[Gate] = []
-        # Infinite while updates come.
+        # When its circuits go offline. The time is infinite while updates come.
         self.offline_at = real_time() + link.shared.settings.unreachable_after
         self._link, self._shared, self._changed = link, link.shared, changed
         self._warned = False
 
     @abstractmethod
     def step(self, connection: Connection) -> None:
-        """The work of its thread."""
+        """Does the next piece of work. The thread of the feed calls this in a loop."""
 
     def add(self, gate: Gate) -> None:
         self.gates.append(gate)

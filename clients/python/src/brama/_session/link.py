@@ -45,7 +45,7 @@ class Link:
         # When a node has last answered with a quorum, and which one.
         self.quorum_at = -inf
         self._quorum_node: Node | None = None
-        # `Search.on_no_quorum`, once threads run.
+        # `NodeSearch.on_no_quorum`, once threads run.
         self.on_no_quorum: Callable[[Node], None] = lambda _node: None
         # The circuits that have got a view without a quorum, and the cluster of these views.
         self._heard: set[Gate] = set()

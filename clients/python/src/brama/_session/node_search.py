@@ -30,7 +30,7 @@ class NodeSearch:
         self._refusals: dict[Node, float] = {}
 
     def on_wait(self, seconds: float, now: float) -> float:
-        """A call waits for a view, for `seconds` in all. Returns when to tell that again.
+        """A call waits for a view, for `seconds` in all. Returns when to call this again.
 
         Needs the lock of the client.
         """

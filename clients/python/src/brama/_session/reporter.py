@@ -17,7 +17,7 @@ from .link import Link
 
 _BURST, _GAP = 8, 0.015
 _RETRY_SECONDS = 8 * 60
-# These leave room for all items of one more circuit in a request.
+# These limits leave room for all items of one more circuit in a request.
 _BATCH_ITEMS, _BATCH_BYTES = 800, 150_000
 
 

@@ -29,7 +29,8 @@ from .threads import Threads
 from .watcher import Watcher
 
 _EXIT_SECONDS = 2
-# A worker that can be terminated waits for its reports: so many seconds, then this share of time.
+# A worker that can be terminated waits for its reports. It spends a budget of seconds on that,
+# and then at most this share of its time.
 _REPORT_BUDGET, _REPORT_SHARE = 2, 0.1
 
 
@@ -214,7 +215,7 @@ class Runtime:
             self._in_debt_until = max(self._in_debt_until, began) + (real_time() - began) / _REPORT_SHARE
 
     def flush(self, timeout: float, wait_if_down: bool = True) -> bool:
-        """Unless it is `patient`, it gives up as soon as no node can be reached."""
+        """Without `wait_if_down`, it gives up as soon as no node can be reached."""
         shared, reporter = self.shared, self._reporter
         with shared.lock:
             if shared.alone or not any(gate.watched or self.inline for gate in self.gates.values()):

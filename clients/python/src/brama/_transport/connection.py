@@ -49,7 +49,7 @@ class Connection:
             self.node = node
 
     def fail_over(self, error: ClusterError, stay: bool = False) -> None:
-        """Chooses the next node, and pauses after each round. With `stay`, its node is a round."""
+        """Chooses the next node, and pauses after each round. With `stay`, it keeps its node."""
         successor, self._successor = self._successor, None
         self.failures += 1
         if successor and successor != self.node and not stay:

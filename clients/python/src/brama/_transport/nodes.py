@@ -1,4 +1,7 @@
-"""The nodes of a cluster. Each address of an endpoint's name is one."""
+"""The nodes of a cluster: "Choose a node" in docs/internals/protocol.md.
+
+Each address of an endpoint's name is one node.
+"""
 
 import encodings.idna  # noqa: F401 - else the first lookup loads it, while a call waits.
 import socket
@@ -29,7 +32,7 @@ class Nodes:
         self._salt = jitter.random()
 
     def all(self) -> list[Node]:
-        """In an order that is random, but lasts."""
+        """Returns the nodes in a random order that stays the same."""
         return [node for nodes in self._nodes.values() for node in nodes]
 
     def after(self, node: Node) -> Node:
