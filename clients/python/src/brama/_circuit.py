@@ -78,6 +78,7 @@ class Circuit:
         ignore: Matcher | None,
         rules: Rules | None = None,
     ) -> None:
+        """@private Programs get a circuit from `Client.circuit`."""
         self.name: str = name["identifier"]
         self.scope: str | None = name.get("scope")
         self._runtime, self._name, self._registration = runtime, name, registration

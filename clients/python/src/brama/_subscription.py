@@ -63,6 +63,7 @@ class Subscription:
     """See `Client.subscribe`. `error` is set if the cluster has ended it for good."""
 
     def __init__(self, runtime: Runtime, callback: Callable[[Event], object], query: Json) -> None:
+        """@private Programs get a subscription from `Client.subscribe`."""
         self.error: ClusterError | None = None
         self._link, self._shared, self._callback, self._query = runtime.link, runtime.shared, callback, query
         self._keys = {key_of(name) for name in query["names"]}
