@@ -29,3 +29,19 @@ s/gate\.decider\.decide\(/Decide.decide(gate, /g
 s/new Log\(new Threads\(\)\)/new Log(new Threads(), new ReasonRedactor())/g
 s/settings\.credentials\./new Credentials(settings)./g
 s/new Credentials\(([^;]*)\)\.tls\(\)/new Tls(\1.settings()).context()/g
+
+# The private types have moved into the packages of their layers.
+s/brama\.client\.Clock\./brama.client.internal.base.Clock./g
+s/brama\.client\.View\./brama.client.internal.admission.view.View./g
+s/^package brama\.client;/&\
+import brama.client.internal.admission.*;\
+import brama.client.internal.admission.items.*;\
+import brama.client.internal.admission.rejection.*;\
+import brama.client.internal.admission.view.*;\
+import brama.client.internal.api.*;\
+import brama.client.internal.base.*;\
+import brama.client.internal.outcome.*;\
+import brama.client.internal.session.*;\
+import brama.client.internal.transport.*;/
+/class OwnBreakerTest/ s/^package brama\.client;/package brama.client.internal.admission;/
+/class PrivateKeysTest/ s/^package brama\.client;/package brama.client.internal.transport;/

@@ -1,5 +1,6 @@
 package brama.client;
 
+import brama.client.internal.base.Clock;
 import org.jspecify.annotations.Nullable;
 
 /** A call has passed the timeout of its circuit. */

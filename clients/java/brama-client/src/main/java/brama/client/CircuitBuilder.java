@@ -2,6 +2,10 @@ package brama.client;
 
 import static java.util.Objects.requireNonNull;
 
+import brama.client.internal.admission.Registration;
+import brama.client.internal.api.CircuitOptions;
+import brama.client.internal.base.Checks;
+import brama.client.internal.outcome.Classifier;
 import java.time.Duration;
 import java.util.Map;
 import java.util.function.Function;

@@ -1,5 +1,6 @@
 package brama.client;
 
+import brama.client.internal.base.Log;
 import java.io.Serializable;
 
 /**

@@ -2,6 +2,12 @@ package brama.client;
 
 import static java.util.Objects.requireNonNull;
 
+import brama.client.internal.api.Client;
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.ClientOptions;
+import brama.client.internal.base.Settings;
+import brama.client.internal.outcome.ReasonRedactor;
+import brama.client.internal.session.ClientRuntime;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;

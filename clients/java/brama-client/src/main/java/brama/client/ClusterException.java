@@ -1,5 +1,6 @@
 package brama.client;
 
+import brama.client.internal.base.Exceptions;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 

@@ -1,5 +1,8 @@
 package brama.client;
 
+import brama.client.internal.api.CircuitOptions;
+import brama.client.internal.api.Client;
+import brama.client.internal.base.Exceptions;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 

@@ -1,5 +1,7 @@
 package brama.client;
 
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.FailureRules;
 import java.time.Duration;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;

@@ -1,5 +1,6 @@
 package brama.client;
 
+import brama.client.internal.outcome.Responses;
 import org.jspecify.annotations.Nullable;
 
 /**

@@ -1,5 +1,7 @@
 package brama.client;
 
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.Json;
 import java.time.Duration;
 import java.util.Locale;
 import java.util.Map;

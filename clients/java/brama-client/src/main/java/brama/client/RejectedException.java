@@ -1,5 +1,6 @@
 package brama.client;
 
+import brama.client.internal.base.Json;
 import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 

@@ -7,6 +7,12 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import brama.client.internal.admission.Gate;
+import brama.client.internal.api.Client;
+import brama.client.internal.base.Clock;
+import brama.client.internal.outcome.FailureKind;
+import brama.client.internal.outcome.Results;
+import brama.client.internal.session.Gates;
 import brama.client.junit.BramaExtension;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;

@@ -1,6 +1,6 @@
 package brama.client;
 
-import static brama.client.Clock.MILLI;
+import static brama.client.internal.base.Clock.MILLI;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Comparator.comparing;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -10,6 +10,14 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import brama.client.internal.admission.Gate;
+import brama.client.internal.api.Client;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Json;
+import brama.client.internal.base.Signal;
+import brama.client.internal.session.Cluster;
+import brama.client.internal.transport.Connection;
+import brama.client.internal.transport.Tls;
 import com.sun.net.httpserver.HttpServer;
 import com.sun.net.httpserver.HttpsConfigurator;
 import com.sun.net.httpserver.HttpsServer;

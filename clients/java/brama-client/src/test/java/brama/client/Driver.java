@@ -2,6 +2,7 @@ package brama.client;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import brama.client.internal.base.Json;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;

@@ -3,6 +3,16 @@ package brama.client;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.items.FactCounts;
+import brama.client.internal.admission.items.Outcomes;
+import brama.client.internal.api.Guard;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Json;
+import brama.client.internal.base.Throwables;
+import brama.client.internal.outcome.Chains;
+import brama.client.internal.outcome.FailureKind;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.InputStream;

@@ -2,6 +2,8 @@ package brama.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import brama.client.internal.api.Client;
+import brama.client.internal.base.Json;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.time.Duration;

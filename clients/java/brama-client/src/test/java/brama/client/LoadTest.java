@@ -3,6 +3,14 @@ package brama.client;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.Scope;
+import brama.client.internal.admission.view.View;
+import brama.client.internal.api.Client;
+import brama.client.internal.api.Guard;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Json;
 import java.time.Duration;
 import java.util.concurrent.FutureTask;
 import java.util.function.LongSupplier;

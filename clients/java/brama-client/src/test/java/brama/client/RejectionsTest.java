@@ -3,6 +3,15 @@ package brama.client;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.rejection.RejectionKind;
+import brama.client.internal.admission.rejection.RejectionLog;
+import brama.client.internal.api.Client;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Json;
+import brama.client.internal.base.Log;
+import brama.client.internal.base.Threads;
+import brama.client.internal.outcome.ReasonRedactor;
 import brama.client.junit.BramaExtension;
 import java.time.Duration;
 import java.util.ArrayList;

@@ -1,10 +1,12 @@
 package brama.client;
 
-import static brama.client.Clock.MILLI;
+import static brama.client.internal.base.Clock.MILLI;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import brama.client.internal.base.Json;
+import brama.client.internal.transport.Credentials;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;

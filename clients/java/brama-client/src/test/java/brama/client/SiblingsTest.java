@@ -5,7 +5,15 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import brama.client.internal.Siblings;
+import brama.client.internal.admission.Caller;
+import brama.client.internal.admission.Decide;
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.Siblings;
+import brama.client.internal.admission.Ticket;
+import brama.client.internal.api.Client;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Json;
 import brama.client.junit.BramaExtension;
 import java.time.Duration;
 import java.util.ArrayList;

@@ -1,8 +1,16 @@
 package brama.client;
 
-import static brama.client.Clock.MILLI;
+import static brama.client.internal.base.Clock.MILLI;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.Ticket;
+import brama.client.internal.admission.items.Outcomes;
+import brama.client.internal.base.Json;
+import brama.client.internal.outcome.Cause;
+import brama.client.internal.outcome.Chains;
+import brama.client.internal.outcome.Reason;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.net.SocketTimeoutException;

@@ -1,0 +1,64 @@
+package brama.client.internal.admission;
+
+import static brama.client.internal.base.Clock.SECOND;
+
+import brama.client.CircuitName;
+import brama.client.Snapshot;
+import brama.client.internal.admission.rejection.RejectionLog;
+import brama.client.internal.base.ClientStatus;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Log;
+import brama.client.internal.base.Pace;
+import brama.client.internal.base.Settings;
+import brama.client.internal.base.Stalls;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/** What the gates of a client share. */
+public final class GateContext {
+  /** Learns the changes of state in a standalone client, under the lock of the gate. */
+  public interface Subscriber {
+    void offer(CircuitName name, Snapshot before, Snapshot after);
+  }
+
+  /** An answer without a quorum describes the cluster for this long. */
+  private static final long NO_QUORUM_MEMORY = 5 * SECOND;
+
+  final Settings settings;
+  final Log log;
+  final Stalls stalls;
+  final ClientStatus status;
+  final Pace pace;
+  final Uplink uplink;
+  public final RejectionLog rejections;
+  public final Set<Subscriber> subscriptions = ConcurrentHashMap.newKeySet();
+
+  /** The ids of the current session and of the previous one. */
+  public volatile List<String> sessions = List.of();
+
+  /** The id in the last answer with a quorum; empty before the first. */
+  public volatile String clusterId = "";
+
+  /** The time of the last answer without a quorum since a feed has become current. */
+  public volatile long noQuorumAt = -Clock.NEVER;
+
+  public GateContext(
+      Settings settings, Log log, Stalls stalls, ClientStatus status, Pace pace, Uplink uplink) {
+    this.settings = settings;
+    this.log = log;
+    this.stalls = stalls;
+    this.status = status;
+    this.pace = pace;
+    this.uplink = uplink;
+    rejections = new RejectionLog(log);
+  }
+
+  public boolean lacksQuorum(long now) {
+    return now < noQuorumAt + NO_QUORUM_MEMORY + pace.extraTime;
+  }
+
+  public long reportInterval() {
+    return Math.max(settings.reportInterval, pace.report);
+  }
+}

@@ -1,0 +1,77 @@
+package brama.client.internal.admission;
+
+import brama.client.Snapshot;
+import brama.client.internal.admission.view.Origin;
+import brama.client.internal.admission.view.View;
+import java.util.concurrent.atomic.LongAdder;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * The way of healthy calls past the lock of a gate. While it is open, a call reads one field to be
+ * admitted, and adds to a striped counter when it succeeds. Each holder of the lock first takes
+ * these successes, so they keep their order with all other outcomes.
+ */
+public final class Lane {
+  /**
+   * What a call needs to know.
+   *
+   * @param origin names the view that admits calls
+   * @param view that view
+   * @param until when the view needs a renewal
+   * @param share of the successes that need the lock: those that are picked, or all
+   * @param snapshot what the program sees meanwhile; null while calls fail
+   */
+  public record Open(
+      Origin origin, View view, long until, double share, @Nullable Snapshot snapshot) {
+    boolean is(View current, long currentUntil, double currentShare, boolean fails) {
+      return view.equals(current)
+          && until == currentUntil
+          && share == currentShare
+          && (snapshot == null) == fails;
+    }
+
+    boolean takes(Origin admitted, double draw) {
+      return draw >= share && origin.equals(admitted);
+    }
+  }
+
+  public volatile @Nullable Open open;
+
+  /** The origin of the last open lane. */
+  Origin origin = Origin.NO_VIEW;
+
+  private final LongAdder successes = new LongAdder();
+  private final Runnable drain;
+  private volatile long taken;
+
+  Lane(Runnable drain) {
+    this.drain = drain;
+  }
+
+  void set(@Nullable Open next) {
+    origin = next == null ? origin : next.origin;
+    open = next;
+  }
+
+  @SuppressWarnings("ReferenceEquality") // An equal lane can have been closed in between.
+  void succeed(Open used) {
+    successes.increment();
+    if (open != used) {
+      drain.run();
+    }
+  }
+
+  boolean hasSuccesses() {
+    return successes.sum() != taken;
+  }
+
+  /** Needs the lock of the gate. */
+  long take() {
+    long before = taken;
+    long sum = successes.sum();
+    if (sum != before) {
+      taken = sum;
+    }
+    return sum - before;
+  }
+}

@@ -1,0 +1,48 @@
+package brama.client.internal.admission;
+
+import brama.client.internal.admission.view.View;
+
+/** The failure rate of the recent calls of this process. */
+final class RateWindow {
+  private static final int STEPS = 10;
+
+  private final long[] calls = new long[STEPS];
+  private final long[] failures = new long[STEPS];
+  private long step;
+  private long allCalls;
+  private long allFailures;
+
+  /** Counts calls, and returns whether the window reaches the rate. */
+  boolean add(long count, boolean failed, View.Rules rules, long now) {
+    long current = Math.max(now, 0) / (rules.window() / STEPS);
+    // A step far back shows that the window has another length now.
+    for (long i = Math.min(current < step - 1 ? STEPS : current - step, STEPS); i > 0; i--) {
+      empty((int) ((step + i) % STEPS));
+    }
+    step = current == step - 1 ? step : current;
+    calls[(int) (step % STEPS)] += count;
+    failures[(int) (step % STEPS)] += failed ? count : 0;
+    allCalls += count;
+    allFailures += failed ? count : 0;
+    return allCalls >= rules.minCalls() && isHigh(rules);
+  }
+
+  /** Returns whether successes alone can make the window reach the rate, or leave it there. */
+  boolean isHigh(View.Rules rules) {
+    return allFailures > 0
+        && (double) allFailures / (double) Math.max(allCalls, rules.minCalls()) >= rules.rate();
+  }
+
+  void clear() {
+    for (int i = 0; i < STEPS; i++) {
+      empty(i);
+    }
+  }
+
+  private void empty(int index) {
+    allCalls -= calls[index];
+    allFailures -= failures[index];
+    calls[index] = 0;
+    failures[index] = 0;
+  }
+}

@@ -1,0 +1,368 @@
+package brama.client.internal.admission;
+
+import static brama.client.internal.base.Clock.MILLI;
+import static brama.client.internal.base.Clock.NEVER;
+
+import brama.client.ClientBuilder.Unreachable;
+import brama.client.Outcome;
+import brama.client.State;
+import brama.client.internal.admission.items.Outcomes;
+import brama.client.internal.admission.items.Outcomes.Item;
+import brama.client.internal.admission.items.Outcomes.Taken;
+import brama.client.internal.admission.items.Tally.Kind;
+import brama.client.internal.admission.view.Origin;
+import brama.client.internal.admission.view.View;
+import brama.client.internal.admission.view.View.Reporting;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Json;
+import brama.client.internal.base.Settings;
+import brama.client.internal.outcome.Cause;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+
+/** Counts outcomes and asks for reports: "Report" in protocol.md. Needs the gate's lock. */
+public final class Recorder {
+  private static final long LEAST_LOST_TIME = 10 * MILLI;
+  private static final long ALARM_GAP = 100 * MILLI;
+
+  /** Consecutive failures of this process that count for one rule. */
+  static final class Run {
+    long began;
+    long failures;
+    long unsampled;
+  }
+
+  /** Calls that count alike. */
+  private record Calls(Origin origin, String permit, boolean wasSlow, long count) {}
+
+  public final Outcomes outcomes = new Outcomes();
+  final Map<String, Run> runs = new HashMap<>();
+  boolean reportNextSuccess;
+
+  /** When the calls of this process, which reach the rate, need their next report. */
+  long alarmAt = NEVER;
+
+  private final Gate gate;
+  private final RateWindow ownRate = new RateWindow();
+
+  /** A bit for each kind of report that was asked for since the last one. */
+  private int requests;
+
+  private long quietUntil;
+  private long recoveredAt = -NEVER;
+
+  Recorder(Gate gate) {
+    this.gate = gate;
+  }
+
+  long failureCount() {
+    long most = 0;
+    for (Run run : runs.values()) {
+      most = Math.max(most, run.failures);
+    }
+    return most;
+  }
+
+  /** Returns the share of the successes that can cause a report or end a run. */
+  double lockedShare() {
+    Reporting report = gate.report;
+    RateWindow window = gate.breaker == null ? ownRate : gate.breaker.window;
+    if (reportNextSuccess
+        || !runs.isEmpty()
+        || report.everyCalls() < Long.MAX_VALUE
+        || window.isHigh(gate.view.offline)) {
+      return 1;
+    }
+    return Math.max(Math.min(report.share(), gate.context.pace.maxShare), 0);
+  }
+
+  /** Counts the successes that took the lane. None of them was picked. */
+  void countLane() {
+    long count = gate.lane.take();
+    if (count > 0) {
+      // They are from after the last tick, and so perhaps from before a standstill.
+      long time = Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), recoveredAt);
+      outcomes.expire(oldBefore(time));
+      gate.offlineCalls.addSuccesses(count);
+      countResult(new Calls(gate.lane.origin, "", false, count), null, 1, time);
+    }
+  }
+
+  void countRejection() {
+    outcomes.old().summary.rejected++;
+    dropIfClosed(1);
+  }
+
+  public void returnPermit(Origin origin, String permit) {
+    if (!permit.isEmpty()) {
+      record(new Calls(origin, permit, false, 1), Kind.IGNORED, null, Clock.read());
+    }
+  }
+
+  public void onSlow(Ticket ticket, long now) {
+    if (!(ticket.probe && wasInterrupted(ticket)) && ticket.becomeSlow()) {
+      countSlow(ticket, now);
+    }
+  }
+
+  /** Counts the end of a call, and returns as what. It is picked if {@code draw} is low. */
+  public Outcome end(
+      Ticket ticket,
+      boolean countedSlow,
+      Outcome outcome,
+      @Nullable Cause failure,
+      double draw,
+      long now) {
+    if (ticket.probe) {
+      gate.probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
+    }
+    boolean spoilt = ticket.probe && wasInterrupted(ticket);
+    boolean wasSlow = countedSlow || (!spoilt && ticket.isSlow(now));
+    if (wasSlow && !countedSlow) {
+      countSlow(ticket, now);
+    }
+    outcomes.expire(oldBefore(now));
+    Calls call = callOf(ticket, wasSlow);
+    OfflineBreaker breaker = gate.breaker;
+    boolean isLocalProbe = breaker != null && breaker.probe == ticket;
+    if (spoilt
+        || outcome == Outcome.IGNORED
+        || (failure != null && ignores(ticket, failure, now))) {
+      if (breaker != null && isLocalProbe) {
+        breaker.freeSlot();
+      }
+      if (!wasSlow) {
+        record(call, Kind.IGNORED, null, now);
+      }
+      return Outcome.IGNORED;
+    }
+    if (failure != null) {
+      ticket.onFailed(now);
+      gate.offlineCalls.onFailure(now);
+    } else if (!wasSlow) {
+      gate.offlineCalls.onSuccess(ticket, now);
+    }
+    if (!wasSlow || ticket.permit.isEmpty()) {
+      countResult(call, failure, draw, now);
+    }
+    if (breaker != null && isLocalProbe && failure != null) {
+      View.Rules rules = gate.view.offline;
+      long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
+      breaker.open(failure.reason(), until);
+    } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
+      // A success counts even if the probe has lost its place.
+      breaker.close();
+      runs.clear();
+      gate.suspended = false;
+      recoveredAt = now;
+    }
+    return outcome;
+  }
+
+  /** Outcomes from before this time must not open the circuit. */
+  public long oldBefore(long now) {
+    long interval = Math.min(gate.context.reportInterval(), gate.report.every());
+    long age = Math.max(gate.view.offline.window(), 2 * interval);
+    return Math.max(Math.max(recoveredAt, gate.context.stalls.resumedAt), now - age);
+  }
+
+  /** Removes the outcomes for a report. */
+  public List<Taken> take(boolean regular, long now) {
+    requests = 0;
+    outcomes.expire(oldBefore(now));
+    if (gate.hold != null) {
+      gate.hold.sent = true;
+    }
+    gate.probes.onSent();
+    List<Taken> items = outcomes.take(gate.report, gate.view.generation, regular);
+    double share = Math.max(Math.min(gate.report.share(), gate.context.pace.maxShare), 0);
+    Json load = gate.report.load() ? gate.load.state(share, now) : null;
+    items.forEach(taken -> taken.item().put("load", load));
+    gate.offlineCalls.addTo(items);
+    return items;
+  }
+
+  /** The calls so far no longer count for a rate. */
+  void forgetCalls() {
+    outcomes.period = new Item();
+    ownRate.clear();
+    quietUntil = 0;
+  }
+
+  void ringAlarm(long now) {
+    if (now >= alarmAt) {
+      alarmAt = NEVER;
+      quietUntil = now + ALARM_GAP;
+      hurry(false, true);
+    }
+  }
+
+  private Calls callOf(Ticket ticket, boolean wasSlow) {
+    boolean old = ticket.permit.isEmpty() && wasInterrupted(ticket);
+    return new Calls(old ? Origin.TOTALS : ticket.origin, ticket.permit, wasSlow, 1);
+  }
+
+  /** A call during which the process stood still says nothing about the dependency. */
+  private boolean wasInterrupted(Ticket ticket) {
+    return !gate.context.status.standalone && ticket.began < gate.context.stalls.resumedAt;
+  }
+
+  private boolean ignores(Ticket ticket, Cause failure, long now) {
+    if (gate.view.ignores(failure.errorClass())) {
+      return true;
+    } else if (!failure.isTimeout()) {
+      return false;
+    }
+    long lost = ticket.waited + gate.context.stalls.stalledSince(ticket.began);
+    long whole = ticket.waited + ticket.duration(now);
+    return (ticket.waited >= LEAST_LOST_TIME && ticket.waited > whole / 10)
+        || (lost >= LEAST_LOST_TIME && lost > whole / 2);
+  }
+
+  private void countSlow(Ticket ticket, long now) {
+    outcomes.expire(oldBefore(now));
+    record(callOf(ticket, false), Kind.SLOW, null, now);
+    if (gate.report.slowCalls()) {
+      hurry(false, false);
+    }
+  }
+
+  private void countResult(Calls calls, @Nullable Cause failure, double draw, long now) {
+    Reporting report = gate.report;
+    Kind kind = failure == null ? Kind.SUCCESSES : Kind.FAILURES;
+    double share =
+        Math.min(report.share(), gate.context.pace.maxShare)
+            * (failure == null ? 1 : report.failureFactor());
+    boolean sampled = !report.samples() || !calls.permit.isEmpty() || draw < share;
+    Item item = record(calls, kind, failure, now);
+    item.sampled.add(kind, sampled ? calls.count : 0, "");
+    if (failure != null && failure.retryAfter() != null && report.retryAfter()) {
+      item.complete = true;
+      hurry(false, false);
+    }
+    if (failure == null) {
+      gate.own.close();
+    } else {
+      gate.own.add(calls.count, true, gate.view.offline, now);
+    }
+    boolean current = calls.origin.equals(gate.origin());
+    if (!calls.permit.isEmpty() || !(current || calls.origin.generation() < 0)) {
+      return;
+    }
+    if (failure == null ? reportNextSuccess : report.failures()) {
+      hurry(false, false);
+    } else if (sampled && report.samples()) {
+      hurry(true, false);
+    }
+    if (failure == null) {
+      reportNextSuccess = false;
+      runs.clear();
+    } else {
+      reportNextSuccess |= report.failures() && !report.samples();
+      extendRun(item, failure, sampled, now);
+    }
+    View.Rules rules = gate.view.offline;
+    if (rules.rate() == 0) {
+      return;
+    }
+    if (report.rates() && current && ownRate.add(calls.count, failure != null, rules, now)) {
+      alarmAt = quietUntil;
+      ringAlarm(now);
+    }
+    OfflineBreaker breaker = gate.breaker;
+    if (breaker != null
+        && breaker.state == State.CLOSED
+        && breaker.window.add(calls.count, failure != null, rules, now)) {
+      breaker.open(failure == null ? "too many calls fail" : failure.reason(), now + rules.open());
+    }
+  }
+
+  private void extendRun(Item item, Cause failure, boolean sampled, long now) {
+    View view = gate.view;
+    OfflineBreaker breaker = gate.breaker;
+    Settings settings = gate.context.settings;
+    item.rule = view.ruleFor(failure);
+    Run run = runs.computeIfAbsent(item.rule, rule -> new Run());
+    run.began = run.failures++ == 0 ? now : run.began;
+    run.unsampled += sampled ? 0 : 1;
+    View.ClassRule rule = view.classes.get(item.rule);
+    long limit =
+        rule != null
+            ? rule.holdAfter()
+            : breaker != null ? view.offline.failures() : view.holdAfter;
+    if (run.failures < limit) {
+      return;
+    }
+    if (breaker != null && breaker.state == State.CLOSED) {
+      breaker.open(failure.reason(), now + view.offline.open());
+    } else if (breaker == null && gate.hold == null && view.modeUntil == 0) {
+      item.sampled.add(
+          Kind.FAILURES, (now - run.began) / limit <= gate.report.burst() ? run.unsampled : 0, "");
+      hurry(false, false);
+      if (settings.onUnreachable == Unreachable.ALLOW) {
+        runs.clear();
+      } else {
+        gate.hold = new Hold(now + settings.acquireTimeout, failure.reason());
+        gate.own.open(view.offline, now);
+      }
+    }
+  }
+
+  private Item record(Calls calls, Kind kind, @Nullable Cause failure, long now) {
+    GateContext context = gate.context;
+    Reporting report = gate.report;
+    String cluster = calls.origin.cluster();
+    long generation =
+        cluster.isEmpty() || cluster.equals(context.clusterId) ? calls.origin.generation() : 0;
+    // Otherwise late calls between current ones would use up the items.
+    boolean late =
+        generation == 0
+            || (generation > 0
+                && generation < gate.view.generation
+                && (failure == null || failure.retryAfter() == null));
+    Item item =
+        context.status.isAlone() || (late && calls.permit.isEmpty())
+            ? outcomes.old()
+            : outcomes.itemFor(
+                generation,
+                calls.permit,
+                failure == null ? null : gate.view.ruleFor(failure),
+                failure,
+                now);
+    item.add(kind, calls.count, failure, calls.wasSlow);
+    dropIfClosed(calls.wasSlow ? 0 : calls.count);
+    if (!calls.permit.isEmpty()) {
+      hurry(false, false);
+    } else if ((report.rates() || report.everyCalls() < Long.MAX_VALUE)
+        && generation > 0
+        && generation == gate.view.generation) {
+      Item period = outcomes.period;
+      period.add(kind, calls.count, null, calls.wasSlow);
+      period.began = Math.min(period.began, now);
+      if (period.summary.calls() >= report.everyCalls()) {
+        hurry(false, true);
+      }
+    }
+    return item;
+  }
+
+  private void dropIfClosed(long count) {
+    if (gate.context.status.closed && !gate.context.status.standalone) {
+      outcomes.take(gate.report, 0, false);
+      gate.context.status.drop(count, "the client is closed");
+    }
+  }
+
+  /**
+   * Asks for a report, unless an equal request waits. So failures share no lock with other gates.
+   */
+  private void hurry(boolean canWait, boolean regular) {
+    int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));
+    if ((requests & request) == 0 && !gate.context.status.isAlone()) {
+      requests |= request;
+      gate.context.uplink.report(gate, canWait, regular);
+    }
+  }
+}

@@ -1,0 +1,70 @@
+package brama.client.internal.admission;
+
+import static java.util.Objects.requireNonNull;
+
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.atomic.AtomicReferenceArray;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * The calls that can become slow. A thread mostly has one call at a time, so it gets a slot in a
+ * cache line of its own, and only further calls need a map.
+ */
+public final class RunningCalls {
+  static final int NONE = -1;
+
+  private static final int IN_MAP = -2;
+  private static final int CELLS = 32;
+  private static final int SPACING = 16;
+
+  private final AtomicReference<@Nullable AtomicReferenceArray<@Nullable Ticket>> cells =
+      new AtomicReference<>();
+  private final Set<Ticket> others = ConcurrentHashMap.newKeySet();
+
+  public void add(Ticket ticket) {
+    var array = cells.get();
+    if (array == null) {
+      cells.compareAndSet(null, new AtomicReferenceArray<>(CELLS * SPACING));
+    }
+    ticket.cell = (short) ((Thread.currentThread().hashCode() & (CELLS - 1)) * SPACING);
+    if (array == null
+        || array.get(ticket.cell) != null
+        || !array.compareAndSet(ticket.cell, null, ticket)) {
+      ticket.cell = IN_MAP;
+      others.add(ticket);
+    }
+  }
+
+  /** Only the end of a call removes it from a slot, so that nothing else writes there. */
+  void remove(Ticket ticket) {
+    if (ticket.cell >= 0) {
+      requireNonNull(cells.get()).setRelease(ticket.cell, null);
+    } else if (ticket.cell == IN_MAP) {
+      others.remove(ticket);
+    }
+  }
+
+  /** Calls {@code action} for each call that is slow now. It can get a call again. */
+  void forSlow(long now, Consumer<Ticket> action) {
+    var array = cells.get();
+    if (array == null) {
+      return;
+    }
+    for (int cell = 0; cell < array.length(); cell += SPACING) {
+      Ticket ticket = array.get(cell);
+      if (ticket != null && ticket.isSlow(now)) {
+        action.accept(ticket);
+      }
+    }
+    for (var calls = others.iterator(); calls.hasNext(); ) {
+      Ticket ticket = calls.next();
+      if (ticket.isSlow(now)) {
+        calls.remove();
+        action.accept(ticket);
+      }
+    }
+  }
+}

@@ -1,0 +1,334 @@
+package brama.client.internal.admission;
+
+import brama.client.Call;
+import brama.client.Circuit;
+import brama.client.Failure;
+import brama.client.Outcome;
+import brama.client.RejectedException;
+import brama.client.internal.admission.view.Origin;
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Stalls;
+import brama.client.internal.base.Throwables;
+import brama.client.internal.outcome.Cause;
+import brama.client.internal.outcome.Classifier;
+import brama.client.internal.outcome.FailureKind;
+import brama.client.internal.outcome.Results;
+import java.time.Duration;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicIntegerFieldUpdater;
+import org.jspecify.annotations.Nullable;
+
+/** An admitted call. */
+public final class Ticket implements Call {
+  private static final int RUNNING = 0;
+  private static final int SLOW = 1;
+  private static final int ENDED = 2;
+  private static final int MAX_INNER_FAILURES = 3;
+  private static final AtomicIntegerFieldUpdater<Ticket> PHASE =
+      AtomicIntegerFieldUpdater.newUpdater(Ticket.class, "phase");
+
+  final Gate gate;
+  final Origin origin;
+  public final long began;
+
+  /** The time after which it is slow, or 0. */
+  public final long slow;
+
+  // The decider sets these before the caller gets the ticket.
+  public String permit = "";
+  public boolean probe;
+
+  /** It has passed beside a probe, which the rejection of a call inside it would cancel. */
+  boolean overdue;
+
+  long waited;
+  Load.@Nullable Cohort cohort;
+
+  /** The call whose place it shares. */
+  public @Nullable Ticket slotOwner;
+
+  /** A past call that ends outside any call. It can have begun inside one, on another thread. */
+  public boolean isStray;
+
+  // Only probes use these.
+  @Nullable Object period;
+  public volatile @Nullable Thread acquirer;
+  volatile boolean sawRejection;
+  public boolean cancelled;
+
+  /** The call's place among the {@link RunningCalls}. An int would enlarge each ticket. */
+  short cell = RunningCalls.NONE;
+
+  private final Handle handle;
+  private long stated = -1;
+  private volatile int phase;
+
+  /** Needs the gate's lock. The lane can read an old count, but then nothing is shed. */
+  private byte innerFailures;
+
+  public Ticket(Gate gate, Handle handle, Origin origin, long began, long slow) {
+    this.gate = gate;
+    this.handle = handle;
+    this.origin = origin;
+    this.began = began;
+    this.slow = slow;
+  }
+
+  public boolean isRunning() {
+    return phase != ENDED;
+  }
+
+  private boolean hasOwnSlot() {
+    return cohort != null && !cohort.isShared();
+  }
+
+  /** A call can last for hours, and must not turn the guard off: "Limit" in protocol.md. */
+  boolean sharesSlot() {
+    boolean works =
+        gate.view.down
+            ? innerFailures == 0 && gate.strayFailedAt < began
+            : innerFailures < MAX_INNER_FAILURES;
+    return probe || (works && origin.equals(gate.origin()));
+  }
+
+  /** Tells its failure to the call around it. Needs the gate's lock. */
+  void onFailed(long now) {
+    if (slotOwner != null && slotOwner.innerFailures < MAX_INNER_FAILURES) {
+      slotOwner.innerFailures++;
+    } else if (isStray) {
+      gate.strayFailedAt = now;
+    }
+  }
+
+  boolean hasStatedDuration() {
+    return stated >= 0;
+  }
+
+  long duration(long now) {
+    return stated >= 0 ? stated : Math.max(now - began, 0);
+  }
+
+  /** A stall of the process makes no call slow. */
+  boolean isSlow(long now) {
+    return slow > 0
+        && duration(now) >= slow
+        && duration(now) - gate.context.stalls.stalledSince(began) >= slow;
+  }
+
+  private FailureKind kindOf(Throwable error) {
+    return FailureKind.of(error, gate.succeededAt > began);
+  }
+
+  /** Returns whether the call was running, and not yet slow. */
+  boolean becomeSlow() {
+    return PHASE.compareAndSet(this, RUNNING, SLOW);
+  }
+
+  @Override
+  public boolean isProbe() {
+    return probe;
+  }
+
+  @Override
+  public Call took(Duration duration) {
+    stated = Checks.nanos(duration);
+    return this;
+  }
+
+  @Override
+  public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
+      throws E {
+    // A shared place is not passed on, so that it ends with the call that owns it.
+    return probe || overdue || hasOwnSlot() ? Scope.run(this, work) : work.call();
+  }
+
+  @Override
+  public Outcome succeed() {
+    return end(Outcome.SUCCESS, null);
+  }
+
+  @Override
+  public Outcome succeedWith(@Nullable Object result) {
+    noteIfUnseen(result, Results.of(result));
+    return succeed();
+  }
+
+  @Override
+  public Outcome failWith(Failure failure, Object result) {
+    return end(Outcome.FAILURE, handle.classifier().describe(failure, result));
+  }
+
+  @Override
+  public Outcome fail(Throwable error) {
+    Throwable cause = Throwables.unwrap(error);
+    return isRejectedInside(cause)
+        ? endWith(cause)
+        : end(
+            Outcome.FAILURE, handle.classifier().describe(cause, FailureKind.of(cause), gate.view));
+  }
+
+  @Override
+  public Outcome failUnlessLocal(Throwable error) {
+    FailureKind kind = kindOf(error);
+    boolean bySibling =
+        probe
+            && kind == FailureKind.CANCELLED
+            && gate.get(() -> gate.probes.onCancelled(this, Clock.read()));
+    return kind == FailureKind.CALLER || bySibling ? endWith(error) : fail(error);
+  }
+
+  @Override
+  public Outcome fail(Failure failure) {
+    return end(Outcome.FAILURE, handle.classifier().describe(failure));
+  }
+
+  @Override
+  public Outcome endWith(Throwable error) {
+    return isRunning() ? endWithError(error) : Outcome.IGNORED;
+  }
+
+  @Override
+  public Outcome ignore() {
+    return end(Outcome.IGNORED, null);
+  }
+
+  @Override
+  public Outcome cancel() {
+    if (!isRunning()) {
+      return Outcome.IGNORED;
+    } else if (sawRejection && Thread.currentThread().equals(acquirer)) {
+      gate.probes.widen(); // The rejection of an inner call has left the `try` of this one.
+    }
+    cancelled = true;
+    Cause failure = handle.classifier().dropped(duration(Clock.read()));
+    return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
+  }
+
+  @Override
+  public void forget() {
+    if (probe) {
+      cancelled = true;
+      ignore();
+    } else if (PHASE.getAndSet(this, ENDED) != ENDED) {
+      gate.running.remove(this);
+      gate.load.end(this, Outcome.IGNORED, null);
+    }
+  }
+
+  @Override
+  public void detach() {
+    if (cohort != null && isRunning()) {
+      Scope.onDetach(this);
+      if (!cohort.isShared()) {
+        cohort.detached().incrementAndGet();
+      }
+      cohort = null;
+    }
+    forget();
+  }
+
+  /** Ends the call as its result says. */
+  public void endWithResult(@Nullable Object result, Results kind) {
+    if (kind != Results.HTTP) {
+      noteIfUnseen(result, kind);
+    }
+    Cause failure = handle.classifier().failureOf(result, kind, gate.report.load());
+    end(failure == null ? Outcome.SUCCESS : Outcome.FAILURE, failure);
+  }
+
+  /** Warns if the failures of such a result do not count. */
+  public void noteIfUnseen(@Nullable Object result, Results kind) {
+    handle.classifier().noteIfUnseen(gate.name, result, kind);
+  }
+
+  private Outcome endWithError(Throwable thrown) {
+    Classifier classifier = handle.classifier();
+    Throwable error = Throwables.unwrap(thrown);
+    FailureKind kind = kindOf(error);
+    if (kind == FailureKind.CANCELLED) {
+      return cancel();
+    } else if (kind == FailureKind.CALLER) {
+      if (isRejectedInside(error)) {
+        gate.probes.widen();
+      }
+      return ignore();
+    } else if (classifier.ignores(error)) {
+      return ignore();
+    }
+    return classifier.accepts(error)
+        ? succeed()
+        : end(Outcome.FAILURE, classifier.describe(error, kind, gate.view));
+  }
+
+  /** Returns whether a probe ends with a rejection by its own circuit. */
+  private boolean isRejectedInside(Throwable error) {
+    return probe && Throwables.find(error, this::isOwnRejection) != null;
+  }
+
+  private boolean isOwnRejection(Throwable error) {
+    return error instanceof RejectedException rejected
+        && rejected.rejection().circuit().equals(gate.name);
+  }
+
+  private Outcome end(Outcome outcome, @Nullable Cause failure) {
+    Outcome counted = count(outcome, failure);
+    tell(counted);
+    return counted == null ? Outcome.IGNORED : counted;
+  }
+
+  /** Runs the hook, unless the outcome is null. */
+  public void tell(@Nullable Outcome outcome) {
+    if (outcome != null && gate.context.settings.onCall != null) {
+      gate.tell(outcome, duration(Clock.read()));
+    }
+  }
+
+  /** Ends the call without running code of the program. Returns null if it had ended. */
+  public @Nullable Outcome count(Outcome outcome, @Nullable Cause failure) {
+    int was = PHASE.getAndSet(this, ENDED);
+    if (was == ENDED) {
+      return null;
+    }
+    gate.running.remove(this);
+    gate.load.end(this, outcome, failure);
+    Stalls stalls = gate.context.stalls;
+    Lane.Open lane = gate.lane.open;
+    double draw =
+        lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS
+            ? 1
+            : ThreadLocalRandom.current().nextDouble();
+    if (outcome == Outcome.SUCCESS
+        && was == RUNNING
+        && !probe
+        && lane != null
+        && lane.takes(origin, draw)
+        && began >= stalls.resumedAt
+        // The last tick often shows that the call was fast, which saves reading the clock.
+        && (slow == 0 || duration(stalls.tickedAt + Stalls.LATE) < slow || !isSlow(stalls.now()))) {
+      // This reads no clock, and the threads write to the shared field once in a millisecond.
+      long earliest = Math.max(began, stalls.tickedAt < Clock.NEVER ? stalls.tickedAt : 0);
+      if (earliest - gate.succeededAt > Clock.MILLI) {
+        gate.succeededAt = earliest;
+      }
+      gate.lane.succeed(lane);
+      return outcome;
+    }
+    long now = stalls.now();
+    if (outcome == Outcome.SUCCESS) {
+      gate.succeededAt = now;
+    }
+    Cause reported =
+        failure == null
+            ? null
+            : failure.reported(gate.report.load() ? Duration.ofNanos(duration(now)) : null);
+    try {
+      return gate.get(
+          now, () -> gate.recorder.end(this, was == SLOW, outcome, reported, draw, now));
+    } finally {
+      if (probe) {
+        gate.refresh(); // Its siblings can be waiting.
+      }
+    }
+  }
+}

@@ -1,0 +1,68 @@
+package brama.client.internal.admission.items;
+
+import brama.client.internal.admission.items.Outcomes.Taken;
+import brama.client.internal.base.Json;
+import brama.client.internal.outcome.Cause;
+import brama.client.internal.outcome.Facts;
+import java.util.ArrayList;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+
+/** The field {@code facts} of a report item. The entry of the newest failure is the last. */
+public final class FactCounts {
+  private static final int MAX_ENTRIES = 16;
+
+  /** The facts of one circuit fit into a request beside a full batch. See {@link Json#weigh}. */
+  private static final int MAX_WEIGHT = 125_000;
+
+  private record Entry(String errorClass, Facts facts, long failures) {}
+
+  private final List<Entry> entries = new ArrayList<>();
+
+  /** Removes the facts of a circuit's items that do not fit into a request. The newest stay. */
+  public static void trim(List<Taken> items) {
+    int weight = 0;
+    for (int index = items.size() - 1; index >= 0; index--) {
+      Json item = items.get(index).item();
+      weight += item.has("facts") ? Json.weigh(item.list("facts")) : 0;
+      if (weight > MAX_WEIGHT) {
+        item.map().remove("facts");
+      }
+    }
+  }
+
+  boolean hasRoomFor(@Nullable Cause failure) {
+    return entries.size() < MAX_ENTRIES
+        || failure == null
+        || failure.facts() == null
+        || indexOf(failure.errorClass(), failure.facts()) >= 0;
+  }
+
+  /** Without room, the failures have no facts. */
+  void add(String errorClass, Facts facts, long failures) {
+    int index = indexOf(errorClass, facts);
+    long earlier = index < 0 ? 0 : entries.remove(index).failures;
+    if (entries.size() < MAX_ENTRIES) {
+      entries.add(new Entry(errorClass, facts, earlier + failures));
+    }
+  }
+
+  @Nullable List<Json> encode() {
+    var encoded = new ArrayList<Json>();
+    for (Entry entry : entries) {
+      String errorClass = entry.errorClass.isEmpty() ? null : entry.errorClass;
+      encoded.add(entry.facts.encode().put("class", errorClass).put("failures", entry.failures));
+    }
+    return encoded.isEmpty() ? null : encoded;
+  }
+
+  private int indexOf(String errorClass, Facts facts) {
+    for (int index = entries.size() - 1; index >= 0; index--) {
+      Entry entry = entries.get(index);
+      if (entry.errorClass.equals(errorClass) && entry.facts.isLike(facts)) {
+        return index;
+      }
+    }
+    return -1;
+  }
+}

@@ -1,0 +1,32 @@
+package brama.client.internal.admission.rejection;
+
+import brama.client.internal.admission.view.View;
+
+/** What has stopped a call: see docs/operate/rejected.md. */
+public enum RejectionKind {
+  OPEN("its calls have failed, or somebody has opened it"),
+  HALF_OPEN("it admits only probes"),
+  FORCED("an operator has forced the circuit open"),
+  SUSPENDED("the cluster has suspended this client, because its calls fail"),
+  RAMP("the circuit has just closed, and allows only a part of the calls"),
+  HOLD("the calls of this client have failed, and the cluster has not answered yet"),
+  OFFLINE("this client decides without the cluster"),
+  SHEDDING("the cluster admits only a part of the calls");
+
+  private final String explanation;
+
+  RejectionKind(String explanation) {
+    this.explanation = explanation;
+  }
+
+  public boolean isState() {
+    return this == OPEN || this == HALF_OPEN;
+  }
+
+  /** Never has a failure, which can be private. Brama itself writes the reason of shedding. */
+  public String explain(View view) {
+    return this == SHEDDING
+        ? view.json.object("shedding").text("reason", explanation)
+        : explanation;
+  }
+}

@@ -1,0 +1,141 @@
+package brama.client.internal.admission.rejection;
+
+import static brama.client.internal.base.Clock.NEVER;
+import static brama.client.internal.base.Clock.SECOND;
+
+import brama.client.CircuitName;
+import brama.client.internal.base.Json;
+import brama.client.internal.base.Log;
+import java.lang.System.Logger.Level;
+import java.util.LinkedHashSet;
+import java.util.Set;
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate. The
+ * holder of a gate's lock can use it.
+ */
+public final class RejectionLog {
+  /** The time between two pairs of lines of a circuit. */
+  public static final long PERIOD = 10 * SECOND;
+
+  /** The lines of a client in one period. Further changes are counted. */
+  private static final int MAX_LINES = 20;
+
+  /** The rejections of one circuit. */
+  public static final class Entry {
+    private final CircuitName circuit;
+
+    /** The cause of the last rejection. Null while the circuit admits all calls. */
+    private volatile @Nullable RejectionKind cause;
+
+    private volatile String explanation = "";
+
+    /** Whether the log says that calls are rejected. */
+    private boolean logged;
+
+    /** Whether the log names the circuit, or only counts it. */
+    private boolean named;
+
+    private long quietUntil = -NEVER;
+
+    public Entry(CircuitName circuit) {
+      this.circuit = circuit;
+    }
+
+    public boolean rejects() {
+      return cause != null;
+    }
+  }
+
+  private final Log log;
+  private final ReentrantLock lock = new ReentrantLock();
+  private final Set<Entry> waiting = new LinkedHashSet<>();
+  private long periodUntil = -NEVER;
+  private int room;
+  private int moreRejecting;
+  private int moreAdmitting;
+
+  public RejectionLog(Log log) {
+    this.log = log;
+  }
+
+  /** Takes a rejection, or with a null {@code cause} their end. Needs the lock of the gate. */
+  public void note(Entry entry, @Nullable RejectionKind cause, String explanation, long now) {
+    if (cause == entry.cause && explanation.equals(entry.explanation)) {
+      return;
+    }
+    lock.lock();
+    try {
+      entry.cause = cause;
+      entry.explanation = explanation;
+      beginPeriod(now);
+      if (!update(entry, now)) {
+        waiting.add(entry);
+      }
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  /** Writes the lines that had to wait. */
+  public void tick(long now) {
+    lock.lock();
+    try {
+      if (moreRejecting + moreAdmitting > 0 || !waiting.isEmpty()) {
+        beginPeriod(now);
+        waiting.removeIf(entry -> update(entry, now));
+      }
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  /** Returns false if the line of the entry must wait. */
+  private boolean update(Entry entry, long now) {
+    RejectionKind cause = entry.cause;
+    if ((cause != null) == entry.logged) {
+      return true;
+    } else if (now < entry.quietUntil || (cause == null && entry.named && room == 0)) {
+      return false;
+    }
+    entry.logged = cause != null;
+    if (cause == null) {
+      entry.quietUntil = now + PERIOD;
+    } else {
+      entry.named = room > 0;
+    }
+    if (!entry.named) {
+      moreRejecting += cause == null ? 0 : 1;
+      moreAdmitting += cause == null ? 1 : 0;
+      return true;
+    }
+    room--;
+    String circuit = "the circuit " + entry.circuit;
+    if (cause == null) {
+      log.write(Level.INFO, circuit + " admits calls again");
+    } else {
+      log.write(
+          Level.WARNING,
+          circuit + " rejects calls (" + Json.nameOf(cause) + "): " + entry.explanation);
+    }
+    return true;
+  }
+
+  private void beginPeriod(long now) {
+    if (now < periodUntil) {
+      return;
+    }
+    if (moreRejecting > 0) {
+      log.write(Level.WARNING, moreRejecting + " more circuits reject calls");
+    }
+    if (moreAdmitting > 0) {
+      log.write(Level.INFO, moreAdmitting + " more circuits admit calls again");
+    }
+    periodUntil = now + PERIOD;
+    room = MAX_LINES;
+    moreRejecting = 0;
+    moreAdmitting = 0;
+  }
+}

@@ -1,0 +1,95 @@
+package brama.client.internal.api;
+
+import brama.client.BramaClient;
+import brama.client.Circuit;
+import brama.client.CircuitBuilder;
+import brama.client.Event;
+import brama.client.EventFilter;
+import brama.client.Health;
+import brama.client.Subscription;
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.Handle;
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.Clock;
+import brama.client.internal.outcome.Classifier;
+import brama.client.internal.outcome.Unseen;
+import brama.client.internal.session.ClientRuntime;
+import brama.client.internal.session.Gates;
+import java.time.Duration;
+import java.util.function.Consumer;
+import java.util.function.Function;
+
+/** Makes the handles of a client's circuits, and passes all else to its runtime. */
+public final class Client implements BramaClient {
+  /** Makes the builder of a circuit, whose constructor is no API. */
+  public interface Builders {
+    CircuitBuilder circuit(String name, Function<CircuitOptions, Circuit> factory);
+  }
+
+  public final ClientRuntime runtime;
+  final Commands commands;
+
+  private final Builders builders;
+  private final Unseen unseen;
+
+  public Client(ClientRuntime runtime, Builders builders) {
+    this.runtime = runtime;
+    this.builders = builders;
+    commands = new Commands(runtime);
+    unseen = new Unseen(runtime.log, runtime.settings.warnUnseen);
+  }
+
+  public Client start() {
+    runtime.start();
+    return this;
+  }
+
+  @Override
+  public CircuitBuilder circuitBuilder(String name) {
+    return builders.circuit(name, this::guard);
+  }
+
+  private Circuit guard(CircuitOptions options) {
+    Gates.Use use = runtime.gates.use(options.name());
+    Gate gate = use.gate();
+    if (!gate.declared || !options.declaration().isEmpty()) {
+      gate.change(() -> gate.registration.declare(options.declaration(), Clock.read()));
+    }
+    return new Guard(this, gate, new Handle(classifier(options.rules()), use), options.timeout());
+  }
+
+  public Classifier classifier(Classifier.Rules rules) {
+    return new Classifier(rules, runtime.settings, runtime.log, unseen);
+  }
+
+  @Override
+  public Subscription subscribe(EventFilter filter, Consumer<Event> listener) {
+    return new EventStream(runtime, filter, listener).start();
+  }
+
+  @Override
+  public Health health() {
+    return new Health(
+        runtime.isConnected(), runtime.status.dropped.get(), runtime.status.lastError);
+  }
+
+  @Override
+  public boolean flush() {
+    return runtime.flush(runtime.settings.timeout, true);
+  }
+
+  @Override
+  public boolean flush(Duration timeout) {
+    return runtime.flush(Checks.nanos(timeout), true);
+  }
+
+  @Override
+  public void close() {
+    runtime.close(runtime.settings.timeout);
+  }
+
+  @Override
+  public boolean close(Duration timeout) {
+    return runtime.close(Checks.nanos(timeout));
+  }
+}

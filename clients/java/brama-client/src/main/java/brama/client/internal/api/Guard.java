@@ -1,0 +1,424 @@
+package brama.client.internal.api;
+
+import static brama.client.internal.base.Clock.NEVER;
+import static java.util.Objects.requireNonNull;
+
+import brama.client.Admission;
+import brama.client.Call;
+import brama.client.Circuit;
+import brama.client.CircuitName;
+import brama.client.Mode;
+import brama.client.Outcome;
+import brama.client.RejectedException;
+import brama.client.Rejection;
+import brama.client.Snapshot;
+import brama.client.State;
+import brama.client.Status;
+import brama.client.Subscription;
+import brama.client.internal.admission.Caller;
+import brama.client.internal.admission.Decide;
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.Lane;
+import brama.client.internal.admission.Scope;
+import brama.client.internal.admission.Ticket;
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.Json;
+import brama.client.internal.base.Signal;
+import brama.client.internal.base.Throwables;
+import brama.client.internal.outcome.FailureKind;
+import brama.client.internal.outcome.Results;
+import brama.client.internal.session.ClientRuntime;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.function.BiConsumer;
+import org.jspecify.annotations.Nullable;
+
+/** A handle of a circuit: runs the program's calls through its gate. */
+public final class Guard implements Circuit {
+  private final Client client;
+  private final Gate gate;
+  private final ClientRuntime runtime;
+  private final Handle handle;
+  private final long timeout;
+
+  public Guard(Client client, Gate gate, Handle handle, @Nullable Duration timeout) {
+    this.client = client;
+    this.gate = gate;
+    this.runtime = client.runtime;
+    this.handle = handle;
+    this.timeout = timeout == null ? NEVER : Checks.nanos(timeout);
+  }
+
+  @Override
+  public CircuitName name() {
+    return gate.name;
+  }
+
+  @Override
+  public Circuit withTimeout(Duration limit) {
+    return new Guard(client, gate, handle, Checks.positive("timeout", limit));
+  }
+
+  @Override
+  public <T extends @Nullable Object, E extends Throwable> T call(Work<T, E> work) throws E {
+    requireNonNull(work);
+    var ticket = (Ticket) acquire();
+    Deadline deadline =
+        timeout == NEVER
+            ? null
+            : new Deadline(ticket, handle.classifier(), runtime.threads, timeout);
+    T result;
+    try {
+      result = ticket.inside(work);
+    } catch (Throwable error) {
+      if (deadline != null && deadline.end()) {
+        throw runtime.exceptions.timeout(timeout, error);
+      }
+      ticket.endWith(error);
+      throw error;
+    }
+    Results kind = Results.of(result);
+    if (kind == Results.STAGE && result != null) {
+      endLater(ticket, (CompletionStage<?>) result, deadline);
+    } else if (deadline == null || !deadline.end()) {
+      if (kind == Results.PENDING) {
+        ticket.noteIfUnseen(result, kind);
+        ticket.ignore();
+      } else {
+        ticket.endWithResult(result, kind);
+      }
+    }
+    return result;
+  }
+
+  private void endLater(Ticket ticket, CompletionStage<?> stage, @Nullable Deadline deadline) {
+    if (deadline != null) {
+      deadline.leaveThread();
+    }
+    whenDone(
+        stage,
+        (value, error) -> {
+          if (deadline == null || !deadline.end()) {
+            end(ticket, value, error);
+          }
+        });
+  }
+
+  @Override
+  public <T extends @Nullable Object> CompletableFuture<T> callAsync(
+      Work<? extends CompletionStage<T>, ?> work) {
+    requireNonNull(work);
+    var result = new CompletableFuture<T>();
+    var caller = newCaller(runtime.stalls.now(), timeout);
+    CompletableFuture<Admission> admitted = admitAsync(caller);
+    if (!admitted.isDone()) {
+      whenDone(result, (value, error) -> admitted.cancel(false));
+    }
+    whenDone(
+        admitted,
+        (admission, error) -> {
+          if (admission instanceof Rejection rejection) {
+            result.completeExceptionally(exception(caller, rejection));
+          } else if (admission instanceof Ticket ticket) {
+            start(ticket, work, result);
+          }
+        });
+    return result;
+  }
+
+  private <T extends @Nullable Object> void start(
+      Ticket ticket, Work<? extends CompletionStage<T>, ?> work, CompletableFuture<T> result) {
+    if (timeout != NEVER) {
+      Runnable cancel = runtime.threads.after(timeout, () -> expire(ticket, result));
+      whenDone(
+          result,
+          (value, error) -> {
+            if (error != null || !ticket.isRunning()) {
+              cancel.run();
+            }
+          });
+    }
+    CompletionStage<T> stage;
+    try {
+      stage = requireNonNull(ticket.inside(work), "the work has returned no CompletionStage");
+    } catch (Throwable error) {
+      stage = CompletableFuture.failedFuture(error);
+    }
+    CompletionStage<T> running = stage;
+    whenDone(
+        stage,
+        (value, error) -> {
+          end(ticket, value, error);
+          if (error == null) {
+            result.complete(value);
+          } else {
+            result.completeExceptionally(Throwables.unwrap(error));
+          }
+        });
+    // The caller can end the result, by `cancel` or `orTimeout`.
+    whenDone(
+        result,
+        (value, error) -> {
+          if (error != null) {
+            // Of the caller's errors, only a timeout is about the dependency.
+            if (ticket.isRunning() && FailureKind.of(error) == FailureKind.TIMEOUT) {
+              ticket.endWith(error);
+            }
+            ticket.cancel();
+            if (running instanceof CompletableFuture<?> future) {
+              future.toCompletableFuture().cancel(true);
+            }
+          }
+        });
+  }
+
+  private void expire(Ticket ticket, CompletableFuture<?> result) {
+    Outcome outcome =
+        ticket.count(Outcome.FAILURE, handle.classifier().timeout("timed out after ", timeout));
+    if (outcome != null) {
+      runtime.threads.callers.execute(
+          () -> {
+            ticket.tell(outcome);
+            result.completeExceptionally(runtime.exceptions.timeout(timeout, null));
+          });
+    }
+  }
+
+  private void end(Ticket ticket, @Nullable Object value, @Nullable Throwable error) {
+    if (error == null) {
+      ticket.endWithResult(value, Results.of(value));
+    } else {
+      ticket.endWith(error);
+    }
+  }
+
+  @SuppressWarnings("FutureReturnValueIgnored") // The actions throw nothing.
+  static <T extends @Nullable Object> void whenDone(
+      CompletionStage<T> stage, BiConsumer<T, @Nullable Throwable> action) {
+    // Unlike `whenComplete`, this makes no CompletionException with a stack trace.
+    stage.handle(
+        (value, error) -> {
+          action.accept(value, error);
+          return true;
+        });
+  }
+
+  @Override
+  public Call acquire() {
+    long now = runtime.stalls.now();
+    Ticket ticket = takeLane(now);
+    if (ticket != null) {
+      return ticket;
+    }
+    var caller = newCaller(now, timeout);
+    Admission admission = await(caller);
+    if (admission instanceof Rejection rejection) {
+      if (rejection.state() == State.HALF_OPEN) {
+        gate.change(gate.probes::onThrown);
+      }
+      throw exception(caller, rejection);
+    }
+    ticket = (Ticket) admission;
+    if (ticket.probe) {
+      ticket.acquirer = Thread.currentThread();
+    }
+    return ticket;
+  }
+
+  @Override
+  public Admission admit() {
+    return admit(timeout);
+  }
+
+  @Override
+  public Admission admitNow() {
+    return admit(0);
+  }
+
+  private Admission admit(long deadline) {
+    long now = runtime.stalls.now();
+    Ticket ticket = takeLane(now);
+    return ticket != null ? ticket : await(newCaller(now, deadline));
+  }
+
+  private Caller newCaller(long now, long deadline) {
+    return new Caller(handle, now, deadline, timeout, outer());
+  }
+
+  private @Nullable Ticket outer() {
+    return gate.report.load() ? Scope.outerCall(gate) : null;
+  }
+
+  private RejectedException exception(Caller caller, Rejection rejection) {
+    return caller.cause.isState()
+        ? new RejectedException(rejection)
+        : runtime.exceptions.rejected(rejection, caller.cause.name(), caller.explanation);
+  }
+
+  /** The fast path: an open lane is the cached result of {@link Decide#decide}. */
+  private @Nullable Ticket takeLane(long now) {
+    Lane.Open lane = gate.lane.open;
+    if (lane == null || now >= lane.until()) {
+      return null;
+    }
+    var ticket = new Ticket(gate, handle, lane.origin(), now, lane.view().slow);
+    gate.load.begin(ticket, timeout, outer());
+    if (ticket.slow > 0) {
+      gate.running.add(ticket);
+    }
+    return ticket;
+  }
+
+  private Admission await(Caller caller) {
+    for (long now = caller.askedAt; ; now = runtime.stalls.now()) {
+      Admission answer = decide(caller, now);
+      if (answer != null) {
+        return answer;
+      }
+      var woken = new Signal();
+      whenDone(requireNonNull(caller.change), (changed, error) -> woken.raise());
+      if (!woken.await(caller.until)) {
+        caller.deadline = 0;
+        caller.interrupted = true;
+      }
+    }
+  }
+
+  @Override
+  public CompletableFuture<Admission> admitAsync() {
+    return admitAsync(newCaller(runtime.stalls.now(), timeout));
+  }
+
+  private CompletableFuture<Admission> admitAsync(Caller caller) {
+    Ticket ticket = takeLane(caller.askedAt);
+    if (ticket != null) {
+      return CompletableFuture.completedFuture(ticket);
+    }
+    var result = new CompletableFuture<Admission>();
+    decideAsync(caller, caller.askedAt, result);
+    return result;
+  }
+
+  private void decideAsync(Caller caller, long now, CompletableFuture<Admission> result) {
+    if (result.isDone()) {
+      return;
+    }
+    Admission answer = decide(caller, now);
+    if (answer == null) {
+      var woken = new CompletableFuture<Boolean>();
+      Runnable cancel = runtime.threads.after(caller.until - now, () -> woken.complete(true));
+      whenDone(requireNonNull(caller.change), (changed, error) -> woken.complete(true));
+      whenDone(
+          woken,
+          (value, error) -> {
+            cancel.run();
+            runtime.threads.callers.execute(
+                () -> decideAsync(caller, runtime.stalls.now(), result));
+          });
+    } else if (!result.complete(answer) && answer instanceof Call call) {
+      call.forget();
+    }
+  }
+
+  private @Nullable Admission decide(Caller caller, long now) {
+    Admission answer = gate.<@Nullable Admission>get(now, () -> Decide.decide(gate, caller, now));
+    if (answer instanceof Rejection) {
+      gate.tell(Outcome.REJECTED, 0);
+    }
+    return answer;
+  }
+
+  @Override
+  public Call pastCall(Duration duration) {
+    long began = runtime.stalls.now() - Checks.nanos(duration);
+    var ticket = new Ticket(gate, handle, gate.originAt(began), began, gate.view.slow);
+    if (gate.report.load()) {
+      ticket.isStray = !Scope.isInsideCall(gate);
+      ticket.slotOwner = Scope.outerCall(gate);
+      Scope.onPastCall(gate);
+    }
+    return gate.load.resume(ticket).took(duration);
+  }
+
+  @Override
+  public Snapshot snapshot() {
+    Lane.Open lane = gate.lane.open;
+    // The adapter asks several times for each call, and a lane without an end needs no clock.
+    if (lane != null
+        && lane.snapshot() != null
+        && (lane.until() == NEVER || runtime.stalls.now() < lane.until())) {
+      return lane.snapshot();
+    }
+    long now = runtime.stalls.now();
+    return gate.get(now, () -> gate.snapshot(now));
+  }
+
+  @Override
+  public void countRejected() {
+    gate.change(() -> Decide.countOutsideRejection(gate));
+    gate.tell(Outcome.REJECTED, 0);
+  }
+
+  @Override
+  public void reportNow() {
+    if (!runtime.status.isAlone()) {
+      runtime.reporter.hurry(gate, false, true);
+    }
+  }
+
+  @Override
+  public void release() {
+    runtime.gates.release(gate.name);
+  }
+
+  @Override
+  public Subscription onChange(BiConsumer<Snapshot, Snapshot> listener) {
+    gate.listeners.add(requireNonNull(listener));
+    return () -> gate.listeners.remove(listener);
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> register() {
+    return client.commands.register(gate);
+  }
+
+  @Override
+  public CompletableFuture<Status> status() {
+    return client.commands.status(gate);
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> open(@Nullable String reason, @Nullable Duration expiry) {
+    Json time = expiry == null ? null : Json.of("ms", millis("expiry", expiry));
+    return client.commands.change(gate, "open", Json.of("reason", reason, "expiry", time));
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> close(@Nullable String reason) {
+    return client.commands.change(gate, "close", Json.of("reason", reason));
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> reset() {
+    return client.commands.change(gate, "reset", Json.of());
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> setMode(
+      Mode mode, @Nullable String reason, @Nullable Duration duration) {
+    Long time = duration == null ? null : millis("duration", duration);
+    return client.commands.change(
+        gate, "mode", Json.of("mode", Json.nameOf(mode), "reason", reason, "duration_ms", time));
+  }
+
+  private static long millis(String option, Duration time) {
+    return Checks.millis(option, Checks.positive(option, time));
+  }
+
+  @Override
+  public String toString() {
+    return "Circuit[" + gate.name + "]";
+  }
+}

@@ -1,0 +1,74 @@
+package brama.client.internal.base;
+
+import static brama.client.internal.base.Clock.MILLI;
+import static brama.client.internal.base.Clock.NEVER;
+import static brama.client.internal.base.Clock.SECOND;
+
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.locks.ReentrantLock;
+
+/** Notices when the process stands still: "Lost time" in protocol.md. */
+public final class Stalls {
+  public static final long TICK = 100 * MILLI;
+
+  /** This time without a tick shows a stall. */
+  public static final long LATE = TICK + 250 * MILLI;
+
+  private static final long STANDSTILL = 3 * SECOND;
+  private static final int KEPT_STALLS = 64;
+
+  private record Stall(long from, long until) {}
+
+  /** {@link Clock#NEVER} while nothing ticks. */
+  public volatile long tickedAt = NEVER;
+
+  /** Calls and outcomes from before this time are from before a standstill. */
+  public volatile long resumedAt = -NEVER;
+
+  private final List<Stall> stalls = new CopyOnWriteArrayList<>();
+  private final ReentrantLock lock = new ReentrantLock();
+  private final Runnable onResume;
+
+  public Stalls(Runnable onResume) {
+    this.onResume = onResume;
+  }
+
+  /**
+   * Returns the time. Whatever runs first after a stall notices that here, and then takes the locks
+   * of gates. So the holder of a lock uses {@link Clock#read}.
+   */
+  public long now() {
+    long now = Clock.read();
+    return now - tickedAt < LATE ? now : tick();
+  }
+
+  public long tick() {
+    lock.lock();
+    try {
+      long now = Clock.read();
+      if (now - tickedAt >= LATE) {
+        stalls.add(new Stall(tickedAt + TICK, now));
+        if (stalls.size() > KEPT_STALLS) {
+          stalls.remove(0);
+        }
+        if (now - tickedAt - TICK >= STANDSTILL) {
+          resumedAt = tickedAt + LATE;
+          onResume.run();
+        }
+      }
+      tickedAt = Clock.read();
+      return now;
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  public long stalledSince(long time) {
+    long sum = 0;
+    for (Stall stall : stalls) {
+      sum += Math.max(stall.until - Math.max(stall.from, time), 0);
+    }
+    return sum;
+  }
+}

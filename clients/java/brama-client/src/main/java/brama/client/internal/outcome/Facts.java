@@ -1,0 +1,124 @@
+package brama.client.internal.outcome;
+
+import brama.client.Failure;
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Json;
+import java.time.Duration;
+import java.util.List;
+import java.util.stream.IntStream;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * What the dependency has said in a failure: "Facts" in protocol.md.
+ *
+ * @param chains one for a plain error, and else one for each member of its group
+ * @param duration how long the call ran, if the cluster wants that
+ */
+public record Facts(List<Chain> chains, @Nullable Duration duration) {
+  static final Facts NONE = new Facts(Chain.NONE);
+
+  /** The facts of an error with its causes. Absent ones are 0 or empty. */
+  record Chain(
+      int status,
+      List<String> codes,
+      String sqlstate,
+      List<String> types,
+      int number,
+      boolean timeout,
+      boolean network,
+      @Nullable Duration retryAfter) {
+    static final Chain NONE = ofResponse(0, null);
+
+    static Chain ofResponse(int status, @Nullable Duration retryAfter) {
+      return new Chain(status, List.of(), "", List.of(), 0, false, false, retryAfter);
+    }
+
+    Chain withNumber(int other) {
+      return new Chain(status, codes, sqlstate, types, other, timeout, network, retryAfter);
+    }
+
+    private Chain asTimeout() {
+      return new Chain(status, codes, sqlstate, types, number, true, network, retryAfter);
+    }
+
+    /** Returns whether both differ at most in the length of the time to retry. */
+    boolean isLike(Chain other) {
+      return status == other.status
+          && codes.equals(other.codes)
+          && sqlstate.equals(other.sqlstate)
+          && types.equals(other.types)
+          && number == other.number
+          && timeout == other.timeout
+          && network == other.network
+          && (retryAfter == null) == (other.retryAfter == null);
+    }
+
+    private boolean saysMoreThan(String errorClass) {
+      return retryAfter != null
+          || !sqlstate.isEmpty()
+          || !types.isEmpty()
+          || (timeout && !errorClass.equals(Failure.TIMEOUT))
+          || (status != 0 && (network || !errorClass.equals(String.valueOf(status))))
+          || (!codes.isEmpty() && (network || !codes.equals(List.of(errorClass))));
+    }
+
+    private Json encode() {
+      return Json.of("status", status == 0 ? null : status, "codes", codes.isEmpty() ? null : codes)
+          .put("sqlstate", sqlstate.isEmpty() ? null : sqlstate)
+          .put("types", types.isEmpty() ? null : types)
+          .put("number", number == 0 ? null : number)
+          .put("timeout", timeout ? true : null)
+          .put("network", network ? true : null)
+          .put("retry_after_ms", millis(retryAfter));
+    }
+  }
+
+  Facts(Chain chain) {
+    this(List.of(chain), null);
+  }
+
+  /**
+   * Returns what a report has of these facts, or null if the class says all. {@code took} is the
+   * call's duration while the view has {@code report.load}.
+   */
+  @Nullable Facts beside(String errorClass, @Nullable Duration took) {
+    Chain first = chains.get(0);
+    if (chains.size() > 1) {
+      return new Facts(chains, took);
+    } else if (took == null) {
+      return first.saysMoreThan(errorClass) ? this : null;
+    } else if (errorClass.equals(Failure.TIMEOUT)) {
+      return new Facts(List.of(first.asTimeout()), took);
+    }
+    return first.saysMoreThan("") ? new Facts(chains, took) : null;
+  }
+
+  /** Returns the status, else the first code, of an answer that nothing outweighs; or "". */
+  public String answer() {
+    Chain first = chains.get(0);
+    if (chains.size() > 1 || first.timeout || first.network) {
+      return "";
+    } else if (first.status != 0) {
+      return String.valueOf(first.status);
+    }
+    return first.codes.isEmpty() ? "" : first.codes.get(0);
+  }
+
+  /** Returns whether both differ at most in the lengths of their times. */
+  public boolean isLike(Facts other) {
+    return chains.size() == other.chains.size()
+        && IntStream.range(0, chains.size())
+            .allMatch(i -> chains.get(i).isLike(other.chains.get(i)));
+  }
+
+  public Json encode() {
+    List<Json> encoded = chains.stream().map(Chain::encode).toList();
+    Json json = encoded.size() == 1 ? encoded.get(0) : Json.of("members", encoded);
+    return json.put("duration_ms", millis(duration));
+  }
+
+  private static @Nullable Long millis(@Nullable Duration time) {
+    return time == null ? null : Math.min(Checks.nanos(time) / Clock.MILLI, Integer.MAX_VALUE);
+  }
+}

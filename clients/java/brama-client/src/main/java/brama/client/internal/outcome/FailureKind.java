@@ -1,0 +1,175 @@
+package brama.client.internal.outcome;
+
+import static java.util.Objects.requireNonNullElse;
+
+import brama.client.internal.base.Throwables;
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.net.MalformedURLException;
+import java.net.SocketException;
+import java.net.URISyntaxException;
+import java.util.List;
+import java.util.regex.Pattern;
+
+/**
+ * Whom an error is about. The client has no dependencies, so it knows the errors of libraries by
+ * their names. No method throws, whatever the methods of an error do.
+ */
+public enum FailureKind {
+  DEPENDENCY,
+  TIMEOUT,
+  CANCELLED,
+  /** A mistake of the caller, trouble in its process, or a rejection by a circuit. */
+  CALLER;
+
+  private static final Pattern REQUEST_BUILDERS =
+      Pattern.compile(
+          "^(jdk\\.internal\\.net\\.http\\.HttpRequestBuilderImpl |java\\.net\\.URI |okhttp3\\.(Headers|Request|HttpUrl))");
+  private static final Pattern OF_THE_CALLER =
+      Pattern.compile(
+          ".*\\.(CallNotPermittedException|Bulkhead(Full)?Exception|RequestNotPermitted"
+              + "|CircuitBreakerOpenException|failsafe\\.RateLimitExceededException"
+              + "|PoolAcquirePendingLimitException|RejectedExecutionException"
+              + "|VirtualMachineError)|(.*\\.)?brama\\.client\\.RejectedException");
+
+  private static final Pattern OF_THE_NETWORK =
+      Pattern.compile(
+          ".*[.$](Socket|UnknownHost|UnresolvedAddress|SSL|EOF|ClosedChannel|NativeIo"
+              + "|NoHttpResponse|PrematureClose|ConnectionClosed|StreamReset"
+              + "|JedisConnection|RedisConnection|MongoSocket)Exception");
+  private static final Pattern CANCELLATIONS =
+      Pattern.compile("java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception");
+  private static final List<FailureKind> ALL = List.of(values());
+
+  // A value of a type of this library would keep its class loader alive after a redeployment.
+  private static final ClassValue<Integer> BY_TYPE =
+      new ClassValue<>() {
+        @Override
+        protected Integer computeValue(Class<?> type) {
+          String name = type.getName();
+          FailureKind kind = DEPENDENCY;
+          if (OF_THE_CALLER.matcher(name).matches()) {
+            kind = CALLER;
+          } else if (NAMES.get(type).matches("[^$]*Timed?[oO]ut[^$]*")) {
+            kind = TIMEOUT;
+          } else if (CANCELLATIONS.matcher(name).matches()) {
+            kind = CANCELLED;
+          }
+          Class<?> parent = type.getSuperclass();
+          return kind != DEPENDENCY || parent == null ? ALL.indexOf(kind) : get(parent);
+        }
+      };
+  private static final ClassValue<String> NAMES =
+      new ClassValue<>() {
+        @Override
+        protected String computeValue(Class<?> type) {
+          return Reason.className(type.getName().replaceFirst(".*\\.", ""));
+        }
+      };
+
+  private static final ClassValue<Boolean> IS_OF_NETWORK =
+      new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+          return OF_THE_NETWORK.matcher(type.getName()).matches()
+              || (type.getSuperclass() != null && get(type.getSuperclass()));
+        }
+      };
+
+  public static FailureKind of(Throwable error) {
+    return of(error, false);
+  }
+
+  /**
+   * Returns the first verdict among the error and its causes. A silent server fills a pool too, so
+   * only {@code othersSucceeded} during the call excuses the timeout of a pool.
+   */
+  public static FailureKind of(Throwable error, boolean othersSucceeded) {
+    Throwable cause = Throwables.find(error, each -> ofOne(each, othersSucceeded) != DEPENDENCY);
+    return cause == null ? DEPENDENCY : ofOne(cause, othersSucceeded);
+  }
+
+  private static FailureKind ofOne(Throwable error, boolean othersSucceeded) {
+    if (Grpc.codeOf(error) != null) {
+      return isTimeout(error) ? TIMEOUT : Grpc.isCancelledByCaller(error) ? CANCELLED : DEPENDENCY;
+    } else if (isInvalidRequest(error) || isFromFullPool(error, othersSucceeded)) {
+      return CALLER;
+    } else if (isTimeoutOfOkHttp(error)) {
+      return TIMEOUT;
+    } else if (error instanceof IOException && "Canceled".equals(Throwables.messageOf(error))) {
+      return CANCELLED; // OkHttp
+    } else if (error instanceof SocketException
+        && "Closed by interrupt".equals(Throwables.messageOf(error))) {
+      return CANCELLED; // a virtual thread
+    }
+    return ALL.get(BY_TYPE.get(error.getClass()));
+  }
+
+  /** Does not look at the causes. */
+  static boolean isTimeout(Throwable error) {
+    return ALL.get(BY_TYPE.get(error.getClass())) == TIMEOUT
+        || isTimeoutOfOkHttp(error)
+        || "DEADLINE_EXCEEDED".equals(Grpc.codeOf(error));
+  }
+
+  /** Does not look at the causes. */
+  static boolean isOfNetwork(Throwable error) {
+    return IS_OF_NETWORK.get(error.getClass());
+  }
+
+  /** Returns whether the error or a cause is a timeout, or another error of the network. */
+  static boolean lacksAnswer(Throwable error) {
+    return Throwables.find(error, each -> isTimeout(each) || isOfNetwork(each)) != null;
+  }
+
+  private static boolean isTimeoutOfOkHttp(Throwable error) {
+    return error instanceof InterruptedIOException
+        && Throwables.messageOf(error).matches("timeout|deadline reached");
+  }
+
+  static String typeOf(Throwable error) {
+    return NAMES.get(error.getClass());
+  }
+
+  static String classOf(Throwable error) {
+    return requireNonNullElse(Grpc.codeOf(error), typeOf(error));
+  }
+
+  /** Returns the type and the message, without secrets. */
+  public static String textOf(Throwable error) {
+    return new Cause(typeOf(error), Throwables.messageOf(error), "", null).reason();
+  }
+
+  /** Returns whether a pool has refused at once or, if {@code orTimedOut}, after a wait. */
+  private static boolean isFromFullPool(Throwable error, boolean orTimedOut) {
+    return switch (typeOf(error)) {
+      case "ConnectionRequestTimeoutException", // Apache's HttpClient
+          "ConnectionPoolTimeoutException",
+          "PoolAcquireTimeoutException" -> // Reactor
+          orTimedOut;
+      case "SQLTransientConnectionException" -> // HikariCP. With a cause, it cannot connect.
+          orTimedOut
+              && error.getCause() == null
+              && Throwables.messageOf(error).contains("Connection is not available");
+      case "PoolExhaustedException" -> // Tomcat
+          Throwables.messageOf(error).contains(orTimedOut ? ": Pool empty" : "NoWait: Pool empty");
+      case "NoSuchElementException" -> // Commons Pool, in Jedis and DBCP
+          (Throwables.messageOf(error).equals("Pool exhausted")
+                  || (orTimedOut
+                      && Throwables.messageOf(error).startsWith("Timeout waiting for idle")))
+              && Throwables.frames(error)
+                  .limit(1)
+                  .anyMatch(frame -> frame.contains("commons.pool2."));
+      default -> false;
+    };
+  }
+
+  /** An invalid URL in a redirect is a malformed response. */
+  private static boolean isInvalidRequest(Throwable error) {
+    return (error instanceof URISyntaxException
+            || error instanceof MalformedURLException
+            || (error instanceof IllegalArgumentException
+                && Throwables.frames(error).limit(5).anyMatch(REQUEST_BUILDERS.asPredicate())))
+        && Throwables.frames(error).limit(20).noneMatch(frame -> frame.contains("Redirect"));
+  }
+}

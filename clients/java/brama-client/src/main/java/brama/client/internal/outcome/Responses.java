@@ -1,0 +1,69 @@
+package brama.client.internal.outcome;
+
+import brama.client.Failure;
+import java.lang.reflect.Method;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/** Reads the status of the HTTP responses of known libraries, and the failure that it means. */
+public final class Responses {
+  /** Spring and Apache keep the number in a further object. */
+  private static final int MAX_STEPS = 2;
+
+  private static final ClassValue<Optional<Method>> STATUS_GETTER =
+      new ClassValue<>() {
+        @Override
+        protected Optional<Method> computeValue(Class<?> type) {
+          return Stream.of("code", "statuscode", "status", "statusline", "value")
+              .map(name -> Shapes.getter(type, name))
+              .filter(Objects::nonNull)
+              .findFirst();
+        }
+      };
+
+  private Responses() {}
+
+  /** Returns the HTTP status, or 0 if {@code result} is no response of a known library. */
+  public static int statusOf(@Nullable Object result) {
+    Object value = Results.of(result).isResponse() ? result : null;
+    try {
+      for (int step = 0; step < MAX_STEPS && value != null; step++) {
+        Method getter = STATUS_GETTER.get(value.getClass()).orElse(null);
+        value = getter == null ? null : getter.invoke(value);
+        if (value instanceof Integer status) {
+          return status;
+        }
+      }
+      return 0;
+    } catch (ReflectiveOperationException | LinkageError unreadable) {
+      return 0;
+    }
+  }
+
+  /**
+   * Returns a failure for 429, a status from 500, and a 403 with {@code Retry-After}, and null for
+   * any other result. The status is its class.
+   */
+  public static @Nullable Failure failureOf(@Nullable Object result) {
+    int status = statusOf(result);
+    if (result == null || (status != 403 && status != 429 && status < 500)) {
+      return null;
+    }
+    Duration wait = new Answer(result).retryAfter();
+    return status == 403 && wait == null ? null : failure(status, wait);
+  }
+
+  static Failure failure(int status, @Nullable Duration wait) {
+    return new Failure("HTTP status " + status, String.valueOf(status), wait);
+  }
+
+  /**
+   * Returns whether the failure is that of {@link #failureOf}, whose class no program has chosen.
+   */
+  static boolean isOwn(Failure failure, Object result) {
+    return failure.equals(failure(statusOf(result), failure.retryAfter()));
+  }
+}

@@ -1,0 +1,126 @@
+package brama.client.internal.outcome;
+
+import brama.client.Failure;
+import java.net.http.HttpResponse;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletionStage;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/** The kinds of results that are more than a success. */
+public enum Results {
+  PLAIN,
+  /** A success, although the query or the session has not asked its database yet. */
+  QUERY,
+  /** The HTTP response of a library. Without a rule, it is a success with any status. */
+  RESPONSE,
+  /** A success, although an error can still come while the caller reads it. */
+  STREAM,
+  STAGE,
+  /** Work that ends later, and whose end the client cannot see. */
+  PENDING,
+  /** The HTTP response of the JDK. */
+  HTTP;
+
+  /** By name, since a program can lack these libraries. */
+  private static final Pattern ENDS_LATER =
+      Pattern.compile(
+          "java\\.util\\.concurrent\\.(Future|Flow\\$Publisher)|org\\.reactivestreams\\.Publisher"
+              + "|io\\.reactivex\\..*(Observable|Single|Maybe|Completable)Source"
+              + "|(io\\.vertx\\.core|scala\\.concurrent)\\.Future|io\\.smallrye\\.mutiny\\.Uni"
+              + "|kotlinx\\.coroutines\\.(Job|flow\\.Flow)");
+
+  /** The streams of models and of RPCs, and requests that are not sent yet. */
+  private static final Pattern STREAMS =
+      Pattern.compile(
+          ".*[.$]((Async)?StreamResponse|(Stream|Call)ResponseSpec|BlockingClientCall"
+              + "|(Response|BlockingResponse|Server|Bidi|Iterable|Event)Stream)"
+              + "|dev\\.langchain4j\\..*TokenStream|okhttp3\\.(Call|sse\\.EventSource)"
+              + "|retrofit2\\.Call");
+
+  private static final Pattern QUERIES =
+      Pattern.compile(
+          "(jakarta|javax)\\.persistence\\.(Query|EntityManager)"
+              + "|org\\.hibernate\\.query\\.CommonQueryContract|org\\.jooq\\.Query"
+              + "|com\\.mongodb\\.client\\.MongoIterable|com\\.querydsl\\.core\\.Fetchable"
+              + "|org\\.springframework\\..*((Jdbc|Database)Client\\$\\w+|\\.RowsFetch)Spec"
+              + "|org\\.jdbi\\..*\\.(ResultIterable|SqlStatement)");
+
+  private static final Pattern RESPONSES =
+      Pattern.compile(
+          "(okhttp3|retrofit2|feign|(jakarta|javax)\\.ws\\.rs\\.core)\\.Response"
+              + "|org\\.apache\\.(hc\\.core5\\.)?http\\.HttpResponse"
+              + "|org\\.springframework\\..*\\.(ResponseEntity|Client(Http)?Response)"
+              + "|(io\\.(vertx|micronaut)|kong|com\\.google\\.api)\\..*\\.Http(Client)?Response"
+              + "|org\\.(asynchttpclient|eclipse\\.jetty\\.client(\\.api)?)\\.Response");
+
+  private static final List<Results> ALL = List.of(values());
+
+  // A value of a type of this library would keep its class loader alive after a redeployment.
+  private static final ClassValue<Integer> BY_TYPE =
+      new ClassValue<>() {
+        @Override
+        protected Integer computeValue(Class<?> type) {
+          if (CompletionStage.class.isAssignableFrom(type)) {
+            return ALL.indexOf(STAGE);
+          } else if (type.getName().equals("java.net.http.HttpResponse")) {
+            return ALL.indexOf(HTTP);
+          } else if (ENDS_LATER.matcher(type.getName()).matches()) {
+            return ALL.indexOf(PENDING);
+          }
+          Stream<Class<?>> parents = Stream.ofNullable(type.getSuperclass());
+          Results own = successByName(type.getName());
+          int kind =
+              Stream.concat(parents, Stream.of(type.getInterfaces()))
+                  .map(this::get)
+                  .reduce(ALL.indexOf(own), Math::max);
+          // The pages of Azure extend its stream.
+          return ALL.get(kind) == STREAM && type.getName().contains("Paged") ? 0 : kind;
+        }
+      };
+
+  public static Results of(@Nullable Object result) {
+    return result == null ? PLAIN : ALL.get(BY_TYPE.get(result.getClass()));
+  }
+
+  boolean isResponse() {
+    return this == RESPONSE || this == HTTP;
+  }
+
+  private static Results successByName(String type) {
+    if (STREAMS.matcher(type).matches()) {
+      return STREAM;
+    } else if (RESPONSES.matcher(type).matches()) {
+      return RESPONSE;
+    }
+    return QUERIES.matcher(type).matches() ? QUERY : PLAIN;
+  }
+
+  /** Judges a result of the kind {@link #HTTP}. */
+  public static @Nullable Failure failureOf(Object result) {
+    var response = (HttpResponse<?>) result;
+    int status = response.statusCode();
+    if (status != 429 && status < 500) {
+      return null;
+    }
+    return Responses.failure(status, retryAfter(response));
+  }
+
+  /** Is {@link #failureOf} for an adaptive circuit, to which a 403 can mean a quota. */
+  static @Nullable Failure failureOrQuotaOf(Object result) {
+    var response = (HttpResponse<?>) result;
+    return response.statusCode() == 403 && retryAfter(response) != null
+        ? Responses.failure(403, null)
+        : failureOf(result);
+  }
+
+  private static @Nullable Duration retryAfter(HttpResponse<?> response) {
+    String text = response.headers().firstValue("Retry-After").orElse("").strip();
+    if (text.matches("\\d{0,9}")) {
+      return text.isEmpty() ? null : Duration.ofSeconds(Long.parseLong(text));
+    }
+    return RetryAfter.ofDate(text, response.headers().firstValue("Date").orElse(""));
+  }
+}

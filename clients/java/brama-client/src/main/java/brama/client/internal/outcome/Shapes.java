@@ -1,0 +1,214 @@
+package brama.client.internal.outcome;
+
+import java.lang.reflect.Field;
+import java.lang.reflect.Member;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Optional;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Reads the parts of unknown objects. The name {@code statuscode} stands for the public {@code
+ * getStatusCode()}, {@code statusCode()} and {@code status_code}. What throws is absent.
+ *
+ * <p>A program's getter can have effects, such as reading a body. So the field behind it is read in
+ * its place: "The search changes no error" in protocol.md.
+ */
+final class Shapes {
+  /** A getter of a raw body can read it from the network. */
+  private static final Pattern RAW_BODY =
+      Pattern.compile("body String|\\w+ (void|byte\\[]|ByteBuffer|\\w*InputStream|\\w*Reader)");
+
+  /** These run on any type if nothing is stored. The error's class needs `response` anyway. */
+  private static final Pattern COMMON_GETTER =
+      Pattern.compile(
+          "(http|response)?(status|code|statuscode|headers)|statusline|errorcode|sqlstate"
+              + "|responseheaderfields|retryafter\\w*|response");
+
+  /** The getters of these libraries have no effects, and their fields have other shapes. */
+  private static final Pattern LIBRARY =
+      Pattern.compile(
+          "(java|jdk|software\\.amazon|aws\\.(sdk|smithy)|tools\\.jackson"
+              + "|com\\.(openai|anthropic|stripe|amazonaws|azure|google|fasterxml|mongodb)"
+              + "|io\\.(grpc|reactivex|smallrye|micronaut)|org\\.(springframework|apache\\.(hc|http))"
+              // Stainless generates these types into the package of each SDK.
+              + ")\\..*|.*\\.core\\.Json(Field|Value|Object|String)");
+
+  private static final int MAX_ENTRIES = 128;
+
+  // A value of a type of this library would keep its class loader alive after a redeployment.
+  private static final ClassValue<Map<String, Member>> MEMBERS =
+      new ClassValue<>() {
+        @Override
+        protected Map<String, Member> computeValue(Class<?> type) {
+          var members = new HashMap<String, Member>();
+          for (Field field : type.getFields()) {
+            if (isPart(field) && field.trySetAccessible()) {
+              members.put(plain(field.getName()), field);
+            }
+          }
+          // A module can hide a class, and export only its interface.
+          Stream<Class<?>> parent = Stream.ofNullable(type.getSuperclass());
+          Stream.concat(parent, Stream.of(type.getInterfaces()))
+              .forEach(each -> members.putAll(get(each)));
+          for (Method method : type.getMethods()) {
+            String name = isPart(method) ? nameOf(method) : null;
+            if (name != null && method.trySetAccessible()) {
+              members.put(name, method);
+            }
+          }
+          return Map.copyOf(members);
+        }
+      };
+
+  /** What may be read for each name, in order. */
+  private static final ClassValue<Map<String, List<Member>>> SOURCES =
+      new ClassValue<>() {
+        @Override
+        protected Map<String, List<Member>> computeValue(Class<?> type) {
+          var sources = new HashMap<String, List<Member>>();
+          membersOf(type)
+              .forEach((name, member) -> sources.put(name, sourcesOf(type, name, member)));
+          return sources;
+        }
+      };
+
+  private Shapes() {}
+
+  /** Returns whether an error is known to have no parts, as those of the JDK. */
+  static boolean isBare(Throwable error) {
+    return SOURCES.get(error.getClass()).isEmpty();
+  }
+
+  /** Returns whether {@code owner} has a getter or a field of this name, or can have such a key. */
+  static boolean canHave(Object owner, String name) {
+    return owner instanceof Map || SOURCES.get(owner.getClass()).containsKey(name);
+  }
+
+  /** Returns a getter's result, a field, or the entry of a map. */
+  static @Nullable Object part(Object owner, String name) {
+    try {
+      if (owner instanceof Map<?, ?> map) {
+        return unwrap(entry(map, name));
+      }
+      Object value = null;
+      for (Member source : SOURCES.get(owner.getClass()).getOrDefault(name, List.of())) {
+        value =
+            unwrap(
+                source instanceof Field field ? field.get(owner) : ((Method) source).invoke(owner));
+        if (value != null && !(value instanceof Integer number && number == 0)) {
+          break;
+        }
+      }
+      return value;
+    } catch (Throwable broken) {
+      return null;
+    }
+  }
+
+  /** Returns the result of a method that takes a key. */
+  static @Nullable Object lookUp(Object owner, String method, String key) {
+    try {
+      return membersOf(owner.getClass()).get(method + "(key)") instanceof Method lookUp
+          ? unwrap(lookUp.invoke(owner, key))
+          : null;
+    } catch (Throwable broken) {
+      return null;
+    }
+  }
+
+  /** Returns the public getter of a type whose getters are known to have no effects. */
+  static @Nullable Method getter(Class<?> type, String name) {
+    return membersOf(type).get(name) instanceof Method getter ? getter : null;
+  }
+
+  private static List<Member> sourcesOf(Class<?> type, String name, Member member) {
+    if (!(member instanceof Method getter)
+        || LIBRARY.matcher(member.getDeclaringClass().getName()).matches()) {
+      return List.of(member);
+    }
+    Field field = storageOf(type, name);
+    if (!COMMON_GETTER.matcher(name).matches()) {
+      return field == null ? List.of() : List.of(field);
+    }
+    // A getter that overrides another one, or converts its field, can say something else.
+    return field != null
+            && getter.getDeclaringClass().isAssignableFrom(field.getDeclaringClass())
+            && getter.getReturnType().isAssignableFrom(field.getType())
+        ? List.of(field, getter)
+        : List.of(getter);
+  }
+
+  private static @Nullable Field storageOf(Class<?> type, String name) {
+    try {
+      for (Class<?> each = type; each != null; each = each.getSuperclass()) {
+        for (Field field : each.getDeclaredFields()) {
+          if (plain(field.getName()).equals(name)
+              && !Modifier.isStatic(field.getModifiers())
+              && field.trySetAccessible()) {
+            return field;
+          }
+        }
+      }
+      return null;
+    } catch (LinkageError | SecurityException unreadable) {
+      return null;
+    }
+  }
+
+  private static Map<String, Member> membersOf(Class<?> type) {
+    try {
+      return MEMBERS.get(type);
+    } catch (LinkageError | SecurityException unreadable) {
+      return Map.of();
+    }
+  }
+
+  private static @Nullable Object entry(Map<?, ?> map, String name) {
+    var entries = map.entrySet().iterator();
+    for (int i = 0; i < MAX_ENTRIES && entries.hasNext(); i++) {
+      var entry = entries.next();
+      if (entry.getKey() instanceof String key
+          && key.length() <= 2 * name.length()
+          && key.replace("_", "").equalsIgnoreCase(name)) {
+        return entry.getValue();
+      }
+    }
+    return null;
+  }
+
+  private static @Nullable Object unwrap(@Nullable Object value) {
+    return value instanceof Optional<?> optional ? optional.orElse(null) : value;
+  }
+
+  private static boolean isPart(Member member) {
+    String owner = member.getDeclaringClass().getName();
+    return !Modifier.isStatic(member.getModifiers())
+        && !member.getName().startsWith("_")
+        && (!owner.startsWith("java.")
+            || owner.startsWith("java.net.http.")
+            || owner.startsWith("java.sql."));
+  }
+
+  private static @Nullable String nameOf(Method method) {
+    String name = plain(method.getName());
+    if (method.getParameterCount() == 0) {
+      String result = method.getReturnType().getSimpleName();
+      return RAW_BODY.matcher(name + " " + result).matches() ? null : name;
+    }
+    Class<?> key = method.getParameterTypes()[0];
+    boolean takesKey = key == String.class || key == CharSequence.class;
+    return takesKey && method.getParameterCount() == 1 ? name + "(key)" : null;
+  }
+
+  private static String plain(String name) {
+    boolean isGetter = name.startsWith("get") && name.length() > 3;
+    return name.substring(isGetter ? 3 : 0).replace("_", "").toLowerCase(Locale.ROOT);
+  }
+}

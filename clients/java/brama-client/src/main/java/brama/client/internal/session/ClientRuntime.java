@@ -1,0 +1,273 @@
+package brama.client.internal.session;
+
+import static brama.client.internal.base.Clock.MILLI;
+import static brama.client.internal.base.Clock.NEVER;
+import static brama.client.internal.base.Clock.SECOND;
+
+import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.GateContext;
+import brama.client.internal.admission.Uplink;
+import brama.client.internal.base.ClientStatus;
+import brama.client.internal.base.Clock;
+import brama.client.internal.base.Exceptions;
+import brama.client.internal.base.Log;
+import brama.client.internal.base.Pace;
+import brama.client.internal.base.Settings;
+import brama.client.internal.base.Stalls;
+import brama.client.internal.base.Threads;
+import brama.client.internal.transport.Connection;
+import brama.client.internal.transport.Network;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.LockSupport;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Makes the parts of a client, connects its gates with the nodes, and starts and ends its tasks.
+ */
+public final class ClientRuntime {
+  private static final long STOP_TIMEOUT = 200 * MILLI;
+
+  /** More clients than this are probably made for single requests. */
+  private static final int MANY_CLIENTS = 50;
+
+  private static final AtomicInteger OPEN = new AtomicInteger();
+
+  public final Settings settings;
+  public final Exceptions exceptions;
+  public final Threads threads = new Threads();
+  public final Stalls stalls = new Stalls(this::onResume);
+  public final Pace pace = new Pace();
+  public final Log log;
+  public final ClientStatus status;
+  public final Network network;
+  public final GateContext gateContext;
+  public final Gates gates = new Gates(this);
+  final List<Feed> feeds = new CopyOnWriteArrayList<>();
+  public final Cluster cluster;
+  public final Reporter reporter;
+  public final Requester requester;
+
+  private final Thread exitHook = Threads.create("exit", this::onExit);
+  private final ReentrantLock closing = new ReentrantLock();
+
+  /** What {@code onConnectivity} was told last. Only the timer uses it. */
+  private @Nullable Boolean online;
+
+  /** Whether the cluster had all outcomes at the close. */
+  private boolean complete;
+
+  /** Throws an {@link IllegalArgumentException} if the credentials cannot be used. */
+  public ClientRuntime(Settings settings, Exceptions exceptions) {
+    this.settings = settings;
+    this.exceptions = exceptions;
+    log = new Log(threads, settings.redactor);
+    status = new ClientStatus(settings.endpoints.isEmpty(), log);
+    network =
+        new Network(settings, threads, log, stalls, status, pace, exceptions, this::onUnreachable);
+    gateContext = new GateContext(settings, log, stalls, status, pace, new Requests());
+    cluster = new Cluster(this);
+    reporter = new Reporter(this);
+    requester = new Requester(this);
+  }
+
+  /** Starts the threads, which connect in the background. */
+  public void start() {
+    if (OPEN.incrementAndGet() == MANY_CLIENTS) {
+      log.warnOnce(MANY_CLIENTS + " clients are open: share one, or close those that are done");
+    }
+    if (!status.standalone) {
+      feedWithRoom();
+      repeat("reporter", reporter::step);
+      repeat("requester", requester::step);
+      if (settings.flushAtExit) {
+        unlessExiting(() -> Runtime.getRuntime().addShutdownHook(exitHook));
+      }
+    }
+    threads.after(0, this::tick);
+  }
+
+  private void tick() {
+    if (status.closed) {
+      stalls.tickedAt = NEVER;
+      return;
+    }
+    threads.after(Stalls.TICK, this::tick);
+    long now = stalls.tick();
+    feeds.forEach(feed -> feed.tick(now));
+    gates.values().forEach(gate -> gate.tick(now));
+    gates.forgetUnused();
+    gateContext.rejections.tick(now);
+    // Between the loss of a node and `unreachableAfter`, the client is neither.
+    boolean connected = isConnected();
+    if ((connected || feeds.stream().anyMatch(feed -> now >= feed.offlineAt))
+        && !Objects.equals(online, connected)) {
+      online = connected;
+      log.tell("onConnectivity", () -> settings.onConnectivity.accept(connected));
+    }
+    long missed = threads.takeMissed();
+    if (missed > 0) {
+      log.warn("a listener or the logger is too slow", missed + " changes and log lines are lost");
+    }
+  }
+
+  /** Returns whether a node with a quorum keeps all views current. */
+  public boolean isConnected() {
+    return !status.isAlone() && feeds.stream().allMatch(feed -> feed.offlineAt == NEVER);
+  }
+
+  /** Returns whether the cluster has all outcomes in time. See {@link Reporter#flush}. */
+  public boolean flush(long timeout, boolean untilDeadline) {
+    long deadline = Clock.read() + timeout;
+    if (!untilDeadline) {
+      changeAll(gate -> gate.permits.returnOldPermit(NEVER));
+    }
+    boolean done = status.isAlone() || reporter.flush(deadline, untilDeadline);
+    threads.awaitListeners(deadline);
+    return done;
+  }
+
+  /** Reports the last outcomes and stops the threads. Returns whether no outcome is lost. */
+  public boolean close(long timeout) {
+    boolean interrupted = Thread.interrupted();
+    closing.lock();
+    try {
+      if (!status.closed) {
+        long before = status.dropped.get();
+        flush(timeout, false);
+        stop();
+        long count = status.standalone ? 0 : reporter.giveUp();
+        if (count > 0) {
+          status.dropped.addAndGet(count);
+          log.warnAtClose(
+              count + " outcomes are dropped: the cluster has not taken them before the close");
+        }
+        complete = before == status.dropped.get();
+      }
+      return complete;
+    } finally {
+      closing.unlock();
+      if (interrupted) {
+        Thread.currentThread().interrupt();
+      }
+    }
+  }
+
+  private void stop() {
+    status.closed = true;
+    OPEN.decrementAndGet();
+    unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(exitHook));
+    gateContext.subscriptions.clear();
+    network.connections.forEach(Connection::close);
+    changeAll(gate -> gate.feed = null);
+    feeds.forEach(feed -> feed.work.raise());
+    reporter.wake();
+    requester.wake();
+    threads.stop(Clock.read() + STOP_TIMEOUT);
+  }
+
+  /** Only flushes, since other hooks can still make calls. Loggers can have stopped by now. */
+  private void onExit() {
+    long timeout = settings.timeout;
+    boolean offline = feeds.stream().allMatch(feed -> Clock.read() >= feed.offlineAt);
+    if (!flush(offline ? Math.min(timeout, SECOND) : timeout, false) && !status.closed) {
+      System.err.println(
+          "brama: outcomes are dropped: the JVM ends before the cluster has taken them");
+    }
+  }
+
+  private static void unlessExiting(Runnable changeOfHooks) {
+    try {
+      changeOfHooks.run();
+    } catch (IllegalStateException exiting) {
+      // The hooks are running already.
+    }
+  }
+
+  /** Runs a task on a thread of its own until the client is closed. */
+  private void repeat(String name, Runnable step) {
+    threads.start(
+        name,
+        () -> {
+          while (!status.closed) {
+            // Only `close` ends a task, and an interrupt would end each of its waits at once.
+            Thread.interrupted();
+            try {
+              step.run();
+            } catch (RuntimeException | VirtualMachineError error) {
+              log.warn(
+                  "the task " + name + " has failed, and continues in a second",
+                  settings.redactor.describe(error));
+              LockSupport.parkNanos(SECOND);
+            }
+          }
+        });
+  }
+
+  /** Returns a feed that takes another gate. It starts one if necessary. */
+  Feed feedWithRoom() {
+    for (Feed feed : feeds) {
+      if (feed.gates.size() < Feed.MAX_CIRCUITS) {
+        return feed;
+      }
+    }
+    Feed feed = settings.stream ? new Watcher(this) : new Poller(this);
+    feeds.add(feed);
+    repeat("views", feed::step);
+    return feed;
+  }
+
+  void changeAll(Consumer<Gate> action) {
+    gates.values().forEach(gate -> gate.change(() -> action.accept(gate)));
+  }
+
+  private void onResume() {
+    if (!status.isAlone()) {
+      network.nodes.forgetAttempts();
+      feeds.forEach(Feed::resume);
+      changeAll(Gate::onResumed);
+    }
+  }
+
+  private void onUnreachable() {
+    gates.values().forEach(Gate::refresh);
+    reporter.wakeFlushes();
+  }
+
+  /** Hands the requests of the gates to the tasks. */
+  private final class Requests implements Uplink {
+    @Override
+    public void report(Gate gate, boolean canWait, boolean regular) {
+      reporter.hurry(gate, canWait, regular);
+    }
+
+    @Override
+    public void reportWithin(long limit) {
+      reporter.reportWithin(limit);
+    }
+
+    @Override
+    public void register(Gate gate) {
+      requester.register(gate);
+    }
+
+    @Override
+    public void acquire(Gate gate) {
+      requester.acquire(gate);
+    }
+
+    @Override
+    public boolean isUnreachable() {
+      return network.nodes.unreachable;
+    }
+
+    @Override
+    public long warmUpSince(long askedAt, long now) {
+      return network.warmUp.since(askedAt, now);
+    }
+  }
+}

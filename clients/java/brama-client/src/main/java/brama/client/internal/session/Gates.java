@@ -1,0 +1,163 @@
+package brama.client.internal.session;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import brama.client.CircuitName;
+import brama.client.Snapshot;
+import brama.client.State;
+import brama.client.internal.admission.Gate;
+import brama.client.internal.base.Checks;
+import brama.client.internal.base.Clock;
+import brama.client.internal.outcome.Reason;
+import java.lang.ref.WeakReference;
+import java.util.Collection;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * The gates of a client. It forgets those of which the program has no handle, call or listener.
+ * Many programs ask for a handle at each call, so that happens only after many newer names.
+ */
+public final class Gates {
+  private static final int MAX_NAME = 255;
+
+  /** So many newer names make the client forget one. */
+  private static final int KEPT = 1000;
+
+  /**
+   * The number of newer names that make the client forget a circuit that fails, is not closed, or
+   * has outcomes to report.
+   */
+  private static final int KEPT_IN_TROUBLE = 5000;
+
+  /** The program reaches this through each handle and call of the gate. */
+  public record Use(Gate gate) {}
+
+  private static final class Entry {
+    final Gate gate;
+    final @Nullable Feed feed;
+    volatile WeakReference<@Nullable Use> use = new WeakReference<>(null);
+
+    /** The number of gates that were created when the program last asked for this one. */
+    volatile long askedAt;
+
+    volatile boolean released;
+
+    Entry(Gate gate, @Nullable Feed feed) {
+      this.gate = gate;
+      this.feed = feed;
+    }
+  }
+
+  private final ClientRuntime runtime;
+  private final Map<CircuitName, Entry> entries = new ConcurrentHashMap<>();
+  private final ReentrantLock lock = new ReentrantLock();
+  private final AtomicLong created = new AtomicLong();
+
+  Gates(ClientRuntime runtime) {
+    this.runtime = runtime;
+  }
+
+  public @Nullable Gate get(CircuitName name) {
+    Entry entry = entries.get(name);
+    return entry == null ? null : entry.gate;
+  }
+
+  public Collection<Gate> values() {
+    return entries.values().stream().map(entry -> entry.gate).toList();
+  }
+
+  /** Returns the gate of this name, which it creates if necessary. */
+  public Use use(CircuitName name) {
+    Entry entry = entries.get(name);
+    Use use = entry == null ? null : entry.use.get();
+    if (entry == null || use == null) {
+      lock.lock();
+      try {
+        entry = entries.get(name);
+        entry = entry != null ? entry : create(name);
+        use = entry.use.get();
+        if (use == null) {
+          use = new Use(entry.gate);
+          entry.use = new WeakReference<>(use);
+        }
+      } finally {
+        lock.unlock();
+      }
+    }
+    if (entry.askedAt != created.get() || entry.released) {
+      entry.askedAt = created.get();
+      entry.released = false;
+    }
+    return use;
+  }
+
+  public void release(CircuitName name) {
+    Entry entry = entries.get(name);
+    if (entry != null) {
+      entry.released = true;
+    }
+  }
+
+  public void forgetUnused() {
+    lock.lock();
+    try {
+      for (Entry entry : entries.values()) {
+        Gate gate = entry.gate;
+        long age = created.get() - entry.askedAt;
+        if ((entry.released || (age > KEPT && !gate.registration.hasOnlyCopy()))
+            && entry.use.refersTo(null)
+            && gate.listeners.isEmpty()
+            && (age > KEPT_IN_TROUBLE || gate.get(() -> isDispensable(gate, entry.released)))) {
+          forget(entry);
+        }
+      }
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  private boolean isDispensable(Gate gate, boolean released) {
+    Snapshot now = gate.snapshot(Clock.read());
+    return (runtime.status.standalone || gate.recorder.outcomes.isEmpty())
+        && (released || (now.state() == State.CLOSED && now.failureCount() == 0));
+  }
+
+  private void forget(Entry entry) {
+    Gate gate = entry.gate;
+    entries.remove(gate.name);
+    // A gate loses its feed when the client closes.
+    if (entry.feed != null && gate.feed != null) {
+      entry.feed.remove(gate);
+      runtime.requester.forget(gate);
+      runtime.status.drop(runtime.reporter.forget(gate), "the program uses too many circuits");
+    }
+  }
+
+  private Entry create(CircuitName name) {
+    for (String part : List.of(name.scope(), name.identifier())) {
+      Checks.require(
+          !name.identifier().isEmpty()
+              && Reason.isPlain(part)
+              && part.getBytes(UTF_8).length <= MAX_NAME,
+          "the name of a circuit has 1 to 255 bytes, its scope at most 255, and neither has control characters");
+    }
+    // A program can make names faster than the timer forgets them.
+    if (created.incrementAndGet() % KEPT == 0) {
+      forgetUnused();
+    }
+    Feed feed = runtime.status.isAlone() ? null : runtime.feedWithRoom();
+    var entry = new Entry(new Gate(runtime.gateContext, name), feed);
+    // Calls find the gate with its feed, and its first view finds the gate.
+    entry.gate.feed = feed;
+    entries.put(name, entry);
+    if (feed != null) {
+      feed.add(entry.gate);
+    }
+    return entry;
+  }
+}
