@@ -11,8 +11,15 @@ s/\bAgenda\b/WorkQueue/g
 s/\bOutbox\b/Outcomes/g
 s/\bBrama\.Cluster\.Socket\b/Brama.Transport.Connection/g
 s/\bBrama\.Cluster\.([a-z])/Brama.Session.Cluster.\1/g
-s/(_child\(Brama\.Supervisor, Brama)\.Callers/\1.Admission.Callers/
+s/(_child\(Brama\.Supervisor, Brama)\.Callers/\1.API.CallerMonitor/
 /alias Brama\.\{/ {
   s/([{ ])(Clock|Settings|Text)\b/\1Base.\2/g
   s/([{ ])(Facts|Failure|Reason)\b/\1Outcome.\2/g
 }
+
+# Functions that have moved to another module
+s/Brama\.Session\.Cluster\.put\(stalls:/:ets.insert(Brama.Base.Stalls, stalls:/
+s/Brama\.Session\.Cluster\.put\(patience:/Brama.Transport.Nodes.put(patience:/
+s/Brama\.Session\.Cluster\.random_id\(/Brama.Base.Wire.random_id(/
+s/Brama\.Session\.Cluster\.request\(/Brama.Transport.Requests.request(/
+s/\bOutcome\.timed\(/Brama.Admission.Load.timed(/

@@ -205,7 +205,7 @@ defmodule Brama.ClusterTest do
     permit = %Brama.Permit{asked_at: now - 600_000, started: started}
 
     for {stall, wait, excused?} <- [{200, 0, false}, {500, 0, true}, {0, 100, true}] do
-      Brama.Session.Cluster.put(stalls: [{now - 1_000 * stall, now}])
+      :ets.insert(Brama.Base.Stalls, stalls: [{now - 1_000 * stall, now}])
       permit = %{permit | asked_at: permit.asked_at - 1_000 * wait}
       assert Brama.Permit.delayed?(permit) == excused?
     end
@@ -334,8 +334,8 @@ defmodule Brama.ClusterTest do
   test "the place of `available?` returns after a restart of the monitor", %{id: id} do
     limit(id, %{"running" => 1, "rate" => 0})
     {:ok, holder} = Agent.start(fn -> true = Brama.available?(id) end)
-    :ok = Supervisor.terminate_child(Brama.Supervisor, Brama.Admission.Callers)
-    {:ok, _} = Supervisor.restart_child(Brama.Supervisor, Brama.Admission.Callers)
+    :ok = Supervisor.terminate_child(Brama.Supervisor, Brama.API.CallerMonitor)
+    {:ok, _} = Supervisor.restart_child(Brama.Supervisor, Brama.API.CallerMonitor)
     refute Brama.available?(id)
     Agent.stop(holder)
     eventually(fn -> Brama.available?(id) end)
@@ -375,11 +375,16 @@ defmodule Brama.ClusterTest do
     body = %{
       selector: %{scope: id},
       open: %{expiry: %{never: true}},
-      command_id: Brama.Session.Cluster.random_id()
+      command_id: Brama.Base.Wire.random_id()
     }
 
     {:ok, _} =
-      Brama.Session.Cluster.request("POST", "/v1/bulk", body, Brama.Base.Clock.deadline(60_000))
+      Brama.Transport.Requests.request(
+        "POST",
+        "/v1/bulk",
+        body,
+        Brama.Base.Clock.deadline(60_000)
+      )
 
     # Calls would bring views with their reports.
     assert eventually(fn ->

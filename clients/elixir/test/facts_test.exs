@@ -128,7 +128,10 @@ defmodule Brama.FactsTest do
     end
 
     permit = %Brama.Permit{place: {nil, nil}, started: System.monotonic_time()}
-    chosen = &Outcome.timed(Outcome.new({:failure, %{status: 404}, class: &1}), permit).facts
+
+    chosen =
+      &Brama.Admission.Load.timed(Outcome.new({:failure, %{status: 404}, class: &1}), permit).facts
+
     assert {chosen.(:timeout), chosen.(:own)} == {%{timeout: true}, nil}
   end
 

@@ -2,10 +2,12 @@ defmodule Brama.Application do
   @moduledoc false
   use Application
 
-  alias Brama.API.{Commands, Subscription}
+  alias Brama.ConnectionManager
+  alias Brama.API.{CallerMonitor, Commands, Subscription}
   alias Brama.Admission.{Backup, Callers, Gate, WorkQueue}
   alias Brama.Base.{Settings, Stalls, Telemetry}
-  alias Brama.Session.Cluster
+  alias Brama.Session.{Cluster, Runtime}
+  alias Brama.Transport.Nodes
 
   @close_timeout 2_000
   @max_restarts 100
@@ -16,13 +18,16 @@ defmodule Brama.Application do
     Settings.load!()
     if not Settings.get().standalone, do: Brama.API.Preload.run()
     Brama.Log.create_table()
+    Nodes.create_table()
     Cluster.create_table()
+    ConnectionManager.create_table()
     Callers.create_table()
     Brama.Admission.SlotOwner.create_table()
     Gate.create_table()
     WorkQueue.create_tables()
     Backup.create_table()
     Stalls.create()
+    Telemetry.create_table()
     Telemetry.find()
 
     registry = %{id: Registry, start: {Subscription, :start_registry, [100]}, type: :supervisor}
@@ -30,14 +35,14 @@ defmodule Brama.Application do
     local = [
       Stalls,
       Telemetry,
-      Callers,
+      CallerMonitor,
       group(:subscriptions, [registry, {DynamicSupervisor, name: Brama.Subscriptions}]),
       group(:circuits, [{DynamicSupervisor, name: Brama.Circuits}, Brama.ConnectionManager]),
       # It stops before the circuits, because it takes the end of one for the end of its rejections.
       Brama.Session.RejectionLog
     ]
 
-    children = if Settings.get().standalone, do: local, else: local ++ [Cluster]
+    children = if Settings.get().standalone, do: local, else: local ++ [Runtime]
     flush_at_exit()
 
     Supervisor.start_link(children,
@@ -49,7 +54,7 @@ defmodule Brama.Application do
 
   @impl true
   def prep_stop(state) do
-    if Cluster.running?(), do: Brama.close(@close_timeout)
+    if Runtime.running?(), do: Brama.close(@close_timeout)
     state
   end
 
@@ -64,7 +69,7 @@ defmodule Brama.Application do
       :persistent_term.put(__MODULE__, true)
 
       System.at_exit(fn _status ->
-        if Cluster.running?() && Commands.flush(:exit, @close_timeout) != :ok do
+        if Runtime.running?() && Commands.flush(:exit, @close_timeout) != :ok do
           Brama.Log.warning("the script ends with outcomes that the cluster has not confirmed")
           Logger.flush()
         end

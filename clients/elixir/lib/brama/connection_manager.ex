@@ -9,7 +9,7 @@ defmodule Brama.ConnectionManager do
   alias Brama.{Log, Policy, Status}
   alias Brama.Admission.{Backup, Gate}
   alias Brama.Base.{CallOptions, Name, Settings}
-  alias Brama.Session.{Circuit, Cluster}
+  alias Brama.Session.Circuit
 
   @cleanup %{cleanup_interval: 10_000, inactive_threshold: 86_400_000}
   # What the defaults have beside a policy.
@@ -25,6 +25,11 @@ defmodule Brama.ConnectionManager do
   defdelegate open_circuit!(identifier, opts \\ []), to: Brama
   defdelegate close_circuit!(identifier, opts \\ []), to: Brama
   defdelegate reset_circuit!(identifier, opts \\ []), to: Brama
+
+  # The table keeps the defaults over a restart of the process.
+  @doc false
+  @spec create_table() :: true
+  def create_table, do: :ets.insert(:ets.new(__MODULE__, [:named_table, :public]), defaults: nil)
 
   @doc false
   @spec start_link(term()) :: GenServer.on_start()
@@ -90,7 +95,12 @@ defmodule Brama.ConnectionManager do
   @impl true
   def init(nil) do
     for {name, pid} <- Gate.circuits(), do: monitor(name, pid)
-    {:ok, schedule(%{config: Cluster.get(:defaults) || configured!(), timer: nil})}
+
+    {:ok,
+     schedule(%{
+       config: :ets.lookup_element(__MODULE__, :defaults, 2) || configured!(),
+       timer: nil
+     })}
   end
 
   @impl true
@@ -106,7 +116,7 @@ defmodule Brama.ConnectionManager do
     do: handle_call({:replace, Map.merge(state.config, changes)}, from, state)
 
   def handle_call({:replace, config}, _from, state) do
-    Cluster.put(defaults: config)
+    :ets.insert(__MODULE__, defaults: config)
     {:reply, :ok, schedule(%{state | config: config})}
   end
 

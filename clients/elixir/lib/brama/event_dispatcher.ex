@@ -7,8 +7,8 @@ defmodule Brama.EventDispatcher do
   caller. All others run in one process, for which no call and no report waits.
   """
 
-  alias Brama.Status
   alias Brama.API.Subscription
+  alias Brama.Admission.Events
   alias Brama.Base.Telemetry
 
   @typedoc """
@@ -23,8 +23,6 @@ defmodule Brama.EventDispatcher do
           scope: String.t() | nil,
           data: map()
         }
-
-  @with_reason [:failure, :circuit_opened, :circuit_closed, :circuit_reset]
 
   @doc "See `Brama.subscribe/1`."
   @spec subscribe(keyword()) :: {:ok, pid()}
@@ -53,52 +51,6 @@ defmodule Brama.EventDispatcher do
   @doc "Sends an event to the subscribers and the telemetry handlers of this VM."
   @spec dispatch(atom(), Brama.id(), String.t() | nil, map()) :: :ok
   def dispatch(type, connection, scope, data),
-    do: Telemetry.execute(notify(type, %{connection: connection, scope: scope, data: data}))
-
-  @doc false
-  @spec announce(atom(), map(), Status.state(), map()) :: :ok
-  def announce(type, status, previous, metadata \\ %{}),
-    do: Telemetry.defer(publish(type, status, previous, metadata))
-
-  # Sends an event to the subscribers, and returns what is left for telemetry.
-  @doc false
-  @spec publish(atom(), map(), Status.state(), map()) :: [Telemetry.event()]
-  def publish(type, status, previous, metadata \\ %{}),
-    do: notify(type, about(type, status, previous, metadata))
-
-  # For a circuit that this VM has not registered.
-  @doc false
-  @spec announce_foreign(atom(), map(), Status.state()) :: :ok
-  def announce_foreign(type, status, previous),
-    do: Subscription.notify(type, about(type, status, previous, %{}), :foreign)
-
-  @doc false
-  @spec transition(Status.state()) :: atom()
-  def transition(:open), do: :circuit_opened
-  def transition(:half_open), do: :circuit_half_opened
-  def transition(:closed), do: :circuit_closed
-
-  defp about(type, status, previous, metadata) do
-    metadata =
-      if type in @with_reason, do: Map.put(metadata, :reason, status.reason), else: metadata
-
-    metadata =
-      if is_map(status.metadata), do: Map.merge(status.metadata, metadata), else: metadata
-
-    data =
-      Map.merge(status, %{metadata: metadata, previous_state: previous, new_state: status.state})
-
-    %{connection: status.identifier, scope: status.scope, data: data}
-  end
-
-  defp notify(type, %{data: data} = about) do
-    Subscription.notify(type, about, :own)
-    state = if data[:previous_state] != data[:new_state], do: [:state_change], else: []
-
-    condition =
-      if data[:condition] && type != :condition_updated, do: [:condition_change], else: []
-
-    for type <- [type | (state ++ condition) -- [type]],
-        do: {[:brama, :connection, type], %{system_time: System.system_time()}, about}
-  end
+    do:
+      Telemetry.execute(Events.notify(type, %{connection: connection, scope: scope, data: data}))
 end

@@ -1,7 +1,7 @@
 defmodule Brama.Outcome do
   @moduledoc "How a call has ended."
 
-  alias Brama.{Log, Permit}
+  alias Brama.Log
   alias Brama.Base.{CallOptions, Settings, Text}
   alias Brama.Outcome.{Facts, Failure, Reason}
 
@@ -82,7 +82,7 @@ defmodule Brama.Outcome do
 
   def abandoned({:crashed, error}) do
     class = Failure.class(error)
-    text = "the calling process has crashed: " <> Failure.type(error, class && Text.of(class))
+    text = "the calling process has crashed: " <> Text.type(error, class && Text.of(class))
 
     if Failure.blameless?(error),
       do: ignored(error),
@@ -108,18 +108,6 @@ defmodule Brama.Outcome do
     end
   end
 
-  # Gives a failure its duration, if the view asks for the load.
-  @doc false
-  @spec timed(t(), Permit.t()) :: t()
-  def timed(%{kind: :failures} = outcome, %{place: {_, _}} = permit) do
-    took =
-      System.convert_time_unit(System.monotonic_time() - permit.started, :native, :millisecond)
-
-    %{outcome | facts: outcome.facts || outcome.class_facts, duration_ms: max(took, 1)}
-  end
-
-  def timed(outcome, _permit), do: outcome
-
   defp failure(error, reason, named, options) do
     named = named || choose(options, :classify, error)
 
@@ -129,7 +117,7 @@ defmodule Brama.Outcome do
       class =
         with class when class != nil <- named || Failure.class(error), do: Text.of(class, 64)
 
-      type = if Settings.get().reasons == :type, do: Failure.type(error, class)
+      type = if Settings.get().reasons == :type, do: Text.type(error, class)
       chosen = choose(options, :reason, error) || type
 
       outcome = %__MODULE__{
@@ -161,11 +149,11 @@ defmodule Brama.Outcome do
   catch
     kind, cause ->
       Log.warning(
-        "the function of the option #{key} has failed: #{kind} #{Failure.type(cause, nil)}"
+        "the function of the option #{key} has failed: #{kind} #{Text.type(cause, nil)}"
       )
 
       # The program does not want the error's own text to be sent.
-      if key == :reason, do: Failure.type(error, nil)
+      if key == :reason, do: Text.type(error, nil)
   end
 
   defp choose(_options, _key, _error), do: nil

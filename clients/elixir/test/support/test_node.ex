@@ -8,7 +8,7 @@ defmodule Brama.TestNode do
 
   @spec start() :: term()
   def start do
-    dir = Path.join(System.tmp_dir!(), "brama-elixir-" <> Brama.Session.Cluster.random_id())
+    dir = Path.join(System.tmp_dir!(), "brama-elixir-" <> Brama.Base.Wire.random_id())
     # Below the ports that the system gives to outgoing connections, and those of `brama dev`.
     port = Enum.find(Enum.shuffle(7_500..9_980), &(reserve(&1) and reserve(&1 + 10)))
     {_, 0} = System.cmd(program(), ["init", dir, "--host", "127.0.0.1", "--port", "#{port}"])

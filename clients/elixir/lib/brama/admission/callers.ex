@@ -1,17 +1,14 @@
 defmodule Brama.Admission.Callers do
   @moduledoc false
-  # Tells the circuits of processes that exit during `Brama.call/3`, and which calls run around one.
+  # The calls that run in each process: in its dictionary, and in a table that outlasts it.
   #
-  # A process asks once to be monitored, and then keeps its running calls in a table. So a call
-  # sends no message. The circuit itself monitors probes and timed calls, so these are here only if
-  # they have a place.
-  use GenServer
+  # A process asks once to be monitored, so a call sends no message. The circuit itself monitors
+  # probes and timed calls, so these are here only if they have a place.
 
   alias Brama.Permit
-  alias Brama.Admission.Load
 
   # The registered name is public, so it does not follow the module's name.
-  @name Brama.Callers
+  @monitor Brama.Callers
 
   @typedoc "A call with the process of its circuit."
   @type running :: {pid(), Permit.t()}
@@ -19,13 +16,14 @@ defmodule Brama.Admission.Callers do
   @spec create_table() :: :ets.table()
   def create_table, do: :ets.new(__MODULE__, [:named_table, :public, write_concurrency: true])
 
-  @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
+  @doc "The name of the process that gets `{:monitor, pid}` from each caller."
+  @spec monitor_name() :: atom()
+  def monitor_name, do: @monitor
 
   @doc "Notes a call of this process. Returns the calls around it, for `leave/1`."
   @spec enter(Permit.t()) :: [running()]
   def enter(permit) do
-    server = Process.whereis(@name)
+    server = Process.whereis(@monitor)
 
     {starter, outer} =
       case Process.get(__MODULE__) do
@@ -73,7 +71,7 @@ defmodule Brama.Admission.Callers do
     held = Process.get(:brama_held, %{})
     held = if permit, do: Map.put(held, name, permit), else: Map.delete(held, name)
     :ets.insert(__MODULE__, {{:held, self()}, held})
-    if !Process.put(:brama_held, held), do: send({@name, node()}, {:monitor, self()})
+    if !Process.put(:brama_held, held), do: send({@monitor, node()}, {:monitor, self()})
   end
 
   @doc "The process that waits for this task, or else the one that has spawned this process."
@@ -86,6 +84,24 @@ defmodule Brama.Admission.Callers do
     ArgumentError -> nil
   end
 
+  @doc "The processes that have running calls, or hold a permit of `available?`."
+  @spec all() :: [pid()]
+  def all do
+    rows = :ets.tab2list(__MODULE__)
+    for({pid, _, _} <- rows, do: pid) ++ for({{:held, pid}, _} <- rows, do: pid)
+  end
+
+  @doc "Removes the permits that a process holds from `available?`, and returns them."
+  @spec take_held(pid()) :: [Permit.t()]
+  def take_held(pid),
+    do: for({_, held} <- :ets.take(__MODULE__, {:held, pid}), {_name, permit} <- held, do: permit)
+
+  @doc "Removes the running calls of a process, and returns each with the starter of that process."
+  @spec take_calls(pid()) :: [{pid() | nil, running()}]
+  def take_calls(pid) do
+    for {_, starter, calls} <- :ets.take(__MODULE__, pid), call <- calls, do: {starter, call}
+  end
+
   defp put(server, starter, calls) do
     Process.put(__MODULE__, {server, starter, calls})
 
@@ -95,34 +111,5 @@ defmodule Brama.Admission.Callers do
   rescue
     # The application has stopped during the call.
     ArgumentError -> true
-  end
-
-  @impl true
-  def init(nil) do
-    # A monitor that comes after the exit cannot tell its reason.
-    Process.flag(:priority, :high)
-    for {pid, _, _} <- :ets.tab2list(__MODULE__), do: Process.monitor(pid)
-    for {{:held, pid}, _} <- :ets.tab2list(__MODULE__), do: Process.monitor(pid)
-    {:ok, nil}
-  end
-
-  @impl true
-  def handle_info({:monitor, pid}, nil) do
-    Process.monitor(pid)
-    {:noreply, nil}
-  end
-
-  def handle_info({:DOWN, _, :process, pid, reason}, nil) do
-    for {_, held} <- :ets.take(__MODULE__, {:held, pid}),
-        {_name, permit} <- held,
-        do: Load.finish(permit, nil)
-
-    for {_, starter, calls} <- :ets.take(__MODULE__, pid),
-        {circuit, %{monitor: nil} = permit} <- calls,
-        do:
-          send(circuit, {:abandoned, permit, Brama.Outcome.Failure.of_exit(reason, pid, starter)})
-
-    Brama.Admission.SlotOwner.forget(pid)
-    {:noreply, nil}
   end
 end

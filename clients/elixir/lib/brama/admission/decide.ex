@@ -3,11 +3,9 @@ defmodule Brama.Admission.Decide do
   # Decides about the calls that the gate cannot: those that wait, probes, and calls inside a probe.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.API.Call
   alias Brama.Admission.{Advice, Gate, HeardMode, Load, Recorder, Running, SlotOwner, State, View}
   alias Brama.Admission.Siblings.Cancellations
-  alias Brama.Base.{Clock, Settings}
-  alias Brama.Session.{Cluster, NodeSearch}
+  alias Brama.Base.{Clock, Settings, Wire}
 
   # `waiting` has the callers by their order. `asking` is the request for a permit that is in
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
@@ -31,6 +29,24 @@ defmodule Brama.Admission.Decide do
 
   @type t :: %__MODULE__{}
 
+  @typedoc "The function of `Brama` that asks for admission."
+  @type via :: :call | :acquire | :available
+
+  @typedoc """
+  What the circuit's process knows of a caller. `lineage` is the caller, and the processes for which
+  it is a task.
+  """
+  @type request :: %{
+          :via => via(),
+          :permit => Permit.t(),
+          :lineage => [pid()],
+          :starter => pid() | nil,
+          optional(atom()) => term()
+        }
+
+  @typedoc "The answer to a request for a permit: the generation, or the pause after a refusal."
+  @type answer :: {:probe | :admitted | :refused, integer()} | :unknown | :not_applied
+
   @retry_soon 100
   @unanswered_pause 1_000
   @beside_probe [epoch: {nil, 0, :none}, nested: true, slow_at: nil]
@@ -42,7 +58,7 @@ defmodule Brama.Admission.Decide do
   @spec new() :: t()
   def new, do: %__MODULE__{waiting: :gb_trees.empty(), backlog_end: Clock.now()}
 
-  @spec enqueue(State.t(), GenServer.from(), Call.request()) :: State.t()
+  @spec enqueue(State.t(), GenServer.from(), request()) :: State.t()
   def enqueue(circuit, from, request) do
     caller = Map.merge(request, %{from: from, since: request.permit.asked_at})
 
@@ -55,7 +71,7 @@ defmodule Brama.Admission.Decide do
     decision = State.decision(circuit)
     limit = limit(caller, decision)
     remind(key, limit)
-    if decision in [:missing, :stale], do: NodeSearch.hurry(limit - caller.since)
+    if decision in [:missing, :stale], do: circuit.link.hurry(limit - caller.since)
     circuit = if decision == :missing, do: State.register(circuit), else: circuit
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
@@ -289,7 +305,7 @@ defmodule Brama.Admission.Decide do
   end
 
   @doc "Notes a rejection that can cancel probes. `at` is `nil` if a fallback answers it."
-  @spec note_rejection(State.t(), Call.request(), integer() | nil) :: State.t()
+  @spec note_rejection(State.t(), request(), integer() | nil) :: State.t()
   def note_rejection(circuit, caller, at) do
     # A call that has waited for a probe is close to its own limit, so its end shows nothing.
     probes =
@@ -372,9 +388,9 @@ defmodule Brama.Admission.Decide do
 
   # The request outlasts a caller with a short deadline, so that the next one can take its permit.
   defp ask(%{name: name} = circuit) do
-    {owner, id} = {self(), Cluster.random_id()}
+    id = Wire.random_id()
     until = Clock.deadline(Settings.get().acquire_timeout)
-    {:ok, _} = Task.start_link(fn -> send(owner, {:permit, Cluster.acquire(name, id, until)}) end)
+    circuit.link.request_permit(name, id, until)
 
     %{
       circuit
@@ -385,14 +401,14 @@ defmodule Brama.Admission.Decide do
   @doc "Keeps the clients of a large fleet from asking for a permit all at once."
   @spec delay(State.t()) :: State.t()
   def delay(circuit) do
-    case Cluster.get(:patience) do
+    case circuit.link.patience() do
       0 -> circuit
       most -> pause(circuit, State.epoch(circuit), :rand.uniform(most))
     end
   end
 
-  @doc "Handles the result of `Brama.Session.Cluster.acquire/3`."
-  @spec answer(State.t(), tuple() | :unknown | :not_applied) :: State.t()
+  @doc "Handles the answer to the request for a permit."
+  @spec answer(State.t(), answer()) :: State.t()
   def answer(%{admission: %{asking: {id, epoch}}} = circuit, result) do
     circuit = put_in(circuit.admission.asking, nil)
 

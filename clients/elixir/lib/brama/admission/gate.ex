@@ -16,7 +16,7 @@ defmodule Brama.Admission.Gate do
   # Cleanups read the gate too, so they wake no idle circuit.
 
   alias Brama.Status
-  alias Brama.Admission.WorkQueue
+  alias Brama.Admission.{Decide, WorkQueue}
   alias Brama.Base.{Clock, Name}
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
@@ -103,7 +103,7 @@ defmodule Brama.Admission.Gate do
   end
 
   @doc "Whether the circuit monitors the caller and times the call. It does for each probe."
-  @spec tracks?(t(), Brama.API.Call.via()) :: boolean()
+  @spec tracks?(t(), Decide.via()) :: boolean()
   def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
   @doc "False if the epoch of the gate is over."

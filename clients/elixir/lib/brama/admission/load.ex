@@ -81,6 +81,17 @@ defmodule Brama.Admission.Load do
     if guess > 0 and div(took, 1000) > guess, do: put(last, :timed_out_ms, 0)
   end
 
+  @doc "Gives a failure its duration, if the view asks for the load."
+  @spec timed(Outcome.t(), Permit.t()) :: Outcome.t()
+  def timed(%{kind: :failures} = outcome, %{place: {_, _}} = permit) do
+    took =
+      System.convert_time_unit(System.monotonic_time() - permit.started, :native, :millisecond)
+
+    %{outcome | facts: outcome.facts || outcome.class_facts, duration_ms: max(took, 1)}
+  end
+
+  def timed(outcome, _permit), do: outcome
+
   @spec state(t() | nil, [{term(), map()}], number()) :: {[{term(), map()}], t() | nil}
   def state(nil, items, _share), do: {items, nil}
 

@@ -2,11 +2,10 @@ defmodule Brama.Admission.Recorder do
   @moduledoc false
   # Counts the outcomes of a circuit, and decides when they are reported and when calls wait.
 
-  alias Brama.{EventDispatcher, Log, Outcome}
-  alias Brama.Admission.{Gate, Load, OfflineBreaker, OfflineCalls, Outcomes, OwnBreaker}
-  alias Brama.Admission.{Running, State, View, Window, WorkQueue}
+  alias Brama.{Log, Outcome}
+  alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
+  alias Brama.Admission.{OwnBreaker, Running, State, View, Window, WorkQueue}
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
-  alias Brama.Session.{Cluster, Reporter}
 
   defstruct [
     # Calls wait until the outcome with the number `mark` is answered.
@@ -96,7 +95,10 @@ defmodule Brama.Admission.Recorder do
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
       Gate.publish(gate, old, circuit.name)
       if gate.every_ms != old.every_ms, do: WorkQueue.put_interval(circuit.name, gate.every_ms)
-      if gate.every_ms not in [nil, old.every_ms], do: Reporter.reschedule(gate.every_ms)
+
+      if gate.every_ms not in [nil, old.every_ms],
+        do: circuit.link.limit_report_interval(gate.every_ms)
+
       Gate.wake_at(gate, next_urgent_success(circuit))
       %{circuit | gate: gate}
     else
@@ -166,7 +168,7 @@ defmodule Brama.Admission.Recorder do
         |> announce(name, outcome, circuit)
       end
 
-    {events ++ [Telemetry.call(circuit.status, name, started)], circuit}
+    {events ++ [Events.call_stop(circuit.status, name, started)], circuit}
   end
 
   defp note(circuit, %{kind: :successes}, time),
@@ -237,7 +239,7 @@ defmodule Brama.Admission.Recorder do
 
   def announce(circuit, type, outcome, before) do
     status = %{State.status(circuit) | reason: outcome.reason}
-    event = fn -> EventDispatcher.publish(type, status, status.state, outcome.metadata) end
+    event = fn -> Events.publish(type, status, status.state, outcome.metadata) end
 
     cond do
       circuit.local == :standalone and circuit.breaker.state != before.breaker.state ->
@@ -359,7 +361,7 @@ defmodule Brama.Admission.Recorder do
 
     if outbox.dropped > 0 do
       Log.warning("#{Name.describe(circuit.name)} drops outcomes: too many wait for the cluster")
-      Cluster.count_dropped(outbox.dropped)
+      circuit.link.count_dropped(outbox.dropped)
     end
 
     circuit = %{
@@ -416,7 +418,7 @@ defmodule Brama.Admission.Recorder do
   defp pick(circuit, outcome), do: {circuit, outcome}
 
   defp draw(%{reports: %{picking: {old, _}}} = circuit) do
-    share = min(circuit.view.report["share"] || 1, Cluster.get(:max_share))
+    share = min(circuit.view.report["share"] || 1, circuit.link.max_share())
     if share == old, do: circuit, else: put_in(circuit.reports.picking, {share, gap(share)})
   end
 
@@ -505,14 +507,14 @@ defmodule Brama.Admission.Recorder do
   @doc "Items that began before this time are too old to open the circuit."
   @spec cutoff(State.t()) :: Outcomes.stamp()
   def cutoff(circuit) do
-    age = max(circuit.view.offline[:window] || 10_000, 2 * Cluster.report_interval())
+    age = max(circuit.view.offline[:window] || 10_000, 2 * circuit.link.report_interval())
     max(circuit.reports.outdated, {Clock.now() - age, 0})
   end
 
   @spec request(State.t(), :can_wait | :urgent) :: State.t()
   def request(%{reports: %{due: due}} = circuit, urgency) do
     urgent? = urgency == :urgent
-    if due == nil or (urgent? and due != :urgent), do: Reporter.due(self(), urgent?)
+    if due == nil or (urgent? and due != :urgent), do: circuit.link.report_due(urgent?)
     if due == :urgent, do: circuit, else: put_in(circuit.reports.due, urgency)
   end
 
@@ -533,7 +535,7 @@ defmodule Brama.Admission.Recorder do
     {items, outbox} =
       Outcomes.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))
 
-    share = min(circuit.view.report["share"] || 0, Cluster.get(:max_share))
+    share = min(circuit.view.report["share"] || 0, circuit.link.max_share())
     {seen_offline, offline} = OfflineCalls.take(reports.offline)
     {items, load} = Load.state(reports.load, seen_offline ++ items, share)
 

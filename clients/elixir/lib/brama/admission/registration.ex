@@ -9,9 +9,15 @@ defmodule Brama.Admission.Registration do
 
   # `answered` says that the cluster has answered a registration since the circuit was missing.
   # `found` is the policy of the first view. `noted` has the kinds of the notes in the log.
-  defstruct [:found, answered: false, noted: []]
+  # `metadata` has the texts that a registration sends.
+  defstruct [:found, :metadata, answered: false, noted: []]
 
-  @type t :: %__MODULE__{found: Policy.t() | nil, answered: boolean(), noted: [String.t()]}
+  @type t :: %__MODULE__{
+          found: Policy.t() | nil,
+          metadata: map() | nil,
+          answered: boolean(),
+          noted: [String.t()]
+        }
 
   # What a node before 0.8.0 drops without a word.
   @new_options [:follow_deployment, :adaptive]
@@ -23,7 +29,7 @@ defmodule Brama.Admission.Registration do
 
     %{
       policy: if(follows or wire != %{}, do: wire),
-      metadata: circuit.metadata,
+      metadata: circuit.declaration.metadata,
       follow: follows and not circuit.declaration.answered
     }
   end

@@ -3,7 +3,6 @@ defmodule Brama.Admission.Running do
   # The calls that a circuit monitors, and what the end of each call counts as.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.API.Call
   alias Brama.Admission.{Decide, Gate, Load, Recorder, SlotOwner, State}
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Telemetry}
@@ -16,7 +15,7 @@ defmodule Brama.Admission.Running do
 
   @type t :: %__MODULE__{}
 
-  @spec track(State.t(), Permit.t(), Call.request()) :: State.t()
+  @spec track(State.t(), Permit.t(), Decide.request()) :: State.t()
   def track(circuit, permit, request) do
     call = %{permit: permit, request: request, timer: time(permit), slow: false, passed: []}
     circuit = put_in(circuit.running.calls[permit.monitor], call)
@@ -27,7 +26,7 @@ defmodule Brama.Admission.Running do
   end
 
   @doc "A guarded call takes the probe of `available?`."
-  @spec adopt(State.t(), reference(), Call.request()) :: State.t()
+  @spec adopt(State.t(), reference(), Decide.request()) :: State.t()
   def adopt(%{running: %{calls: calls}} = circuit, monitor, request)
       when is_map_key(calls, monitor) do
     %{permit: permit} = call = calls[monitor]
@@ -170,7 +169,7 @@ defmodule Brama.Admission.Running do
     ending = if cause == :cancelled, do: if(late?, do: :dropped, else: :cancelled)
     outcome = Outcome.abandoned(if ending == :dropped, do: :timeout, else: cause)
     if permit.monitor == nil, do: Load.finish(permit, outcome)
-    end_for_caller(circuit, permit, Outcome.timed(outcome, permit), ending)
+    end_for_caller(circuit, permit, Load.timed(outcome, permit), ending)
   end
 
   @spec cancel_probes(State.t()) :: State.t()

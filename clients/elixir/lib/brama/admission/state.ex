@@ -2,12 +2,11 @@ defmodule Brama.Admission.State do
   @moduledoc false
   # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
 
-  alias Brama.{EventDispatcher, Log, Outcome, Policy, Status}
-  alias Brama.Admission.{Backup, Decide, Gate, HeardMode, Load, OfflineBreaker}
-  alias Brama.Admission.{OfflineCalls, Recorder, Registration, Running, View}
+  alias Brama.{Log, Outcome, Policy, Status}
+  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load}
+  alias Brama.Admission.{OfflineBreaker, OfflineCalls, Recorder, Registration, Running, View}
   alias Brama.Base.{Clock, Name, Settings, Stalls, Text}
   alias Brama.Outcome.Reason
-  alias Brama.Session.{Cluster, NodeSearch}
 
   # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
@@ -16,8 +15,9 @@ defmodule Brama.Admission.State do
     :status,
     # What this VM registers the circuit with.
     :policy,
-    :metadata,
     :options,
+    # The module that implements `Brama.Admission.Link`.
+    :link,
     :cluster_id,
     # The tag of the view, if a stream has sent it.
     :stream_tag,
@@ -59,14 +59,17 @@ defmodule Brama.Admission.State do
 
   @type t :: %__MODULE__{}
 
+  @typedoc "What has brought a view: the answer to a report, a stream, or a poll."
+  @type source :: :sync | :watch | :poll
+
   @refusal_pause 10_000
 
   # The codes INVALID_ARGUMENT and FAILED_PRECONDITION of gRPC.
   @invalid [3, 9]
 
-  @spec new(Backup.t()) :: t()
-  def new(backup) do
-    circuit = %__MODULE__{name: backup.name, gate: Gate.new(), active_at: Clock.now()}
+  @spec new(Backup.t(), module()) :: t()
+  def new(backup, link) do
+    circuit = %__MODULE__{name: backup.name, link: link, gate: Gate.new(), active_at: Clock.now()}
 
     circuit = %{
       circuit
@@ -80,13 +83,13 @@ defmodule Brama.Admission.State do
     if Settings.get().standalone,
       do: decide_locally(%{circuit | breaker: backup.breaker}, :standalone),
       else:
-        %{circuit | cluster_id: Cluster.get(:id)}
-        |> set_offline(Cluster.get(:offline))
+        %{circuit | cluster_id: link.cluster_id()}
+        |> set_offline(link.offline?())
         |> await_mode()
   end
 
   defp await_mode(circuit) do
-    wait = if circuit.offline and NodeSearch.hears_modes?(), do: Settings.get().acquire_timeout
+    wait = if circuit.offline and circuit.link.hears_modes?(), do: Settings.get().acquire_timeout
     put_in(circuit.admission.heard.awaited_until, Clock.deadline(wait))
   end
 
@@ -110,12 +113,8 @@ defmodule Brama.Admission.State do
     fields = Map.take(backup, [:status, :policy, :follows, :options, :declared])
     circuit = circuit |> Map.merge(fields) |> unanswered()
 
-    circuit = %{
-      circuit
-      | metadata: Text.metadata(backup.status.metadata),
-        refusal: nil,
-        refused_until: nil
-    }
+    circuit = put_in(circuit.declaration.metadata, Text.metadata(backup.status.metadata))
+    circuit = %{circuit | refusal: nil, refused_until: nil}
 
     circuit = follow_view(%{circuit | seen: 0, unregistered: false})
     if Settings.get().standalone, do: circuit, else: register(circuit)
@@ -375,13 +374,13 @@ defmodule Brama.Admission.State do
 
   defp expire(%{breaker: nil} = circuit) do
     cond do
-      over?(circuit.stale_until) ->
+      over?(circuit, circuit.stale_until) ->
         expire(end_wait(%{circuit | stale_until: nil}))
 
-      over?(circuit.registering_until) ->
+      over?(circuit, circuit.registering_until) ->
         decide_locally(circuit, :missing)
 
-      over?(circuit.reports.hold[:until]) ->
+      over?(circuit, circuit.reports.hold[:until]) ->
         open_locally(circuit, :hold, Recorder.own_period(circuit))
 
       Clock.passed?(circuit.admission.unanswered_at) ->
@@ -402,7 +401,7 @@ defmodule Brama.Admission.State do
   end
 
   # Nothing waits for the cluster while all nodes refuse connections.
-  defp over?(until), do: until != nil and (Clock.passed?(until) or Cluster.get(:down))
+  defp over?(circuit, until), do: until != nil and (Clock.passed?(until) or circuit.link.down?())
 
   @doc "After a pause of the VM, calls wait for a view of a new stream."
   @spec notice_pause(t()) :: t()
@@ -467,7 +466,7 @@ defmodule Brama.Admission.State do
       else: circuit
   end
 
-  @spec put_view(t(), map(), Cluster.source()) :: t()
+  @spec put_view(t(), map(), source()) :: t()
   def put_view(circuit, wire, source) do
     {old, new} = {circuit.view, View.parse(wire)}
     current? = new.revision >= old.revision or wire["error"] != nil
@@ -509,7 +508,7 @@ defmodule Brama.Admission.State do
       error = wire["error"] ->
         message = "#{Name.describe(circuit.name)} is not shared: #{error["message"]}"
         if message != (circuit.refusal && circuit.refusal.message), do: Log.warning(message)
-        Cluster.put(last_error: message)
+        circuit.link.note_error(message)
 
         refusal =
           if error["code"] in @invalid,
@@ -562,8 +561,8 @@ defmodule Brama.Admission.State do
   defp announce_change(%{status: %{state: previous}} = circuit, %{state: state} = status) do
     if circuit.seen > 0 and state != previous,
       do:
-        EventDispatcher.announce(
-          EventDispatcher.transition(state),
+        Events.announce(
+          Events.transition(state),
           status |> own_reason(circuit) |> Status.after_transition(previous),
           previous
         )
@@ -581,7 +580,7 @@ defmodule Brama.Admission.State do
 
   defp suspend(circuit, suspension) do
     if suspension && suspension["revision"] != circuit.suspension &&
-         Enum.any?(Cluster.get(:sessions), &(&1 in suspension["sessions"])) do
+         Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) do
       %{circuit | suspension: suspension["revision"]}
       |> put_reason(suspension["reason"], suspension["reason"])
       |> Recorder.open_own()
@@ -678,10 +677,10 @@ defmodule Brama.Admission.State do
 
     case {circuit.local, breaker.state} do
       {:standalone, state} ->
-        event = event || EventDispatcher.transition(state)
+        event = event || Events.transition(state)
         circuit = Recorder.publish(circuit)
         status = Status.after_transition(status(circuit), previous.state)
-        EventDispatcher.announce(event, status, previous.state)
+        Events.announce(event, status, previous.state)
         circuit
 
       {:suspended, :closed} ->

@@ -3,27 +3,12 @@ defmodule Brama.API.Call do
   # The part of a guarded call that runs in the calling process. Successes of a closed circuit and
   # rejections of an open one need only the gate. All else asks the circuit's process.
 
-  alias Brama.{ConnectionManager, Decorator, EventDispatcher, Outcome, Permit, Status}
+  alias Brama.{ConnectionManager, Decorator, Outcome, Permit, Status}
   alias Brama.API.Deadline
-  alias Brama.Admission.{Callers, Gate, Load, SlotOwner}
+  alias Brama.Admission.{Callers, Decide, Events, Gate, Load, SlotOwner}
   alias Brama.Base.{CallOptions, Clock, Name, Stalls, Telemetry}
   alias Brama.Outcome.Unseen
   alias Brama.Session.Circuit
-
-  @typedoc "The function of `Brama` that asks for admission."
-  @type via :: :call | :acquire | :available
-
-  @typedoc """
-  What the circuit's process knows of a caller. `lineage` is the caller, and the processes for which
-  it is a task.
-  """
-  @type request :: %{
-          :via => via(),
-          :permit => Permit.t(),
-          :lineage => [pid()],
-          :starter => pid() | nil,
-          optional(atom()) => term()
-        }
 
   @spec run(Brama.id(), (-> term()), keyword()) :: term()
   def run(identifier, fun, opts) do
@@ -105,7 +90,7 @@ defmodule Brama.API.Call do
   defp error?(result),
     do: result in [:error, :timeout, :ignore, :full, :blown] or is_exception(result)
 
-  @spec acquire(Brama.id(), keyword(), via()) :: {:ok, Permit.t()} | {:error, Status.t()}
+  @spec acquire(Brama.id(), keyword(), Decide.via()) :: {:ok, Permit.t()} | {:error, Status.t()}
   def acquire(identifier, opts, via),
     do: acquire(identifier, opts, via, System.monotonic_time())
 
@@ -185,15 +170,15 @@ defmodule Brama.API.Call do
         plain? and outcome.kind == :successes and Gate.count_success(gate) ->
           status = %{gate.status | failure_count: 0, last_success_time: Gate.last_success(gate)}
 
-          EventDispatcher.publish(:success, status, status.state) ++
-            [Telemetry.call(status, :success, permit.started)]
+          Events.publish(:success, status, status.state) ++
+            [Events.call_stop(status, :success, permit.started)]
 
         plain? and outcome.kind == :ignored ->
           Gate.count(gate, :ignored)
-          [Telemetry.call(gate.status, :ignored, permit.started)]
+          [Events.call_stop(gate.status, :ignored, permit.started)]
 
         true ->
-          tell_circuit(gate.pid, %{permit | gate: nil}, Outcome.timed(outcome, permit))
+          tell_circuit(gate.pid, %{permit | gate: nil}, Load.timed(outcome, permit))
       end
     )
   end
@@ -254,7 +239,7 @@ defmodule Brama.API.Call do
 
   defp admit(%{gate: gate} = permit, _held, via) do
     with {:error, status} <- decide(gate, permit, via) do
-      Telemetry.execute([Telemetry.call(status, :rejected, nil)])
+      Telemetry.execute([Events.call_stop(status, :rejected, nil)])
       {:error, status}
     end
   end

@@ -9,8 +9,8 @@ defmodule Brama.API.Commands do
   alias Brama.API.Call
   alias Brama.Admission.Gate
   alias Brama.Base.{Clock, Name, Settings, Text}
-  alias Brama.Session.{Circuit, Cluster, Feed}
-  alias Brama.Transport.Nodes
+  alias Brama.Session.{Circuit, Cluster, Feed, Requester, Runtime}
+  alias Brama.Transport.{Nodes, Requests}
 
   @not_found {:error, :not_found}
   @switches %{
@@ -89,7 +89,7 @@ defmodule Brama.API.Commands do
   end
 
   defp read({scope, identifier} = name, pid, until) do
-    case Cluster.request("GET", Name.path(name), nil, until) do
+    case Requests.request("GET", Name.path(name), nil, until) do
       {:ok, %{"circuit" => wire} = response} ->
         if behind?(Gate.lookup(name), wire), do: catch_up(name, pid, response, until)
 
@@ -116,7 +116,7 @@ defmodule Brama.API.Commands do
   def close(timeout) do
     result = flush(:close, timeout)
 
-    if Supervisor.terminate_child(Brama.Supervisor, Cluster) == :ok do
+    if Supervisor.terminate_child(Brama.Supervisor, Runtime) == :ok do
       Cluster.set_offline(true)
       waiting = for {_, pid} <- Gate.circuits(), do: Circuit.call(pid, :give_up, 0)
       Cluster.give_up(Enum.sum(waiting), "the client has closed")
@@ -128,7 +128,7 @@ defmodule Brama.API.Commands do
   @doc "With `:close` and `:exit`, it ends when all nodes have refused once more."
   @spec flush(:flush | :close | :exit, non_neg_integer()) :: :ok | {:error, :timeout}
   def flush(kind, timeout) do
-    if kind != :flush and Cluster.running?(), do: Nodes.retry()
+    if kind != :flush and Runtime.running?(), do: Nodes.retry()
     until = Clock.deadline(timeout)
     # All circuits are asked first, so that they share batches.
     requests =
@@ -146,7 +146,7 @@ defmodule Brama.API.Commands do
     await(pid, :synced, until)
     Circuit.call(pid, {:expect, event, reason}, :ok)
 
-    case Cluster.request(method, Name.path(name, below), body, until) do
+    case Requests.request(method, Name.path(name, below), body, until) do
       {:ok, response} ->
         if pid && method != "DELETE", do: catch_up(name, pid, response, until)
         # So the event of the command precedes those of the caller's next calls.
@@ -166,7 +166,7 @@ defmodule Brama.API.Commands do
   defp catch_up(name, pid, response, until) do
     name_on_wire = Name.to_wire(name)
 
-    with {:ok, reply} <- Cluster.sync(%{circuits: [%{name: name_on_wire}]}, until) do
+    with {:ok, reply} <- Requester.sync(%{circuits: [%{name: name_on_wire}]}, until) do
       if reply["header"]["revision"] >= response["header"]["revision"] do
         Cluster.deliver(reply, %{name_on_wire => pid}, :sync)
       else

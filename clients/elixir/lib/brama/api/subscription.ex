@@ -6,15 +6,9 @@ defmodule Brama.API.Subscription do
   # nothing for the subscribers of others. Without a filter, events go straight to the subscriber.
   use GenServer, restart: :temporary
 
+  alias Brama.Admission.Events
   alias Brama.Base.{Mailbox, Name}
 
-  @aliases %{
-    registration: :connection_registered,
-    circuit_half_opened: :expiry,
-    connection_removed: :cleanup
-  }
-  @on_request ~w(condition_change condition_updated suspension_started suspension_ended
-                 wrong_requests_started wrong_requests_ended)a
   @last_events_timeout 100
 
   @spec start_link({pid(), map()}) :: GenServer.on_start()
@@ -42,42 +36,12 @@ defmodule Brama.API.Subscription do
       :ok
   end
 
-  @doc "Sends an event. That of a `:foreign` circuit goes only to those that name it or its scope."
-  @spec notify(atom(), map(), :own | :foreign) :: :ok
-  def notify(type, about, origin) do
-    scopes = if about.scope == nil, do: [nil], else: [nil, Name.part(about.scope)]
-
-    for connection <- [nil, Name.part(about.connection) || "nil"],
-        scope <- scopes,
-        origin == :own or connection != nil or scope != nil,
-        {_, {owner, wanted, backlog}} <- lookup({topic(type), connection, scope}),
-        name = name(type, about.data, wanted) do
-      event = Map.merge(about, %{event: name, timestamp: Brama.Base.Clock.now()})
-
-      if backlog,
-        do: Mailbox.push(backlog, {:event, event}, "the filter of a subscription"),
-        else: send(owner, {:brama_event, event})
-    end
-
-    :ok
-  end
-
-  defp lookup(key) do
-    Registry.lookup(Brama.Subscribers, key)
-  rescue
-    # The registry is restarting.
-    ArgumentError -> []
-  end
-
-  # Outcomes are frequent, so they have topics of their own.
-  defp topic(type), do: if(type in [:success, :failure], do: type, else: :other)
-
   @impl true
   def init({owner, opts}) do
     Process.monitor(owner)
     {:ok, _} = Registry.register(Brama.Subscribers, owner, opts)
     backlog = opts[:filter] && Mailbox.new()
-    topics = MapSet.new(List.wrap(opts[:events] || [:success, :failure, :other]), &topic/1)
+    topics = MapSet.new(List.wrap(opts[:events] || [:success, :failure, :other]), &Events.topic/1)
 
     for topic <- topics do
       key = {topic, Name.part(opts[:connection]), Name.part(opts[:scope])}
@@ -104,17 +68,6 @@ defmodule Brama.API.Subscription do
   def terminate(_reason, _state) do
     for key <- Registry.keys(Brama.Subscribers, self()),
         do: Registry.unregister(Brama.Subscribers, key)
-  end
-
-  # An event has the name by which the subscriber has asked for it. Only those that ask get the
-  # events of the cluster that are no transition and no removal.
-  defp name(type, _data, nil) when type in @on_request, do: nil
-  defp name(type, _data, nil), do: type
-
-  defp name(type, data, wanted) do
-    change = if data[:previous_state] != data[:new_state], do: :state_change
-    condition = if data[:condition] && type != :condition_updated, do: :condition_change
-    Enum.find([type, @aliases[type], change, condition], &(&1 in List.wrap(wanted)))
   end
 
   defp passes?(filter, event) do

@@ -4,6 +4,8 @@ defmodule Brama.Base.Settings do
 
   require Logger
 
+  alias Brama.Base.Wire
+
   # The metadata of a log line are public, so they do not follow the module's name.
   @log_source [mfa: {Brama.Settings, :load!, 0}]
   @version Mix.Project.config()[:version]
@@ -115,7 +117,7 @@ defmodule Brama.Base.Settings do
     {:ok, host} = :inet.gethostname()
 
     %{
-      instance: Brama.Session.Cluster.random_id(),
+      instance: Wire.random_id(),
       service: Brama.Base.Text.of(service() || System.get_env("RELEASE_NAME", "elixir")),
       host: to_string(host),
       pid: String.to_integer(System.pid()),

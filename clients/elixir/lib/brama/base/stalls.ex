@@ -7,7 +7,6 @@ defmodule Brama.Base.Stalls do
   use GenServer
 
   alias Brama.Base.Clock
-  alias Brama.Session.Cluster
 
   # The registered name is public, so it does not follow the module's name.
   @name Brama.Stalls
@@ -28,7 +27,8 @@ defmodule Brama.Base.Stalls do
 
     :atomics.put(times(), @paused_at, Clock.now() - 1)
     :atomics.put(times(), @due, Clock.deadline(@tick))
-    Cluster.put(stalls: [])
+    :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+    :ets.insert(__MODULE__, stalls: [])
   end
 
   @spec start_link(term()) :: GenServer.on_start()
@@ -57,14 +57,14 @@ defmodule Brama.Base.Stalls do
     now = Clock.now()
 
     if now - due >= @stall,
-      do: Cluster.put(stalls: Enum.take(with_current(due, now), @remembered))
+      do: :ets.insert(__MODULE__, stalls: Enum.take(with_current(due, now), @remembered))
 
     if now - due >= @pause, do: :atomics.put(times(), @paused_at, due)
     {:noreply, schedule(now)}
   end
 
   defp with_current(due, now) do
-    stalls = Cluster.get(:stalls)
+    stalls = :ets.lookup_element(__MODULE__, :stalls, 2)
     if now - due >= @stall, do: [{due, now} | List.keydelete(stalls, due, 0)], else: stalls
   end
 

@@ -7,13 +7,15 @@ defmodule Brama.Base.Telemetry do
   use GenServer
 
   alias Brama.Base.Mailbox
-  alias Brama.Session.Cluster
 
   # The registered name is public, so it does not follow the module's name.
   @name Brama.Telemetry
 
   @typedoc "The arguments of `:telemetry.execute/3`."
   @type event :: {[atom()], map(), map()}
+
+  @spec create_table() :: :ets.table()
+  def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
 
   # Telemetry is no dependency, so nothing else orders its start before the first event.
   @spec find() :: :ok
@@ -24,14 +26,6 @@ defmodule Brama.Base.Telemetry do
 
   @spec start_link(term()) :: GenServer.on_start()
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
-
-  @doc "The event for the end of a call that was admitted at the monotonic time `started`."
-  @spec call(map(), :success | :failure | :ignored | :rejected, integer() | nil) :: event()
-  def call(status, outcome, started) do
-    {[:brama, :call, :stop],
-     %{duration: if(started, do: System.monotonic_time() - started, else: 0)},
-     %{connection: status.identifier, scope: status.scope, outcome: outcome}}
-  end
 
   @spec connectivity(boolean()) :: event()
   def connectivity(online),
@@ -53,15 +47,17 @@ defmodule Brama.Base.Telemetry do
   @spec defer([event()]) :: :ok
   def defer(events) do
     if events != [] && :persistent_term.get(__MODULE__),
-      do: Mailbox.push(Cluster.get(:telemetry), {__MODULE__, events}, "a telemetry handler")
+      do: Mailbox.push(mailbox(), {__MODULE__, events}, "a telemetry handler")
 
     :ok
   end
 
+  defp mailbox, do: :ets.lookup_element(__MODULE__, :mailbox, 2)
+
   @impl true
   def init(nil) do
     backlog = Mailbox.new()
-    Cluster.put(telemetry: backlog)
+    :ets.insert(__MODULE__, mailbox: backlog)
     {:ok, backlog}
   end
 

@@ -34,8 +34,13 @@ defmodule Brama.Base.Text do
       do: Exception.message(term),
       else: inspect(term, inspect_fun: &inspect_part/2)
   catch
-    _kind, _cause -> Brama.Outcome.Failure.type(term, nil)
+    _kind, _cause -> type(term, nil)
   end
+
+  @doc "The name of the error's struct, or else the class."
+  @spec type(term(), String.t() | nil) :: String.t()
+  def type(%module{}, _class), do: inspect(module)
+  def type(_error, class), do: class || "error"
 
   # This field repeats the credentials, under a name that looks harmless.
   defp inspect_part(%URI{} = uri, opts), do: Inspect.inspect(Map.put(uri, :authority, nil), opts)

@@ -69,13 +69,12 @@ defmodule Brama.Outcome.Failure do
   @spec without_body(term()) :: String.t() | nil
   def without_body(error) do
     if status = find(error, &http_status/1, @depth),
-      do: if(is_struct(error), do: "#{type(error, nil)}: HTTP #{status}", else: "HTTP #{status}")
+      do:
+        if(is_struct(error),
+          do: "#{Text.type(error, nil)}: HTTP #{status}",
+          else: "HTTP #{status}"
+        )
   end
-
-  @doc "The name of the error's struct, or else the class."
-  @spec type(term(), String.t() | nil) :: String.t()
-  def type(%module{}, _class), do: inspect(module)
-  def type(_error, class), do: class || "error"
 
   @doc """
   Why the process `pid` has ended during a call. `starter` is that of `Brama.Admission.Callers.starter/0`.

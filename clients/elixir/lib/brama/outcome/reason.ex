@@ -7,7 +7,6 @@ defmodule Brama.Outcome.Reason do
   # That code runs in a process of its own, which has a deadline.
 
   alias Brama.Base.{Clock, Settings, Text}
-  alias Brama.Outcome.Failure
 
   # `term` is the reason for this VM. The text is that of `chosen`, or else that of `term`.
   # Rejected callers get the text in place of a `hidden` term.
@@ -59,7 +58,7 @@ defmodule Brama.Outcome.Reason do
   @spec text_at_once(t()) :: String.t()
   def text_at_once(reason) do
     source = reason.chosen || reason.term
-    Text.redacted(if plain?(source), do: source, else: Failure.type(source, reason.class))
+    Text.redacted(if plain?(source), do: source, else: Text.type(source, reason.class))
   end
 
   defp plain?(source), do: is_binary(source) or is_atom(source)

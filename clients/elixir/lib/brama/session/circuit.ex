@@ -7,12 +7,13 @@ defmodule Brama.Session.Circuit do
   # gate. So a caller's outcomes stay in order, and its next call sees their effect.
   use GenServer, restart: :temporary
 
-  alias Brama.{EventDispatcher, Outcome, Status}
-  alias Brama.Admission.{Backup, Decide, Gate, HeardMode, OfflineBreaker}
+  alias Brama.{Outcome, Status}
+  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, OfflineBreaker}
   alias Brama.Admission.{Recorder, Registration, Running, State, WorkQueue}
   alias Brama.Admission.Recorder.Repeats
   alias Brama.Base.{Clock, Settings}
-  alias Brama.Session.{Cluster, NodeSearch, RejectionLog, Watcher}
+  alias Brama.Session.{CircuitLink, NodeSearch, RejectionLog, Watcher}
+  alias Brama.Transport.Nodes
 
   @max_sleep 3_600_000
 
@@ -35,7 +36,7 @@ defmodule Brama.Session.Circuit do
     restarted? = Backup.get(backup.name) != nil
     Backup.put(backup)
     WorkQueue.put_interval(backup.name, nil)
-    circuit = Recorder.publish(State.new(backup))
+    circuit = Recorder.publish(State.new(backup, CircuitLink))
     Watcher.refresh()
     NodeSearch.hurry(Settings.get().acquire_timeout)
     {:ok, circuit, {:continue, restarted?}}
@@ -43,7 +44,7 @@ defmodule Brama.Session.Circuit do
 
   @impl true
   def handle_continue(restarted?, %{status: status} = circuit) do
-    if not restarted?, do: EventDispatcher.announce(:registration, status, status.state)
+    if not restarted?, do: Events.announce(:registration, status, status.state)
     settle(circuit)
   end
 
@@ -127,7 +128,7 @@ defmodule Brama.Session.Circuit do
 
   defp request({:declare, %{status: status} = backup}, _, circuit) do
     if circuit.view.admit == :missing and (circuit.seen > 0 or circuit.refusal != nil) do
-      EventDispatcher.announce(:registration, status, status.state)
+      Events.announce(:registration, status, status.state)
       {:reply, :ok, State.declare(circuit, backup)}
     else
       # A guarded call that has come first has no options for the circuit.
@@ -223,7 +224,7 @@ defmodule Brama.Session.Circuit do
 
   defp info({:event, type, wire}, circuit) do
     status = circuit.status |> Status.after_event(wire) |> State.own_reason(circuit)
-    EventDispatcher.announce(type, status, Status.state(wire["previous_state"]))
+    Events.announce(type, status, Status.state(wire["previous_state"]))
     if type == circuit.expected, do: %{circuit | expected: nil}, else: circuit
   end
 
@@ -267,7 +268,7 @@ defmodule Brama.Session.Circuit do
 
   # Only the program's own flush waits for nodes that refuse connections.
   defp in_vain?(parked),
-    do: Clock.passed?(parked.until) or (parked.condition != :flush and Cluster.get(:down))
+    do: Clock.passed?(parked.until) or (parked.condition != :flush and Nodes.get(:down))
 
   defp met?(%{condition: condition, mark: mark}, circuit) when condition in [:flush, :exit],
     do: circuit.reports.answered >= mark
@@ -299,6 +300,6 @@ defmodule Brama.Session.Circuit do
     Gate.delete(circuit.name)
     Watcher.refresh()
     status = State.status(circuit)
-    if circuit.local == :standalone, do: EventDispatcher.announce(event, status, status.state)
+    if circuit.local == :standalone, do: Events.announce(event, status, status.state)
   end
 end

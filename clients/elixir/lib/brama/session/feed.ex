@@ -7,11 +7,11 @@ defmodule Brama.Session.Feed do
   # the other. Without any, the conditions follow from the transitions.
   use Task, restart: :permanent
 
-  alias Brama.{EventDispatcher, Log, Status}
-  alias Brama.Admission.Gate
+  alias Brama.{Log, Status}
+  alias Brama.Admission.{Events, Gate}
   alias Brama.Base.{Clock, Name, Settings}
   alias Brama.Session.Cluster
-  alias Brama.Transport.{HTTP, Nodes}
+  alias Brama.Transport.{HTTP, Nodes, Requests}
 
   @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
             connection_unregistered connection_removed)a
@@ -36,7 +36,7 @@ defmodule Brama.Session.Feed do
   @doc "Waits for the first cursor, but only in the first `acquire_timeout` of the application."
   @spec await_start() :: :ok
   def await_start do
-    if Clock.left(Cluster.get(:feed_by)) in [nil, 0] or Cluster.get(:down) do
+    if Clock.left(Cluster.get(:feed_by)) in [nil, 0] or Nodes.get(:down) do
       :ok
     else
       Process.sleep(2)
@@ -71,7 +71,7 @@ defmodule Brama.Session.Feed do
         run(%{state | newer: tl(state.newer)})
 
       true ->
-        Cluster.back_off(error, state.failures + 1)
+        Requests.back_off(error, state.failures + 1)
         run(%{state | node: state.node + 1, failures: state.failures + 1, newer: @newer})
     end
   end
@@ -103,7 +103,7 @@ defmodule Brama.Session.Feed do
     changed? = previous != nil and new not in [nil, previous]
 
     other =
-      if changed?, do: EventDispatcher.transition(Status.state(new)), else: :condition_change
+      if changed?, do: Events.transition(Status.state(new)), else: :condition_change
 
     type = @by_name[event["subtype"]] || @by_name[event["type"]] || other
     previous = if type in [:condition_change | @subtypes], do: new || previous, else: previous
@@ -118,7 +118,7 @@ defmodule Brama.Session.Feed do
           event
         )
 
-      EventDispatcher.announce_foreign(type, status, Status.state(previous))
+      Events.announce_foreign(type, status, Status.state(previous))
     end
   end
 end

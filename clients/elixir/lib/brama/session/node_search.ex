@@ -6,8 +6,8 @@ defmodule Brama.Session.NodeSearch do
 
   alias Brama.Admission.Gate
   alias Brama.Base.{Clock, Name, Settings, Stalls}
-  alias Brama.Session.{Cluster, Reporter, Watcher}
-  alias Brama.Transport.{HTTP, Nodes}
+  alias Brama.Session.{Cluster, Reporter, Requester, Watcher}
+  alias Brama.Transport.{HTTP, Nodes, Requests}
 
   # The registered name is public, so it does not follow the module's name.
   @name Brama.Cluster.Scout
@@ -161,7 +161,7 @@ defmodule Brama.Session.NodeSearch do
         %{task: nil, since: nil, covered: MapSet.new(), repeat_at: Clock.now()}
 
   defp renew(inquiry) do
-    pause = @interval + round(Cluster.get(:patience) * (1 + :rand.uniform()))
+    pause = @interval + round(Nodes.get(:patience) * (1 + :rand.uniform()))
 
     if Clock.passed?(inquiry.repeat_at),
       do: %{inquiry | covered: MapSet.new(), repeat_at: Clock.deadline(pause)},
@@ -174,8 +174,8 @@ defmodule Brama.Session.NodeSearch do
     |> Enum.chunk_every(@circuits_per_request)
     |> Enum.reduce_while(:has, fn chunk, result ->
       pids = Map.new(chunk, fn {name, pid} -> {Name.to_wire(name), pid} end)
-      request = Cluster.envelope(%{circuits: for({name, _} <- pids, do: %{name: name})})
-      until = Clock.deadline(Cluster.attempt_timeout())
+      request = Requester.envelope(%{circuits: for({name, _} <- pids, do: %{name: name})})
+      until = Clock.deadline(Requests.attempt_timeout())
 
       case HTTP.request(Nodes.at(node, until), "POST", "/v1/client/sync", request, until) do
         {:ok, reply} ->
@@ -192,7 +192,8 @@ defmodule Brama.Session.NodeSearch do
   defp move(state, node) do
     if not state.moved and urgent?(state) and !Cluster.get(:streaming) do
       if node != node_in_use(), do: Watcher.move(node)
-      Cluster.put(node: node, tried_node: node)
+      Nodes.put(node: node)
+      Cluster.put(tried_node: node)
       Reporter.follow_node()
       %{state | moved: true}
     else

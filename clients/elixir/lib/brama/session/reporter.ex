@@ -8,10 +8,10 @@ defmodule Brama.Session.Reporter do
 
   alias Brama.{Error, Log}
   alias Brama.Admission.{Gate, Outcomes, Registration, WorkQueue}
-  alias Brama.Base.{Clock, Name}
+  alias Brama.Base.{Clock, Name, Wire}
   alias Brama.Outcome.Reason
-  alias Brama.Session.{Circuit, Cluster}
-  alias Brama.Transport.Nodes
+  alias Brama.Session.{Circuit, Cluster, Requester}
+  alias Brama.Transport.{Nodes, Requests}
 
   # The registered name is public, so it does not follow the module's name.
   @name Brama.Cluster.Reporter
@@ -203,11 +203,11 @@ defmodule Brama.Session.Reporter do
 
   # Without a stream, nothing shows that the node answers. A task lets the reporter leave it.
   defp attempt(request) do
-    node = Cluster.get(:node)
+    node = Nodes.get(:node)
 
     if Cluster.get(:streaming),
-      do: Cluster.sync_once(request),
-      else: await(Task.async(Cluster, :sync_once, [request]), node)
+      do: Requester.sync_once(request),
+      else: await(Task.async(Requester, :sync_once, [request]), node)
   end
 
   # The request of the task has a deadline.
@@ -218,7 +218,7 @@ defmodule Brama.Session.Reporter do
         result
 
       :follow_node ->
-        if rem(Cluster.get(:node) - node, Nodes.count()) == 0 do
+        if rem(Nodes.get(:node) - node, Nodes.count()) == 0 do
           await(task, node)
         else
           Task.shutdown(task, :brutal_kill)
@@ -242,12 +242,13 @@ defmodule Brama.Session.Reporter do
        do: deliver(batch, new_session())
 
   defp recover(batch, session, error) do
-    if (Cluster.transient?(error) or error.status == 401) and not Clock.passed?(batch.give_up_at) do
-      Cluster.back_off(error, batch.failures)
+    if (Requests.transient?(error) or error.status == 401) and not Clock.passed?(batch.give_up_at) do
+      Requests.back_off(error, batch.failures)
       deliver(%{batch | parts: age(batch.parts)}, session)
     else
       Log.warning("dropped a report: #{error.message}")
-      Cluster.put(last_error: error.message, in_flight: 0)
+      Nodes.put(last_error: error.message)
+      Cluster.put(in_flight: 0)
       Cluster.count_dropped(Outcomes.outcomes(items(batch.parts)))
       acknowledge(batch.parts, [])
       new_session()
@@ -266,7 +267,7 @@ defmodule Brama.Session.Reporter do
   end
 
   defp new_session do
-    id = Cluster.random_id()
+    id = Wire.random_id()
     Cluster.put(sessions: [id | Enum.take(Cluster.get(:sessions), 1)])
     %{id: id, sequence: 1}
   end

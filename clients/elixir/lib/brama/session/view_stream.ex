@@ -4,8 +4,8 @@ defmodule Brama.Session.ViewStream do
   # quorum. With `stream: false`, a `Sync` each second stands for the messages of a stream.
 
   alias Brama.Base.{Clock, Name, Settings, Stalls}
-  alias Brama.Session.{Circuit, Cluster, NodeSearch, Reporter}
-  alias Brama.Transport.{HTTP, Nodes}
+  alias Brama.Session.{Circuit, Cluster, NodeSearch, Reporter, Requester}
+  alias Brama.Transport.{HTTP, Nodes, Requests}
 
   @without_quorum 500
   @poll_interval 1_000
@@ -61,18 +61,18 @@ defmodule Brama.Session.ViewStream do
   defp prepare(state) do
     Cluster.put(tried_node: state.node)
     wanted = for {name, pid} <- state.circuits, do: Circuit.call(pid, :wanted, %{name: name})
-    node = Nodes.at(state.node, Clock.deadline(Cluster.attempt_timeout()))
+    node = Nodes.at(state.node, Clock.deadline(Requests.attempt_timeout()))
 
-    {node, Cluster.envelope(%{circuits: wanted}),
-     %{state | until: Clock.deadline(Cluster.attempt_timeout())}}
+    {node, Requester.envelope(%{circuits: wanted}),
+     %{state | until: Clock.deadline(Requests.attempt_timeout())}}
   end
 
   defp leave(state, error) do
     delay = round(state.spread * (0.5 + 1.5 * :rand.uniform()))
-    if Cluster.get(:stream_node) == state.node, do: Cluster.put(stream_node: nil)
-    if Cluster.get(:patience) > 0, do: Cluster.put(reconnect_at: Clock.deadline(delay))
+    if Nodes.get(:stream_node) == state.node, do: Nodes.put(stream_node: nil)
+    if Nodes.get(:patience) > 0, do: Cluster.put(reconnect_at: Clock.deadline(delay))
     Process.sleep(delay)
-    Cluster.back_off(error, state.failures + 1)
+    Requests.back_off(error, state.failures + 1)
     %{state | node: state.node + 1, failures: state.failures + 1, spread: 0}
   end
 
@@ -85,7 +85,7 @@ defmodule Brama.Session.ViewStream do
 
   defp handle(%{"has_quorum" => true, "pace" => pace} = message, state, source) do
     %{"report_ms" => report, "heartbeat_ms" => heartbeat, "spread_ms" => spread} = pace
-    Cluster.set_spread(spread)
+    Requests.set_spread(spread)
     Cluster.deliver(message, state.circuits, source)
     faster? = report < Cluster.get(:report_ms)
     Cluster.put(report_ms: report, keep_ms: Map.get(pace, "keep_ms", 0))
@@ -108,7 +108,7 @@ defmodule Brama.Session.ViewStream do
   end
 
   defp handle(message, state, _source) do
-    until = min(state.until, Clock.deadline(@without_quorum + Cluster.get(:patience)))
+    until = min(state.until, Clock.deadline(@without_quorum + Nodes.get(:patience)))
     # The node does not send these views again.
     lost? = state.first or message["views"] not in [nil, []]
     NodeSearch.no_quorum(state.node)
@@ -118,7 +118,7 @@ defmodule Brama.Session.ViewStream do
   defp set_live(%{live: live} = state, live), do: state
 
   defp set_live(state, live) do
-    if live, do: Cluster.put(node: state.node, stream_node: state.node)
+    if live, do: Nodes.put(node: state.node, stream_node: state.node)
     send(state.owner, {:stream, self(), live})
     %{state | live: live}
   end

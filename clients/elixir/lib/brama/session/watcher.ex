@@ -12,6 +12,7 @@ defmodule Brama.Session.Watcher do
   alias Brama.Admission.Gate
   alias Brama.Base.{Settings, Telemetry}
   alias Brama.Session.{Cluster, NodeSearch, ViewStream}
+  alias Brama.Transport.Nodes
 
   # The registered name is public, so it does not follow the module's name.
   @name Brama.Cluster.Watcher
@@ -71,7 +72,7 @@ defmodule Brama.Session.Watcher do
   end
 
   defp expire(state, :pause), do: state
-  defp expire(state, :reopen), do: reopen(state, Cluster.get(:node))
+  defp expire(state, :reopen), do: reopen(state, Nodes.get(:node))
   defp expire(state, :return), do: reopen(state, 0)
 
   defp expire(state, :offline) do
@@ -106,7 +107,7 @@ defmodule Brama.Session.Watcher do
         state
 
       true ->
-        start_timer(state, :offline, Settings.get().unreachable_after + Cluster.get(:patience))
+        start_timer(state, :offline, Settings.get().unreachable_after + Nodes.get(:patience))
     end
   end
 

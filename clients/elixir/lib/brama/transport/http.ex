@@ -6,15 +6,17 @@ defmodule Brama.Transport.HTTP do
   # behind a stream.
 
   alias Brama.Error
-  alias Brama.Base.{Clock, Settings}
+  alias Brama.Base.{Clock, Settings, Wire}
   alias Brama.Transport.{Connection, Nodes, Pool}
+
+  @type result :: {:ok, map()} | {:error, Error.t()}
 
   @max_bytes 64 * 1024 * 1024
   @no_head %{status: nil, framing: :until_closed, close: false}
   @not_applied ~w(NO_LEADER NO_ROOM OVERLOADED STOPPING NOT_CAUGHT_UP)
 
   @spec request(Nodes.t(), String.t(), String.t(), map() | nil, integer()) ::
-          Brama.Session.Cluster.result()
+          result()
   def request(endpoint, method, path, body, until) do
     case if(Clock.passed?(until),
            do: {:error, :no_time_left},
@@ -30,7 +32,7 @@ defmodule Brama.Transport.HTTP do
          {:ok, text} <- read_all(socket, head.framing, "", until) do
       if head.close, do: Connection.close(socket), else: Pool.checkin(endpoint, socket)
 
-      case decode(text) do
+      case Wire.decode(text) do
         %{"header" => _} = response when head.status == 200 -> {:ok, response}
         other -> {:error, problem(endpoint, head.status, other || explanation(text))}
       end
@@ -74,7 +76,7 @@ defmodule Brama.Transport.HTTP do
   defp follow(socket, %{status: 200} = head, buffer, state, fun) do
     case :binary.split(buffer, "\n") do
       ["data:" <> data, rest] ->
-        case decode(data) do
+        case Wire.decode(data) do
           %{"status" => status, "title" => _} = json -> {:problem, status, json, state}
           nil -> {:ended, :invalid_json, state}
           message -> follow(socket, head, rest, fun.(message, state), fun)
@@ -93,11 +95,11 @@ defmodule Brama.Transport.HTTP do
 
   defp follow(socket, head, buffer, state, _fun) do
     with {:ok, text} <- read_all(socket, head.framing, buffer, state.until),
-         do: {:problem, head.status, decode(text) || explanation(text), state}
+         do: {:problem, head.status, Wire.decode(text) || explanation(text), state}
   end
 
   defp encode(endpoint, method, path, body) do
-    text = if body, do: Settings.get().json.encode!(body), else: ""
+    text = if body, do: Wire.encode(body), else: ""
 
     [
       "#{method} #{path} HTTP/1.1\r\nHost: #{authority(endpoint)}\r\n",
@@ -196,13 +198,6 @@ defmodule Brama.Transport.HTTP do
     case Integer.parse(text, base) do
       {size, _} when size in 0..@max_bytes -> {:ok, size}
       _ -> {:error, :invalid_length}
-    end
-  end
-
-  defp decode(text) do
-    case Settings.get().json.decode(text) do
-      {:ok, %{} = json} -> json
-      _ -> nil
     end
   end
 

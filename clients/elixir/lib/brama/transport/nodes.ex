@@ -6,7 +6,6 @@ defmodule Brama.Transport.Nodes do
   use GenServer
 
   alias Brama.Base.{Clock, Settings}
-  alias Brama.Session.{Circuit, Cluster}
 
   # The registered name is public, so it does not follow the module's name.
   @name Brama.Cluster.Nodes
@@ -23,18 +22,37 @@ defmodule Brama.Transport.Nodes do
   @shortest_interval 1_000
   @longest_interval 30_000
 
-  @spec start_link(term()) :: GenServer.on_start()
-  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
+  @spec create_table() :: true
+  def create_table do
+    :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+
+    # `node` is the number of the node in use, and `stream_node` that of a node with a live stream.
+    # The nodes are `down` if each is among those whose last attempt has `failed`.
+    put(nodes: nil, node: 0, stream_node: nil, failed: [], down: false, last_error: nil)
+
+    # Each timeout gets `patience` milliseconds in addition. That is 0 unless the node is crowded.
+    put(patience: 0)
+  end
+
+  @spec put(keyword()) :: true
+  def put(entries), do: :ets.insert(__MODULE__, entries)
+
+  @spec get(atom()) :: term()
+  def get(key), do: :ets.lookup_element(__MODULE__, key, 2)
+
+  @doc "The process calls `on_down` each time that all nodes have begun to refuse connections."
+  @spec start_link((-> term())) :: GenServer.on_start()
+  def start_link(on_down), do: GenServer.start_link(__MODULE__, on_down, name: @name)
 
   @doc "Nodes are numbered without end: after the last one comes the first."
   @spec at(non_neg_integer(), integer()) :: t()
   def at(number, until) do
-    nodes = Cluster.get(:nodes) || first_nodes(until)
+    nodes = get(:nodes) || first_nodes(until)
     Enum.at(nodes, rem(number, length(nodes)))
   end
 
   @spec count() :: pos_integer()
-  def count, do: length(Cluster.get(:nodes) || Settings.get().endpoints)
+  def count, do: length(get(:nodes) || Settings.get().endpoints)
 
   @doc """
   Notes that an attempt waits for the node. Its silence begins again with the first request,
@@ -42,34 +60,34 @@ defmodule Brama.Transport.Nodes do
   """
   @spec await(t(), :connection | :answer) :: term()
   def await(node, what) do
-    known = for {_, _, awaited} <- :ets.lookup(Cluster, {:silent, node}), do: awaited
+    known = for {_, _, awaited} <- :ets.lookup(__MODULE__, {:silent, node}), do: awaited
 
     if known not in [[what], [:answer]],
-      do: :ets.insert(Cluster, {{:silent, node}, Clock.now(), what})
+      do: :ets.insert(__MODULE__, {{:silent, node}, Clock.now(), what})
   end
 
   @doc "Since when the node with this number is asked and has answered nothing, or `nil`."
   @spec silent_since(non_neg_integer()) :: integer() | nil
   def silent_since(number) do
-    node = Enum.at(Cluster.get(:nodes) || [], number)
-    List.first(for {_, since, _} <- :ets.lookup(Cluster, {:silent, node}), do: since)
+    node = Enum.at(get(:nodes) || [], number)
+    List.first(for {_, since, _} <- :ets.lookup(__MODULE__, {:silent, node}), do: since)
   end
 
   @doc "Notes how an attempt has ended. `:failed` is for a refused or lost connection."
   @spec note(t(), :answered | :silent | :failed) :: :ok
   def note(node, result) do
-    if result != :silent, do: :ets.delete(Cluster, {:silent, node})
+    if result != :silent, do: :ets.delete(__MODULE__, {:silent, node})
 
-    if result != :answered or Cluster.get(:failed) != [],
+    if result != :answered or get(:failed) != [],
       do: GenServer.cast(@name, {:note, node, result})
 
-    if result == :answered and Cluster.get(:down), do: Cluster.put(down: false)
+    if result == :answered and get(:down), do: put(down: false)
     :ok
   end
 
   @doc "Forgets the failed attempts, so that the nodes are down only after another round."
   @spec retry() :: term()
-  def retry, do: Cluster.put(failed: [], down: false)
+  def retry, do: put(failed: [], down: false)
 
   defp first_nodes(until) do
     GenServer.call(@name, :nodes, Clock.left(until))
@@ -79,11 +97,13 @@ defmodule Brama.Transport.Nodes do
 
   # `lookup` is the task that resolves the names. `resolved_at` is when the last one has ended.
   @impl true
-  def init(nil), do: {:ok, resolve(%{lookup: nil, resolved_at: nil, timer: nil, waiting: []})}
+  def init(on_down),
+    do:
+      {:ok, resolve(%{on_down: on_down, lookup: nil, resolved_at: nil, timer: nil, waiting: []})}
 
   @impl true
   def handle_call(:nodes, from, state) do
-    case Cluster.get(:nodes) do
+    case get(:nodes) do
       nil -> {:noreply, %{state | waiting: [from | state.waiting]}}
       nodes -> {:reply, nodes, state}
     end
@@ -91,8 +111,8 @@ defmodule Brama.Transport.Nodes do
 
   @impl true
   def handle_cast({:note, node, result}, state) do
-    others = List.delete(Cluster.get(:failed), node)
-    put_failed(if result == :failed, do: [node | others], else: others)
+    others = List.delete(get(:failed), node)
+    put_failed(state, if(result == :failed, do: [node | others], else: others))
     due? = state.lookup == nil and Clock.passed?(state.resolved_at + @shortest_interval)
     {:noreply, if(result != :answered and due?, do: resolve(state), else: state)}
   end
@@ -100,28 +120,28 @@ defmodule Brama.Transport.Nodes do
   @impl true
   def handle_info({ref, found}, %{lookup: %Task{ref: ref}} = state) do
     Process.demonitor(ref, [:flush])
-    old = Cluster.get(:nodes) || []
+    old = get(:nodes) || []
     nodes = Settings.get().endpoints |> Enum.flat_map(&nodes_of(&1, found, old)) |> Enum.uniq()
     # Nodes keep their numbers if they can. Many hosts have an IPv6 address without a route.
     new = Enum.sort_by(nodes -- old, &(&1.address == nil or tuple_size(&1.address) == 8))
     nodes = Enum.filter(old, &(&1 in nodes)) ++ new
-    Cluster.put(nodes: nodes)
-    for node <- old -- nodes, do: :ets.delete(Cluster, {:silent, node})
-    put_failed(Cluster.get(:failed))
+    put(nodes: nodes)
+    for node <- old -- nodes, do: :ets.delete(__MODULE__, {:silent, node})
+    put_failed(state, get(:failed))
     Enum.each(state.waiting, &GenServer.reply(&1, nodes))
     timer = Process.send_after(self(), :resolve, @longest_interval)
-    {:noreply, %{lookup: nil, resolved_at: Clock.now(), timer: timer, waiting: []}}
+    {:noreply, %{state | lookup: nil, resolved_at: Clock.now(), timer: timer, waiting: []}}
   end
 
   def handle_info(:resolve, %{lookup: nil} = state), do: {:noreply, resolve(state)}
   def handle_info(_message, state), do: {:noreply, state}
 
-  defp put_failed(failed) do
-    nodes = Cluster.get(:nodes) || []
+  defp put_failed(state, failed) do
+    nodes = get(:nodes) || []
     down? = nodes != [] and nodes -- failed == []
-    changed? = down? != Cluster.get(:down)
-    Cluster.put(failed: Enum.filter(failed, &(&1 in nodes)), down: down?)
-    if down? and changed?, do: Circuit.broadcast(:down)
+    changed? = down? != get(:down)
+    put(failed: Enum.filter(failed, &(&1 in nodes)), down: down?)
+    if down? and changed?, do: state.on_down.()
   end
 
   defp resolve(state) do

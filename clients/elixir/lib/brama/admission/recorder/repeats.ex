@@ -5,7 +5,7 @@ defmodule Brama.Admission.Recorder.Repeats do
   # these failures into the outbox before the circuit handles another message.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{Gate, OfflineBreaker, Recorder, State}
+  alias Brama.Admission.{Events, Gate, OfflineBreaker, Recorder, State}
   alias Brama.Base.Telemetry
 
   @doc "Counts the failure and returns its events, or `nil` if it needs the general path."
@@ -17,7 +17,7 @@ defmodule Brama.Admission.Recorder.Repeats do
          %State{} = circuit <- add(circuit, %{outcome | details: %{reason: reason}}) do
       circuit = State.put_reason(circuit, outcome.reason, reason)
       {events, circuit} = Recorder.announce(circuit, :failure, outcome, circuit)
-      {events ++ [Telemetry.call(circuit.status, :failure, permit.started)], circuit}
+      {events ++ [Events.call_stop(circuit.status, :failure, permit.started)], circuit}
     else
       _ -> nil
     end

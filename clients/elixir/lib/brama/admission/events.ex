@@ -1,0 +1,116 @@
+defmodule Brama.Admission.Events do
+  @moduledoc false
+  # Makes the events of a circuit, and sends them to the subscribers that want them.
+  #
+  # The registry `Brama.Subscribers` has each subscription under `{topic, connection, scope}`, with
+  # the value `{owner, wanted events, mailbox of its filter}`.
+
+  alias Brama.Status
+  alias Brama.Base.{Mailbox, Name, Telemetry}
+
+  @with_reason [:failure, :circuit_opened, :circuit_closed, :circuit_reset]
+  @aliases %{
+    registration: :connection_registered,
+    circuit_half_opened: :expiry,
+    connection_removed: :cleanup
+  }
+  @on_request ~w(condition_change condition_updated suspension_started suspension_ended
+                 wrong_requests_started wrong_requests_ended)a
+
+  @doc "The event for the end of a call that was admitted at the monotonic time `started`."
+  @spec call_stop(map(), :success | :failure | :ignored | :rejected, integer() | nil) ::
+          Telemetry.event()
+  def call_stop(status, outcome, started) do
+    {[:brama, :call, :stop],
+     %{duration: if(started, do: System.monotonic_time() - started, else: 0)},
+     %{connection: status.identifier, scope: status.scope, outcome: outcome}}
+  end
+
+  @doc "Sends an event to the subscribers, and later to the handlers of telemetry."
+  @spec announce(atom(), map(), Status.state(), map()) :: :ok
+  def announce(type, status, previous, metadata \\ %{}),
+    do: Telemetry.defer(publish(type, status, previous, metadata))
+
+  @doc "Sends an event to the subscribers, and returns what is left for telemetry."
+  @spec publish(atom(), map(), Status.state(), map()) :: [Telemetry.event()]
+  def publish(type, status, previous, metadata \\ %{}),
+    do: notify(type, about(type, status, previous, metadata))
+
+  @doc "Sends the event of a circuit that this VM has not registered."
+  @spec announce_foreign(atom(), map(), Status.state()) :: :ok
+  def announce_foreign(type, status, previous),
+    do: deliver(type, about(type, status, previous, %{}), :foreign)
+
+  @doc "The type of the event with which a circuit enters this state."
+  @spec transition(Status.state()) :: atom()
+  def transition(:open), do: :circuit_opened
+  def transition(:half_open), do: :circuit_half_opened
+  def transition(:closed), do: :circuit_closed
+
+  defp about(type, status, previous, metadata) do
+    metadata =
+      if type in @with_reason, do: Map.put(metadata, :reason, status.reason), else: metadata
+
+    metadata =
+      if is_map(status.metadata), do: Map.merge(status.metadata, metadata), else: metadata
+
+    data =
+      Map.merge(status, %{metadata: metadata, previous_state: previous, new_state: status.state})
+
+    %{connection: status.identifier, scope: status.scope, data: data}
+  end
+
+  @doc "Sends an event with its `connection`, `scope` and `data`, like `publish/4`."
+  @spec notify(atom(), map()) :: [Telemetry.event()]
+  def notify(type, %{data: data} = about) do
+    deliver(type, about, :own)
+    state = if data[:previous_state] != data[:new_state], do: [:state_change], else: []
+
+    condition =
+      if data[:condition] && type != :condition_updated, do: [:condition_change], else: []
+
+    for type <- [type | (state ++ condition) -- [type]],
+        do: {[:brama, :connection, type], %{system_time: System.system_time()}, about}
+  end
+
+  # The event of a `:foreign` circuit goes only to subscribers that name it or its scope.
+  defp deliver(type, about, origin) do
+    scopes = if about.scope == nil, do: [nil], else: [nil, Name.part(about.scope)]
+
+    for connection <- [nil, Name.part(about.connection) || "nil"],
+        scope <- scopes,
+        origin == :own or connection != nil or scope != nil,
+        {_, {owner, wanted, backlog}} <- lookup({topic(type), connection, scope}),
+        name = name(type, about.data, wanted) do
+      event = Map.merge(about, %{event: name, timestamp: Brama.Base.Clock.now()})
+
+      if backlog,
+        do: Mailbox.push(backlog, {:event, event}, "the filter of a subscription"),
+        else: send(owner, {:brama_event, event})
+    end
+
+    :ok
+  end
+
+  defp lookup(key) do
+    Registry.lookup(Brama.Subscribers, key)
+  rescue
+    # The registry is restarting.
+    ArgumentError -> []
+  end
+
+  @doc "The topic of an event in the registry. Outcomes are frequent, so they have their own."
+  @spec topic(atom()) :: :success | :failure | :other
+  def topic(type), do: if(type in [:success, :failure], do: type, else: :other)
+
+  # An event has the name by which the subscriber has asked for it. Only those that ask get the
+  # events of the cluster that are no transition and no removal.
+  defp name(type, _data, nil) when type in @on_request, do: nil
+  defp name(type, _data, nil), do: type
+
+  defp name(type, data, wanted) do
+    change = if data[:previous_state] != data[:new_state], do: :state_change
+    condition = if data[:condition] && type != :condition_updated, do: :condition_change
+    Enum.find([type, @aliases[type], change, condition], &(&1 in List.wrap(wanted)))
+  end
+end
