@@ -5,7 +5,7 @@
 s/\bBrama\.(Clock|Settings|Text)\b/Brama.Base.\1/g
 s/\bBrama\.(Facts|Reason)\b/Brama.Outcome.\1/g
 s/\bBrama\.Lender\b/Brama.Admission.SlotOwner/g
-s/\bBrama\.Circuit\.Admission\b/Brama.Admission.Decide/g
+s/\bBrama\.Circuit\.Admission\b/Brama.Admission.Siblings/g
 s/\bBrama\.Circuit\./Brama.Admission./g
 s/\bAgenda\b/WorkQueue/g
 s/\bOutbox\b/Outcomes/g
@@ -23,3 +23,4 @@ s/Brama\.Session\.Cluster\.put\(patience:/Brama.Transport.Nodes.put(patience:/
 s/Brama\.Session\.Cluster\.random_id\(/Brama.Base.Wire.random_id(/
 s/Brama\.Session\.Cluster\.request\(/Brama.Transport.Requests.request(/
 s/\bOutcome\.timed\(/Brama.Admission.Load.timed(/
+s/\bOutcome\.new\(/Brama.Outcome.Classifier.of_verdict(/g

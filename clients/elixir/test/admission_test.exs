@@ -150,7 +150,7 @@ defmodule Brama.AdmissionTest do
   defp cancel_probe(id, opts \\ []),
     do:
       eventually(fn ->
-        cancel_round(id, opts, 0) && Brama.Admission.Decide.patient?(state(id))
+        cancel_round(id, opts, 0) && Brama.Admission.Siblings.patient?(state(id))
       end)
 
   defp cancel_round(id, opts, delay) do

@@ -2,6 +2,7 @@ defmodule Brama.BodyTest do
   use ExUnit.Case
 
   alias Brama.Outcome
+  alias Brama.Outcome.Classifier
 
   test "the reason of a Stripe.Error lacks the response, and keeps an error of the network" do
     Brama.TestNode.restart_client(:standalone)
@@ -10,7 +11,7 @@ defmodule Brama.BodyTest do
   end
 
   defp reason(extra) do
-    outcome = Outcome.new({:failure, %{__struct__: Stripe.Error, extra: extra}})
+    outcome = Classifier.of_verdict({:failure, %{__struct__: Stripe.Error, extra: extra}})
     Brama.Outcome.Reason.text(Outcome.unprepared(outcome), Brama.Base.Clock.deadline(30_000))
   end
 end

@@ -7,6 +7,7 @@ defmodule Brama.FactsTest do
   alias Brama.Admission.{Outcomes, View}
   alias Brama.Base.Clock
   alias Brama.{HTTP, Outcome}
+  alias Brama.Outcome.Classifier
 
   setup %{line: line} do
     {:ok, _} = restart_client(:cluster)
@@ -130,7 +131,10 @@ defmodule Brama.FactsTest do
     permit = %Brama.Permit{place: {nil, nil}, started: System.monotonic_time()}
 
     chosen =
-      &Brama.Admission.Load.timed(Outcome.new({:failure, %{status: 404}, class: &1}), permit).facts
+      &Brama.Admission.Load.timed(
+        Classifier.of_verdict({:failure, %{status: 404}, class: &1}),
+        permit
+      ).facts
 
     assert {chosen.(:timeout), chosen.(:own)} == {%{timeout: true}, nil}
   end
@@ -177,15 +181,15 @@ defmodule Brama.FactsTest do
           {[retry_after: 0], nil},
           {[retry_after: 1.5], 1_500}
         ] do
-      outcome = Outcome.new({:failure, Map.new([status: 429] ++ fields)})
+      outcome = Classifier.of_verdict({:failure, Map.new([status: 429] ++ fields)})
       assert {outcome.facts[:retry_after_ms], outcome.details} == {ms, %{}}
     end
   end
 
   test "a class of the program leaves no facts, and `reasons: :type` no codes" do
     error = stripe(:card_error, %{http_status: 402})
-    assert Outcome.new({:failure, error, class: :own}).facts == nil
-    assert Outcome.new({:failure, error}, %{classify: fn _ -> :own end}).facts == nil
+    assert Classifier.of_verdict({:failure, error, class: :own}).facts == nil
+    assert Classifier.of_verdict({:failure, error}, %{classify: fn _ -> :own end}).facts == nil
     restart_client(:cluster, reasons: :type)
     assert facts(error) == %{status: 402}
   end
@@ -261,7 +265,7 @@ defmodule Brama.FactsTest do
       assert Brama.Decorator.default_error_handler(result.(503)) in [:success, :ignore]
 
       for status <- [429, 503] do
-        outcome = Outcome.prepare(Outcome.new(HTTP.error_handler(result.(status))))
+        outcome = Outcome.prepare(Classifier.of_verdict(HTTP.error_handler(result.(status))))
         assert {outcome.class, outcome.details.retry_after_ms} == {"#{status}", 2_000}
         assert outcome.hidden and String.ends_with?(outcome.details.reason, "HTTP #{status}")
       end
@@ -278,7 +282,7 @@ defmodule Brama.FactsTest do
       for headers <- [[], [{"retry-after", "1"}]] do
         result = {:ok, %{status: 403, headers: headers}}
         assert Brama.call(id, fn -> result end, error_handler: &HTTP.error_handler/1) == result
-        assert Outcome.new(HTTP.error_handler(result)).details == %{}
+        assert Classifier.of_verdict(HTTP.error_handler(result)).details == %{}
       end
 
       assert stored(id)["totals"]["failures"] == failures
@@ -318,7 +322,7 @@ defmodule Brama.FactsTest do
     end
   end
 
-  defp facts(error), do: Outcome.new({:failure, error}).facts
+  defp facts(error), do: Classifier.of_verdict({:failure, error}).facts
   defp stripe(code, extra), do: %{__struct__: Stripe.Error, code: code, extra: extra}
   defp exception(module, fields), do: Map.new([__struct__: module, __exception__: true] ++ fields)
 

@@ -38,7 +38,7 @@ defmodule Brama.ProbeTest do
       assert {:error, %{state: :half_open}} = Task.await(sibling, :infinity)
       Task.shutdown(probe)
       eventually(fn -> circuit().running.probes == [] end)
-      Brama.Admission.Decide.patient?(circuit())
+      Brama.Admission.Siblings.patient?(circuit())
     end)
 
     {probe, %{pid: pid} = sibling} = pair()

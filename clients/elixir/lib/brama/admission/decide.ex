@@ -2,10 +2,11 @@ defmodule Brama.Admission.Decide do
   @moduledoc false
   # Decides about the calls that the gate cannot: those that wait, probes, and calls inside a probe.
 
-  alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{Advice, Gate, HeardMode, Load, Recorder, Running, SlotOwner, State, View}
+  alias Brama.Permit
+  alias Brama.Admission.{Advice, Backlog, Gate, HeardMode, Load, Permits, Probes}
+  alias Brama.Admission.{Recorder, Running, Siblings, SlotOwner, State, View}
   alias Brama.Admission.Siblings.Cancellations
-  alias Brama.Base.{Clock, Settings, Wire}
+  alias Brama.Base.{Clock, Settings}
 
   # `waiting` has the callers by their order. `asking` is the request for a permit that is in
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
@@ -16,15 +17,14 @@ defmodule Brama.Admission.Decide do
   #
   # `heard` is what nodes without a quorum say about the mode.
   #
-  # At `backlog_end`, all shed calls are back if they follow their `retry_after`. `advice` has
-  # that time for the calls after an open period.
+  # `backlog` gives shed calls their `retry_after`, and `advice` the calls after an open period.
   #
   # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. In the epoch
   # `patient_in`, the `cancellations` have shown that rejections cancel probes. Since then,
   # `siblings` wait until the outcome `ended` of a probe is answered. The local breaker has a mark
   # of its own, because each of its pauses begins another epoch.
   defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended] ++
-              [:asked_at, :unanswered_at, :ask_at, :backlog_end, siblings: %{}] ++
+              [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}] ++
               [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
 
   @type t :: %__MODULE__{}
@@ -44,25 +44,19 @@ defmodule Brama.Admission.Decide do
           optional(atom()) => term()
         }
 
-  @typedoc "The answer to a request for a permit: the generation, or the pause after a refusal."
-  @type answer :: {:probe | :admitted | :refused, integer()} | :unknown | :not_applied
-
   @retry_soon 100
-  @unanswered_pause 1_000
   @beside_probe [epoch: {nil, 0, :none}, nested: true, slow_at: nil]
-  @sibling_window 100
   @sibling_wait 30_000
-  @overdue_wait 120_000
   @max_overdue 8
 
   @spec new() :: t()
-  def new, do: %__MODULE__{waiting: :gb_trees.empty(), backlog_end: Clock.now()}
+  def new, do: %__MODULE__{waiting: :gb_trees.empty(), backlog: Backlog.new()}
 
   @spec enqueue(State.t(), GenServer.from(), request()) :: State.t()
   def enqueue(circuit, from, request) do
     caller = Map.merge(request, %{from: from, since: request.permit.asked_at})
 
-    if Running.inside_probe?(circuit, request.lineage),
+    if Probes.inside?(circuit, request.lineage),
       do: admit(circuit, caller, @beside_probe),
       else: wait(circuit, System.unique_integer([:monotonic]), caller)
   end
@@ -113,7 +107,9 @@ defmodule Brama.Admission.Decide do
   @spec waited(State.t(), integer()) :: State.t()
   def waited(%{admission: %{siblings: siblings}} = circuit, key) when is_map_key(siblings, key) do
     {caller, without} = pop_in(circuit.admission.siblings[key])
-    probe = Enum.find(probes_beside(circuit, caller), &(length(&1.passed) < @max_overdue))
+
+    probe =
+      Enum.find(Siblings.probes_beside(circuit, caller), &(length(&1.passed) < @max_overdue))
 
     cond do
       probe && Clock.passed?(patience(caller.permit, @sibling_wait)) ->
@@ -182,17 +178,17 @@ defmodule Brama.Admission.Decide do
   @spec serve(State.t()) :: State.t()
   def serve(%{admission: %{waiting: waiting, granted: granted}} = circuit) do
     cond do
-      asks_alone?(circuit) ->
-        circuit |> ask() |> serve()
+      Permits.asks_alone?(circuit) ->
+        circuit |> Permits.ask() |> serve()
 
-      siblings_due?(circuit) ->
+      Siblings.due?(circuit) ->
         circuit |> wake_siblings() |> serve()
 
       granted && (circuit.gate.epoch != granted.epoch or circuit.gate.admit not in [:ask, :hold]) ->
-        circuit |> return_permit() |> serve()
+        circuit |> Permits.give_back() |> serve()
 
       :gb_trees.is_empty(waiting) ->
-        if Clock.passed?(granted[:until]), do: return_permit(circuit), else: circuit
+        if Clock.passed?(granted[:until]), do: Permits.give_back(circuit), else: circuit
 
       true ->
         {key, caller, rest} = :gb_trees.take_smallest(waiting)
@@ -202,13 +198,13 @@ defmodule Brama.Admission.Decide do
 
         case decide(put_in(circuit.admission.waiting, rest), circuit.gate.admit, caller) do
           :wait ->
-            if Clock.passed?(granted[:until]), do: return_permit(circuit), else: circuit
+            if Clock.passed?(granted[:until]), do: Permits.give_back(circuit), else: circuit
 
           :register ->
             State.register(circuit)
 
           :ask ->
-            ask(circuit)
+            Permits.ask(circuit)
 
           {:refuse, pause} ->
             put_in(circuit.admission.waiting, rest) |> refuse(key, caller, pause) |> serve()
@@ -218,12 +214,6 @@ defmodule Brama.Admission.Decide do
         end
     end
   end
-
-  # No call waits for this request.
-  defp asks_alone?(%{local: :unanswered, offline: false, admission: %{asking: nil}} = circuit),
-    do: circuit.active_at >= circuit.admission.ask_at
-
-  defp asks_alone?(_circuit), do: false
 
   defp decide(_circuit, decision, _caller) when decision in [:hold, :stale], do: :wait
   defp decide(_circuit, :missing, _caller), do: :register
@@ -291,29 +281,17 @@ defmodule Brama.Admission.Decide do
 
   # There is no place for another probe.
   defp refuse(circuit, key, %{permit: permit} = caller, pause) do
-    probes = for probe <- probes_beside(circuit, caller), do: probe.permit
+    probes = for probe <- Siblings.probes_beside(circuit, caller), do: probe.permit
 
-    if patient?(circuit) and probes != [] do
-      caller = Map.put_new(caller, :gives_up_at, gives_up_at(permit, hd(probes)))
+    if Siblings.patient?(circuit) and probes != [] do
+      caller = Map.put_new(caller, :gives_up_at, Siblings.gives_up_at(permit, hd(probes)))
       remind(key, patience(permit, @sibling_wait))
       remind(key, caller.gives_up_at)
       put_in(circuit.admission.siblings[key], put_in(caller.permit.sibling, true))
     else
       at = if not (permit.fallback and caller.via == :call), do: Clock.now()
-      circuit |> note_rejection(caller, at) |> advise(caller, pause)
+      circuit |> Siblings.note_rejection(caller, at) |> advise(caller, pause)
     end
-  end
-
-  @doc "Notes a rejection that can cancel probes. `at` is `nil` if a fallback answers it."
-  @spec note_rejection(State.t(), request(), integer() | nil) :: State.t()
-  def note_rejection(circuit, caller, at) do
-    # A call that has waited for a probe is close to its own limit, so its end shows nothing.
-    probes =
-      for probe <- probes_beside(circuit, caller),
-          not (probe.permit.sibling or caller.permit.sibling),
-          do: probe.permit.monitor
-
-    update_in(circuit.admission.cancellations, &Cancellations.reject(&1, probes, at))
   end
 
   # Rejects a call after the open period. `Brama.available?/2` gives its caller no time to retry.
@@ -324,30 +302,6 @@ defmodule Brama.Admission.Decide do
     reject(circuit, caller, max(time, pause))
   end
 
-  # The probes whose sibling the caller is. One that holds a probe would wait for itself.
-  defp probes_beside(circuit, caller) do
-    for %{permit: probe, request: %{lineage: [pid | _]}} = call <- Running.probes(circuit),
-        caller.permit.asked_at < Permit.admitted_at(probe) + @sibling_window,
-        probe.epoch == circuit.gate.epoch and pid != hd(caller.lineage),
-        do: call
-  end
-
-  # A timeout begins at the admission. A probe must reach its own before a rejection cancels it.
-  defp gives_up_at(permit, probe),
-    do: Permit.admitted_at(probe) + @sibling_window + (permit.options[:timeout] || @overdue_wait)
-
-  @doc "Whether siblings wait."
-  @spec patient?(State.t()) :: boolean()
-  def patient?(%{admission: %{cancellations: %{trial: true}}}), do: true
-  def patient?(%{breaker: nil} = circuit), do: circuit.admission.patient_in == circuit.gate.epoch
-  def patient?(circuit), do: circuit.breaker.patient
-
-  defp siblings_due?(%{admission: %{siblings: siblings, ended: ended}} = circuit) do
-    siblings != %{} and
-      (not patient?(circuit) or circuit.gate.admit in [:all, :none] or
-         (ended != nil and (circuit.breaker != nil or circuit.reports.answered >= ended)))
-  end
-
   defp wake_siblings(%{admission: admission} = circuit) do
     Enum.reduce(
       admission.siblings,
@@ -356,141 +310,19 @@ defmodule Brama.Admission.Decide do
     )
   end
 
-  @doc "A probe has ended, and its outcome is recorded. Refusals from before are out of date."
-  @spec free(State.t(), Permit.t(), Cancellations.ending()) :: State.t()
-  def free(
-        %{admission: admission, breaker: breaker} = circuit,
-        %{expires: expires} = probe,
-        ending
-      ) do
-    others = circuit.running.probes
-
-    {patient?, cancellations} =
-      Cancellations.finish(admission.cancellations, probe.monitor, ending, others, Clock.now())
-
-    admission = %{
-      admission
-      | pause: nil,
-        asking: with({id, _epoch} <- admission.asking, do: {id, nil}),
-        cancellations: cancellations,
-        ended: if(admission.siblings != %{}, do: circuit.reports.recorded)
-    }
-
-    breaker = with %{probe_until: ^expires} <- breaker, do: %{breaker | probe_until: nil}
-    circuit = %{circuit | admission: admission, breaker: breaker}
-
-    cond do
-      not patient? -> circuit
-      breaker -> put_in(circuit.breaker.patient, breaker.state != :closed)
-      true -> put_in(circuit.admission.patient_in, probe.epoch)
-    end
-  end
-
-  # The request outlasts a caller with a short deadline, so that the next one can take its permit.
-  defp ask(%{name: name} = circuit) do
-    id = Wire.random_id()
-    until = Clock.deadline(Settings.get().acquire_timeout)
-    circuit.link.request_permit(name, id, until)
-
-    %{
-      circuit
-      | admission: %{circuit.admission | asking: {id, circuit.gate.epoch}, asked_at: Clock.now()}
-    }
-  end
-
-  @doc "Keeps the clients of a large fleet from asking for a permit all at once."
-  @spec delay(State.t()) :: State.t()
-  def delay(circuit) do
-    case circuit.link.patience() do
-      0 -> circuit
-      most -> pause(circuit, State.epoch(circuit), :rand.uniform(most))
-    end
-  end
-
-  @doc "Handles the answer to the request for a permit."
-  @spec answer(State.t(), answer()) :: State.t()
-  def answer(%{admission: %{asking: {id, epoch}}} = circuit, result) do
-    circuit = put_in(circuit.admission.asking, nil)
-
-    circuit =
-      if is_tuple(result),
-        do: circuit |> end_unanswered() |> Recorder.online(),
-        else: unanswered(circuit)
-
-    case result do
-      {:admitted, generation} ->
-        grant(circuit, epoch: {circuit.cluster_id, generation, nil})
-
-      {:probe, generation} ->
-        expires = Clock.deadline(circuit.status.probe_timeout)
-        grant(circuit, epoch: {circuit.cluster_id, generation, nil}, id: id, expires: expires)
-
-      {:refused, pause} ->
-        pause(circuit, epoch, pause)
-
-      :unknown ->
-        circuit |> return_permit(id) |> pause(epoch, @retry_soon)
-
-      :not_applied ->
-        pause(circuit, epoch, @retry_soon)
-    end
-  end
-
-  defp unanswered(%{view: %{admit: :ask}, admission: admission} = circuit) do
-    at = admission.unanswered_at || admission.asked_at + Settings.get().unreachable_after
-
-    %{
-      circuit
-      | admission: %{admission | unanswered_at: at, ask_at: Clock.deadline(@unanswered_pause)}
-    }
-  end
-
-  defp unanswered(circuit), do: circuit
-
-  @doc "The cluster has answered, or has sent another generation. So its view decides again."
-  @spec end_unanswered(State.t()) :: State.t()
-  def end_unanswered(circuit) do
-    circuit = put_in(circuit.admission.unanswered_at, nil)
-    if circuit.local == :unanswered, do: State.follow_view(circuit), else: circuit
-  end
-
-  defp grant(circuit, fields) do
-    # A number is smaller than `nil`.
-    until = min(Clock.deadline(Settings.get().acquire_timeout), fields[:expires])
-
-    put_in(circuit.admission.granted, %{fields: fields, epoch: State.epoch(circuit), until: until})
-  end
-
-  @doc "Gives back the permit that no caller has taken."
-  @spec return_permit(State.t()) :: State.t()
-  def return_permit(%{admission: %{granted: granted}} = circuit),
-    do: return_permit(put_in(circuit.admission.granted, nil), granted[:fields][:id])
-
-  defp return_permit(circuit, nil), do: circuit
-
-  defp return_permit(circuit, id),
-    do: Recorder.record(circuit, %Outcome{kind: :ignored, permit_id: id}, {nil, nil, nil})
-
-  defp pause(circuit, epoch, duration),
-    do: put_in(circuit.admission.pause, {epoch, Clock.deadline(duration)})
-
   defp shed(circuit, caller, %{reason: reason} = shedding) do
     changes = %{reason: reason, reason_text: reason || "", explanation: shedding.explanation}
-    {retry_after, circuit} = spread(circuit, caller, shedding.retry_after || @retry_soon)
+    retry_after = shedding.retry_after || @retry_soon
+
+    # `Brama.available?/2` gives its caller no time to retry.
+    {retry_after, circuit} =
+      if caller.via == :available,
+        do: {retry_after, circuit},
+        else:
+          get_and_update_in(circuit.admission.backlog, &Backlog.spread(&1, shedding, retry_after))
+
     reject(circuit, caller, retry_after, changes)
   end
-
-  # "Spread the time" in docs/internals/protocol.md.
-  defp spread(%{view: %{shedding: shedding}} = circuit, caller, retry_after)
-       when shedding.spacing != nil and caller.via != :available do
-    backlog = Clock.left(circuit.admission.backlog_end)
-    backlog = if backlog > shedding.max_backlog, do: 0, else: backlog
-
-    {backlog + ceil(retry_after * (0.5 + :rand.uniform())),
-     put_in(circuit.admission.backlog_end, Clock.deadline(backlog + shedding.spacing))}
-  end
-
-  defp spread(circuit, _caller, retry_after), do: {retry_after, circuit}
 
   defp reject(circuit, caller, retry_after, changes \\ %{}) do
     gate = %{circuit.gate | status: State.public_status(circuit, :none)}

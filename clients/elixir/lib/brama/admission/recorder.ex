@@ -4,7 +4,7 @@ defmodule Brama.Admission.Recorder do
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
-  alias Brama.Admission.{OwnBreaker, Running, State, View, Window, WorkQueue}
+  alias Brama.Admission.{OwnBreaker, Probes, State, View, Window, WorkQueue}
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
   defstruct [
@@ -84,7 +84,7 @@ defmodule Brama.Admission.Recorder do
           pause: circuit.pause,
           place: Load.place(circuit.reports.load),
           down: view.shedding[:down],
-          probing: Running.probing?(circuit),
+          probing: Probes.guarded?(circuit),
           options: circuit.options,
           follows: circuit.follows,
           retry_at: State.retry_at(circuit),

@@ -3,10 +3,10 @@ defmodule Brama.Admission.Running do
   # The calls that a circuit monitors, and what the end of each call counts as.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{Decide, Gate, Load, Recorder, SlotOwner, State}
+  alias Brama.Admission.{Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Telemetry}
-  alias Brama.Outcome.Failure
+  alias Brama.Outcome.{Classifier, Failure}
 
   # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
   # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
@@ -35,32 +35,6 @@ defmodule Brama.Admission.Running do
   end
 
   def adopt(circuit, _monitor, _request), do: circuit
-
-  @doc """
-  Whether one of these processes is making a probe. A late one counts until its epoch ends. So do
-  the siblings that have passed beside it, because a rejection inside them would cancel it.
-
-  A `GenServer` that a probe calls has no such lineage. Once the rejection of such a call has ended
-  a probe, all calls count as inside the next ones.
-  """
-  @spec inside_probe?(State.t(), [pid()]) :: boolean()
-  def inside_probe?(%{running: running, gate: %{epoch: epoch}} = circuit, lineage) do
-    Enum.any?(probes(circuit), fn %{permit: permit} = probe ->
-      calls = [probe | Map.values(Map.take(running.calls, probe.passed))]
-      inside? = Enum.any?(calls, &(&1.request.via == :call and hd(&1.request.lineage) in lineage))
-      {current?, in_time?} = {permit.epoch == epoch, not Clock.passed?(permit.expires)}
-
-      (inside? and (current? or in_time?)) or
-        (running.nests_in == epoch and current? and in_time?)
-    end)
-  end
-
-  @spec probes(State.t()) :: [map()]
-  def probes(%{running: running}), do: Enum.map(running.probes, &running.calls[&1])
-
-  @doc "Whether a probe of `Brama.call/3` runs. The gate cannot tell which calls are inside it."
-  @spec probing?(State.t()) :: boolean()
-  def probing?(circuit), do: Enum.any?(probes(circuit), &(&1.request.via == :call))
 
   defp time(%{slow_at: nil}), do: nil
 
@@ -118,7 +92,7 @@ defmodule Brama.Admission.Running do
   end
 
   defp end_probe(%{status: status} = circuit, permit, outcome, ending) do
-    circuit = Decide.free(circuit, permit, ending || outcome.kind)
+    circuit = Probes.finish(circuit, permit, ending || outcome.kind)
     own? = outcome.rejected_by == {status.scope, status.identifier}
     if own?, do: put_in(circuit.running.nests_in, permit.epoch), else: circuit
   end
@@ -157,7 +131,7 @@ defmodule Brama.Admission.Running do
 
       # `available?` does not say that a call has begun.
       %{permit: permit} ->
-        end_for_caller(circuit, permit, Outcome.new(:ignore), :cancelled)
+        end_for_caller(circuit, permit, Classifier.of_verdict(:ignore), :cancelled)
     end
   end
 
@@ -167,15 +141,15 @@ defmodule Brama.Admission.Running do
     limit = permit.options[:drop_limit]
     late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
     ending = if cause == :cancelled, do: if(late?, do: :dropped, else: :cancelled)
-    outcome = Outcome.abandoned(if ending == :dropped, do: :timeout, else: cause)
+    outcome = Classifier.of_exit(if ending == :dropped, do: :timeout, else: cause)
     if permit.monitor == nil, do: Load.finish(permit, outcome)
     end_for_caller(circuit, permit, Load.timed(outcome, permit), ending)
   end
 
   @spec cancel_probes(State.t()) :: State.t()
   def cancel_probes(circuit) do
-    probes = for %{permit: permit} <- probes(circuit), permit.id, do: permit
-    Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Outcome.new(:ignore), nil))
+    probes = for %{permit: permit} <- Probes.all(circuit), permit.id, do: permit
+    Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Classifier.of_verdict(:ignore), nil))
   end
 
   defp end_for_caller(circuit, permit, outcome, ending) do

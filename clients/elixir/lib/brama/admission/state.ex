@@ -3,10 +3,10 @@ defmodule Brama.Admission.State do
   # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
 
   alias Brama.{Log, Outcome, Policy, Status}
-  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load}
-  alias Brama.Admission.{OfflineBreaker, OfflineCalls, Recorder, Registration, Running, View}
+  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
+  alias Brama.Admission.{OfflineCalls, Permits, Recorder, Registration, Running, View}
   alias Brama.Base.{Clock, Name, Settings, Stalls, Text}
-  alias Brama.Outcome.Reason
+  alias Brama.Outcome.{Classifier, Reason}
 
   # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
@@ -312,27 +312,9 @@ defmodule Brama.Admission.State do
   defp shown(_text, term, _hidden?) when is_binary(term), do: Text.redacted(term)
   defp shown(text, term, _hidden?), do: if(Text.harmless?(term, text), do: term, else: text)
 
-  @doc "Applies the rule of a failure. Its names precede its class, unless that class is ignored."
+  @doc "Applies the circuit's rules for classes to an outcome."
   @spec classify(t(), Outcome.t()) :: Outcome.t()
-  def classify(circuit, outcome) do
-    with classes when classes != %{} <- classes(circuit),
-         names = Enum.map(outcome.names, &if(is_atom(&1), do: inspect(&1), else: &1)),
-         names = if(classes[rule(classes, outcome.class)]["ignored"], do: [], else: names),
-         class = Enum.find(names, outcome.class, &(classes[&1] && !classes[&1]["implied"])),
-         rule when rule != nil <- rule(classes, class) do
-      kind = if classes[rule]["ignored"], do: :ignored, else: outcome.kind
-      %{outcome | kind: kind, class: class, rule: rule}
-    else
-      _ -> outcome
-    end
-  end
-
-  defp rule(classes, class) when is_map_key(classes, class), do: class
-
-  defp rule(classes, <<a, b, c>>) when a in ~c"45" and b in ?0..?9 and c in ?0..?9,
-    do: if(is_map_key(classes, <<a, "xx">>), do: <<a, "xx">>)
-
-  defp rule(_classes, _class), do: nil
+  def classify(circuit, outcome), do: Classifier.apply_rules(outcome, classes(circuit))
 
   defp classes(%{view: %{admit: :missing}, policy: %{policy: _} = policy} = circuit),
     do: Map.merge(circuit.view.classes, Policy.classes(policy))
@@ -550,10 +532,10 @@ defmodule Brama.Admission.State do
 
     circuit =
       if changed?,
-        do: circuit |> Recorder.restart() |> Decide.end_unanswered() |> follow_view(),
+        do: circuit |> Recorder.restart() |> Permits.end_unanswered() |> follow_view(),
         else: circuit
 
-    circuit = if changed? and view.admit == :ask, do: Decide.delay(circuit), else: circuit
+    circuit = if changed? and view.admit == :ask, do: Permits.delay(circuit), else: circuit
     suspend(circuit, wire["suspension"])
   end
 
@@ -575,7 +557,7 @@ defmodule Brama.Admission.State do
         status: %{circuit.status | state: :closed, failure_count: 0}
     }
 
-    circuit |> Recorder.end_hold() |> Decide.end_unanswered() |> follow_view()
+    circuit |> Recorder.end_hold() |> Permits.end_unanswered() |> follow_view()
   end
 
   defp suspend(circuit, suspension) do

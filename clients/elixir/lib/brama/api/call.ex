@@ -7,7 +7,7 @@ defmodule Brama.API.Call do
   alias Brama.API.Deadline
   alias Brama.Admission.{Callers, Decide, Events, Gate, Load, SlotOwner}
   alias Brama.Base.{CallOptions, Clock, Name, Stalls, Telemetry}
-  alias Brama.Outcome.Unseen
+  alias Brama.Outcome.{Classifier, Unseen}
   alias Brama.Session.Circuit
 
   @spec run(Brama.id(), (-> term()), keyword()) :: term()
@@ -54,12 +54,12 @@ defmodule Brama.API.Call do
           {result, outcome(judge(result, error_handler, permit), permit)}
 
         :timeout ->
-          {{:error, :timeout}, Outcome.new({:failure, :timeout, class: :timeout})}
+          {{:error, :timeout}, Classifier.of_verdict({:failure, :timeout, class: :timeout})}
       end
     catch
       kind, cause ->
         Callers.leave(outer)
-        finish(permit, Outcome.raised(kind, cause, __STACKTRACE__, permit.options))
+        finish(permit, Classifier.of_raise(kind, cause, __STACKTRACE__, permit.options))
         :erlang.raise(kind, cause, __STACKTRACE__)
     else
       {result, outcome} ->
@@ -154,9 +154,9 @@ defmodule Brama.API.Call do
 
   # `Brama.HTTP` does not know the circuit. Only an adaptive one has places.
   defp outcome({:failure, _, [response: :forbidden]}, %{gate: %{place: nil}}),
-    do: Outcome.new(:success)
+    do: Classifier.of_verdict(:success)
 
-  defp outcome(verdict, permit), do: Outcome.new(verdict, permit.options)
+  defp outcome(verdict, permit), do: Classifier.of_verdict(verdict, permit.options)
 
   defp finish(%Permit{gate: gate} = permit, outcome) do
     if permit.monitor == nil, do: Load.finish(permit, outcome)

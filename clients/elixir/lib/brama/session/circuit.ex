@@ -8,8 +8,8 @@ defmodule Brama.Session.Circuit do
   use GenServer, restart: :temporary
 
   alias Brama.{Outcome, Status}
-  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, OfflineBreaker}
-  alias Brama.Admission.{Recorder, Registration, Running, State, WorkQueue}
+  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, OfflineBreaker, Permits}
+  alias Brama.Admission.{Recorder, Registration, Running, Siblings, State, WorkQueue}
   alias Brama.Admission.Recorder.Repeats
   alias Brama.Base.{Clock, Settings}
   alias Brama.Session.{CircuitLink, NodeSearch, RejectionLog, Watcher}
@@ -108,7 +108,7 @@ defmodule Brama.Session.Circuit do
   end
 
   defp request({:fallback_failed, request, rejected_at}, _, circuit),
-    do: {:reply, :ok, Decide.note_rejection(circuit, request, rejected_at)}
+    do: {:reply, :ok, Siblings.note_rejection(circuit, request, rejected_at)}
 
   defp request(:give_up, _, circuit) do
     {count, circuit} = Recorder.give_up(circuit)
@@ -182,7 +182,7 @@ defmodule Brama.Session.Circuit do
       request(
         {:await, :exit, until},
         from,
-        circuit |> Running.cancel_probes() |> Decide.return_permit()
+        circuit |> Running.cancel_probes() |> Permits.give_back()
       )
 
   defp request({:await, condition, until}, from, circuit) do
@@ -207,7 +207,7 @@ defmodule Brama.Session.Circuit do
   defp info({:answered, mark, count}, circuit), do: Recorder.answered(circuit, mark, count)
   defp info({:prepared, reason, text}, circuit), do: State.prepared(circuit, reason, text)
   defp info({:notes, register, notes}, circuit), do: Registration.answer(circuit, register, notes)
-  defp info({:permit, result}, circuit), do: Decide.answer(circuit, result)
+  defp info({:permit, result}, circuit), do: Permits.answer(circuit, result)
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
   defp info({:waited, key}, circuit), do: Decide.waited(circuit, key)
   defp info({:abandoned, permit, cause}, circuit), do: Running.abandon(circuit, permit, cause)

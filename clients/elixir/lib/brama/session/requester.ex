@@ -3,7 +3,7 @@ defmodule Brama.Session.Requester do
   # Makes the `Sync` requests, which carry reports, registrations and requests for permits.
 
   alias Brama.{Error, Log}
-  alias Brama.Admission.Decide
+  alias Brama.Admission.Permits
   alias Brama.Base.{Clock, Name, Settings}
   alias Brama.Session.Cluster
   alias Brama.Transport.{HTTP, Lanes, Requests}
@@ -59,7 +59,7 @@ defmodule Brama.Session.Requester do
     {:ok, _} = Task.start_link(fn -> send(owner, {:permit, acquire(name, id, until)}) end)
   end
 
-  @spec acquire(Name.t(), String.t(), integer()) :: Decide.answer()
+  @spec acquire(Name.t(), String.t(), integer()) :: Permits.answer()
   defp acquire(name, id, until) do
     case sync(%{acquire: [%{name: Name.to_wire(name), permit_id: id}]}, until, :permits) do
       {:ok, %{"permits" => [%{"answer" => %{"admitted" => true} = answer}]}} ->

@@ -2,7 +2,8 @@ defmodule Brama.Transport.Connection do
   @moduledoc false
   # A passive TCP or TLS connection, with deadlines.
 
-  alias Brama.Base.{Clock, Settings}
+  alias Brama.Base.Clock
+  alias Brama.Transport.TLS
 
   @type t :: {:gen_tcp | :ssl, term()}
 
@@ -16,7 +17,10 @@ defmodule Brama.Transport.Connection do
 
   def connect(%{address: address} = node, until) do
     family = if tuple_size(address) == 4, do: :inet, else: :inet6
-    {transport, tls} = if node.scheme == "https", do: {:ssl, tls(node.host)}, else: {:gen_tcp, []}
+
+    {transport, tls} =
+      if node.scheme == "https", do: {:ssl, TLS.options(node.host)}, else: {:gen_tcp, []}
+
     Brama.Transport.Nodes.await(node, :connection)
 
     with {:ok, socket} <-
@@ -25,22 +29,6 @@ defmodule Brama.Transport.Connection do
   catch
     # For example a system without certificates.
     _kind, cause -> {:error, cause}
-  end
-
-  defp tls(host) do
-    # The certificate must have this name, or else the address.
-    name =
-      case :inet.parse_address(to_charlist(host)) do
-        {:ok, _} -> []
-        {:error, _} -> [server_name_indication: to_charlist(host)]
-      end
-
-    files = Settings.get().tls
-    roots = if files[:cacertfile], do: [], else: [cacerts: :public_key.cacerts_get()]
-    wildcards = [match_fun: :public_key.pkix_verify_hostname_match_fun(:https)]
-
-    [verify: :verify_peer, customize_hostname_check: wildcards, log_level: :error] ++
-      name ++ roots ++ files
   end
 
   @spec write(t(), iodata()) :: :ok | {:error, term()}
