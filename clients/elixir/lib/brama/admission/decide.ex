@@ -57,7 +57,7 @@ defmodule Brama.Admission.Decide do
     caller = Map.merge(request, %{from: from, since: request.permit.asked_at})
 
     if Probes.inside?(circuit, request.lineage),
-      do: admit(circuit, caller, @beside_probe),
+      do: decide(circuit, :inside_probe, caller),
       else: wait(circuit, System.unique_integer([:monotonic]), caller)
   end
 
@@ -215,37 +215,18 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  defp decide(_circuit, decision, _caller) when decision in [:hold, :stale], do: :wait
+  # The list of "Decide" in docs/internals/protocol.md. `State.decision/1` finds the step that
+  # applies to the circuit, and this function takes that step for one caller. It returns the circuit
+  # if the caller has its answer.
+
+  # 1. Inside a probe. The call shares the permit of that probe.
+  defp decide(circuit, :inside_probe, caller), do: admit(circuit, caller, @beside_probe)
+
+  # 2. View. A heard mode has replaced the view in the decision.
+  defp decide(_circuit, :stale, _caller), do: :wait
   defp decide(_circuit, :missing, _caller), do: :register
-  defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
-  defp decide(circuit, :none, caller) do
-    case Clock.left(circuit.gate.retry_at) do
-      0 -> advise(circuit, caller, 0)
-      left -> reject(circuit, caller, left)
-    end
-  end
-
-  defp decide(%{view: %{shedding: %{}}} = circuit, :share, caller)
-       when caller.permit.lender != nil,
-       do: admit(circuit, caller, [])
-
-  defp decide(%{view: view} = circuit, :share, caller) do
-    {passes?, circuit} =
-      cond do
-        view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, caller.permit.paid))
-        # `Brama.available?/2` has drawn for this call.
-        view.shedding && caller.permit.paid -> {true, circuit}
-        true -> {:rand.uniform() < View.admitted_share(view), circuit}
-      end
-
-    cond do
-      passes? -> admit(circuit, caller, [])
-      view.shedding -> shed(circuit, caller, view.shedding)
-      true -> reject(circuit, caller, @retry_soon)
-    end
-  end
-
+  # 3. Offline breaker. While it is open or closed, the decision is that of step 5 or 9.
   defp decide(%{breaker: breaker} = circuit, :local_probe, caller) do
     if breaker.probe_until == nil or Clock.passed?(breaker.probe_until) do
       until = Clock.deadline(breaker.rules.probe_timeout)
@@ -255,6 +236,18 @@ defmodule Brama.Admission.Decide do
     end
   end
 
+  # 4. Hold. `waited/2` rejects the caller if the hold outlasts its deadline.
+  defp decide(_circuit, :hold, _caller), do: :wait
+
+  # 5. Open.
+  defp decide(circuit, :none, caller) do
+    case Clock.left(circuit.gate.retry_at) do
+      0 -> advise(circuit, caller, 0)
+      left -> reject(circuit, caller, left)
+    end
+  end
+
+  # 6. Half-open.
   defp decide(%{admission: admission} = circuit, :ask, %{from: {pid, _}} = caller) do
     {epoch, until} = admission.pause || {nil, nil}
 
@@ -278,6 +271,31 @@ defmodule Brama.Admission.Decide do
         :ask
     end
   end
+
+  # 7. Shedding and limit.
+  defp decide(%{view: %{shedding: %{}} = view} = circuit, :share, %{permit: permit} = caller) do
+    {passes?, circuit} =
+      cond do
+        # An inner call passes.
+        permit.lender -> {true, circuit}
+        view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, permit.paid))
+        # `Brama.available?/2` has drawn for this call.
+        permit.paid -> {true, circuit}
+        true -> {:rand.uniform() < View.admitted_share(view), circuit}
+      end
+
+    if passes?, do: admit(circuit, caller, []), else: shed(circuit, caller, view.shedding)
+  end
+
+  # 8. Ramp, only without shedding.
+  defp decide(circuit, :share, caller) do
+    if :rand.uniform() < View.admitted_share(circuit.view),
+      do: admit(circuit, caller, []),
+      else: reject(circuit, caller, @retry_soon)
+  end
+
+  # 9. Admit.
+  defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
   # There is no place for another probe.
   defp refuse(circuit, key, %{permit: permit} = caller, pause) do

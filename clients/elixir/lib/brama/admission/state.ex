@@ -168,20 +168,31 @@ defmodule Brama.Admission.State do
     do:
       {circuit.cluster_id, circuit.view.generation, circuit.breaker && circuit.breaker.generation}
 
+  @doc """
+  The step of "Decide" in docs/internals/protocol.md that applies to the calls of the circuit.
+  `Brama.Admission.Decide` takes that step for each caller.
+  """
   @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
+  # 2. View: a heard mode takes its place.
   def decision(%{admission: %{heard: %{awaited_until: until}}}) when until != nil, do: :stale
   def decision(%{admission: %{heard: %{obeyed: true, mode: %{admit: admit}}}}), do: admit
 
   def decision(%{breaker: nil, view: view} = circuit) do
     cond do
+      # 2. View: it is from before a pause of the VM.
       circuit.stale_until -> :stale
+      # 4. Hold.
       circuit.reports.hold -> :hold
+      # 9. Admit, if nodes without a quorum have said that the mode of the view has ended.
       view.mode != nil and circuit.admission.heard.obeyed -> :all
+      # 7. Shedding and limit, or 8. Ramp.
       view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
+      # 2. View (`:missing`), 5. Open, 6. Half-open, or 9. Admit.
       true -> view.admit
     end
   end
 
+  # 3. Offline breaker. It decides in place of all steps of the clause above.
   def decision(circuit) do
     setting =
       if circuit.offline or circuit.local in [:missing, :hold, :unanswered],

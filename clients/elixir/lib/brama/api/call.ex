@@ -244,6 +244,7 @@ defmodule Brama.API.Call do
     end
   end
 
+  # The fast path. The gate has a cached result of the list in `Brama.Admission.Decide`.
   defp decide(gate, permit, via) do
     final? = not gate.probing and gate.pause == Stalls.last_pause(permit.asked_at)
 
