@@ -5,7 +5,7 @@ import type { Ticket } from "./admission/ticket.js";
 import type { Finisher } from "./api/finisher.js";
 
 export interface FailureDetails {
-  /** Precedes the class that the client finds in the error. */
+  /** The class of the failure. It replaces the class that the client finds in the error. */
   errorClass?: string | number | undefined;
   /** The milliseconds for which the dependency asks to wait. */
   retryAfter?: number | undefined;
@@ -24,6 +24,7 @@ export class Call {
     this.#ticket = ticket;
   }
 
+  /** Counts a success. */
   succeed(): void {
     if (this.#ticket.running) this.#finisher.end(this.#gate, this.#ticket, "success");
   }

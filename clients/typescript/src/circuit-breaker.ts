@@ -18,7 +18,7 @@ import { signalIn } from "./base/signals.js";
 import type { Circuit, CircuitOptions } from "./circuit.js";
 import { CIRCUIT_OPTIONS, Client } from "./client.js";
 
-/** Times are in milliseconds. */
+/** The options of a `CircuitBreaker`. Times are in milliseconds. */
 export interface BreakerOptions<Args extends unknown[] = unknown[]> extends CircuitOptions<Args> {
   /** All breakers of the fleet with this name and scope share one circuit. */
   name: string;
@@ -36,13 +36,13 @@ export interface BreakerOptions<Args extends unknown[] = unknown[]> extends Circ
   volumeThreshold?: number | undefined;
 }
 
-/** The first three are about the circuit of the fleet, the others about calls of this breaker. */
+/** The first three events are about the fleet's circuit, the others about this breaker's calls. */
 export interface BreakerEvents<Args extends unknown[], Result> {
   open: [];
   halfOpen: [];
   close: [];
   fire: [args: Args];
-  /** Also for an error that `errorFilter` accepts. Then `result` is that error. */
+  /** An error that `errorFilter` accepts is a success too. Then `result` is that error. */
   success: [result: unknown, latency: number];
   failure: [error: unknown, latency: number, args: Args];
   timeout: [error: TimeoutError, latency: number, args: Args];
@@ -65,7 +65,7 @@ const STATE_EVENTS = { open: "open", half_open: "halfOpen", closed: "close" } as
 export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown> extends EventEmitter<
   BreakerEvents<Args, Result>
 > {
-  /** For the status and for commands. */
+  /** The circuit of this breaker, which has the status and the commands. */
   readonly circuit: Circuit;
   #plan: Plan<Result>;
   #hasListeners = false;
@@ -115,12 +115,15 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     return this.circuit.state === "closed" && !this.circuit.gate.state.stop;
   }
 
-  /** Also while an adaptive circuit has stopped its fleet, unless the breaker is `halfOpen`. */
+  /** Whether the circuit is open. An adaptive stop counts, unless the breaker is `halfOpen`. */
   get opened(): boolean {
     return this.#state() === "open";
   }
 
-  /** During a stop: the next call is one of the trickle, or no call has come for a while. */
+  /**
+   * Whether the circuit is half-open. An adaptive stop counts if it would admit the next call, or
+   * if no call has come for a while.
+   */
   get halfOpen(): boolean {
     return this.#state() === "half_open";
   }

@@ -26,7 +26,7 @@ import type { Runtime } from "./session/runtime.js";
 export interface CircuitOptions<Args extends unknown[] = []> extends FailureOptions {
   /** Circuits of the same name in different scopes are different circuits. */
   scope?: string | undefined;
-  /** A circuit that the cluster has keeps its own, except with `followDeployment`. */
+  /** The policy of a new circuit. An existing one keeps its own, except with `followDeployment`. */
   policy?: Policy | undefined;
   /** The newest process of the client's `service` sets the policy, also if the circuit exists. */
   followDeployment?: boolean | undefined;
@@ -42,7 +42,7 @@ export interface CircuitOptions<Args extends unknown[] = []> extends FailureOpti
 /** A circuit with the totals of the whole fleet. */
 export interface Status {
   readonly state: State;
-  /** Nodes before 0.10.0 do not send it. */
+  /** How the circuit is doing. Nodes before 0.10.0 do not send it. */
   readonly condition?: Condition | undefined;
   /** The condition that events tell. Nodes before 0.11.0 do not send it. */
   readonly replicatedCondition?: Exclude<Condition, "failing"> | undefined;
@@ -54,7 +54,7 @@ export interface Status {
   readonly rejected: number;
   /** Set while an adaptive circuit admits only a share of the calls, from 0 to 1. */
   readonly shedding?: Shedding | undefined;
-  /** Set while it limits the running calls. */
+  /** Set while the circuit limits the running calls. */
   readonly limit?: Limit | undefined;
   /** All fields of types.proto. */
   readonly data: Readonly<Record<string, unknown>>;
@@ -77,13 +77,13 @@ export interface Limit {
 }
 
 export interface CallOptions {
-  /** In the place of the circuit's `timeout`. */
+  /** The timeout of this call, which replaces that of the circuit. */
   timeout?: number | false | undefined;
   /** The caller's signal. It ends a wait, and tells a cancellation from a timeout. */
   signal?: AbortSignal | null | undefined;
 }
 
-/** See `Client.circuit`. */
+/** A circuit of the fleet. `Client.circuit` creates it. */
 export class Circuit {
   readonly name: string;
   readonly scope: string | undefined;

@@ -22,7 +22,7 @@ export interface Health {
 }
 
 export interface SubscribeOptions {
-  /** Default: all circuits. */
+  /** The circuits whose events are delivered. Default: all. */
   circuits?: readonly Circuit[] | undefined;
   scope?: string | undefined;
   /**
@@ -49,7 +49,7 @@ export const CIRCUIT_OPTIONS = [
 const MAX_METADATA_ENTRIES = 32;
 const MAX_METADATA_BYTES = 1024;
 
-/** During `isolate`: the runtimes that take the place of the real ones. */
+/** The runtimes that replace the real ones during `isolate`. */
 let isolated: Map<Client, Runtime> | undefined;
 let shared: Client | undefined;
 

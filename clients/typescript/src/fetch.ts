@@ -46,7 +46,7 @@ export function guardFetch(
   options: FetchOptions = {},
 ): typeof fetch {
   refuseUnknown(options, ["fetch", "isFailure", "awaitBody"], "guardFetch");
-  // Read now, so that the result can take the place of the global `fetch`.
+  // The global is read now, so that the result can replace the global `fetch`.
   const { fetch: send = globalThis.fetch, isFailure = hasFailureStatus, awaitBody = false } = options;
   return async (input, init) => {
     const request =
@@ -100,7 +100,7 @@ function hasFailureStatus({ status }: Response): boolean {
 
 /** Notices when the body of a request cannot be read. `fetch` reports that like a network error. */
 class Upload {
-  /** An iterator keeps no error, so this takes its place. */
+  /** An iterator keeps no error, so `fetch` gets this wrapper of it. */
   readonly replacement: AsyncIterable<Uint8Array> | undefined;
   private threw = false;
 

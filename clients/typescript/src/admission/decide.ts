@@ -26,11 +26,11 @@ interface Caller {
   readonly askedAt: number;
   readonly timeout: number;
   readonly signal: AbortSignal | undefined;
-  /** The running call of its circuit inside which it has begun. */
+  /** The running call of the same circuit inside which this call has begun. */
   readonly outer: Ticket | undefined;
-  /** It waits for probes until this time at most. The first such wait sets it. */
+  /** The call waits for probes until this time at most. The first such wait sets the time. */
   siblingDeadline: number;
-  /** The end of its last wait for a probe. */
+  /** The end of the call's last wait for a probe. */
   detainedUntil: number;
   /** When the call's waits begin, except that for a probe. They are parts of `deadline`. */
   since: number;
@@ -138,7 +138,7 @@ async function wait(gate: Gate, until: number, caller: Caller, obeysSignal: bool
       if (signal?.aborted && obeysSignal) throw signal.reason;
       const now = clock.now();
       if (answer === caller.detainedUntil) {
-        // It is decided again, and can need a permit of its own.
+        // The call is decided again, and can need a permit of its own.
         caller.since = now;
         caller.deadline = Math.min(deadline, (answer - now) / PERMIT_PART);
       }
@@ -176,6 +176,7 @@ function awaitView(gate: Gate, now: number, caller: Caller, limit: number): numb
   return until;
 }
 
+/** Decides a call of a half-open circuit, which needs a permit. */
 function decideProbe(
   gate: Gate,
   now: number,
@@ -203,6 +204,7 @@ function decideProbe(
   return waitUntil;
 }
 
+/** Decides a call by the offline breaker, or as `onUnreachable` says. */
 function decideOffline(
   gate: Gate,
   breaker: OfflineBreaker,
@@ -211,7 +213,7 @@ function decideOffline(
   slotOwner: Ticket | undefined,
 ): Decision | number {
   const { view, cluster, suspended, unansweredAt } = gate.state;
-  // The call does not wait for the answer.
+  // The circuit keeps asking for a permit, but the call does not wait for the answer.
   if (now >= Math.max(unansweredAt, gate.permits.askAt) && !gate.state.isOffline(now)) gate.permits.ask();
   const choice = gate.state.offlineChoice();
   if (choice === "reject") {
@@ -234,7 +236,7 @@ function decideOffline(
   return (breaker.probe = startProbe(gate, new Ticket(0, "", now), slotOwner, breaker.probes, caller));
 }
 
-/** Its rejection would cancel a probe, so it waits or passes. */
+/** The rejection of this call would cancel a probe, so the call waits or passes. */
 function decideSibling(gate: Gate, probes: Probes, now: number, caller: Caller): Ticket | number {
   const { askedAt, timeout } = caller;
   const waitLimit = timeout < Infinity ? timeout + SIBLING_GRACE : SIBLING_WAIT_LIMIT;

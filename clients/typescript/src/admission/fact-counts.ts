@@ -10,7 +10,7 @@ const MAX_DURATION = 2 ** 32 - 1;
 export class FactCounts {
   /** The entry of the newest failure comes last. */
   private readonly entries = new Map<string, wire.FailureFacts>();
-  /** About the size of its entries in a request. */
+  /** The approximate size of the entries in a request. */
   bytes = 0;
 
   fits(failure: Failure): boolean {

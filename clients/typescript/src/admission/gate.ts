@@ -17,7 +17,7 @@ import { isMissing, Reporting, rulesOf, View } from "./view.js";
 /** The pause between requests for a permit while the circuit is offline for lack of answers. */
 const UNANSWERED_PAUSE = 1000;
 
-/** What gates ask of the background tasks. None of these waits or runs code of the program. */
+/** What gates ask of the background tasks. No method waits or runs code of the program. */
 export interface Tasks {
   report(gate: Gate, urgency?: Urgency): void;
   reportWithin(limit: number): void;
@@ -36,7 +36,7 @@ export class Gate {
   readonly permits: Permits;
   readonly nesting = new Nesting();
   readonly backlog = new Backlog();
-  /** Whether `state.report` is that of a stream. */
+  /** Whether a stream has sent `state.report`. */
   streamed = false;
 
   constructor(
@@ -65,7 +65,7 @@ export class Gate {
     return this.state.view;
   }
 
-  /** Empty if the circuit needs a view even though that has not changed. */
+  /** The tag of the view. It is empty if the circuit needs the view even without a change. */
   get tag(): string {
     return this.state.heard.isKnown || !this.recorder.offline.isEmpty ? "" : this.view.tag;
   }
@@ -144,7 +144,7 @@ export class Gate {
   onReported(): void {
     const { state } = this;
     const [hadProbe, hadHold] = [state.probes.onReported(), state.hold?.sent];
-    // The place of that probe is free.
+    // The slot of that probe is free.
     if (hadProbe) this.permits.askAt = 0;
     if (hadHold) state.endHold();
     if (hadProbe || hadHold) state.changed();

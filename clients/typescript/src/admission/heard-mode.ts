@@ -1,4 +1,4 @@
-/** What nodes without a quorum say about the mode of one circuit, if that is newer than its view. */
+/** What nodes without a quorum say about a circuit's mode, if that is newer than its view. */
 
 import type { View } from "./view.js";
 
@@ -15,7 +15,7 @@ export class HeardMode {
     return this.isObeyed ? this.newest?.view : undefined;
   }
 
-  /** That view, while its mode lasts. */
+  /** The obeyed view, while its mode lasts. */
   forcing(now: number): View | undefined {
     const { obeyed } = this;
     return obeyed && now < obeyed.modeUntil ? obeyed : undefined;
@@ -27,7 +27,7 @@ export class HeardMode {
     if (cluster === known.cluster && view.revision > known.view.revision) this.newest = { view, cluster };
   }
 
-  /** The client has found no node with a quorum. */
+  /** Puts the heard mode into force, because the client has found no node with a quorum. */
   obey(): void {
     this.isObeyed = this.isKnown;
   }

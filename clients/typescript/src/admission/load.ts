@@ -12,14 +12,14 @@ export class Load {
   limit: wire.Limit | undefined;
   /** The last known time limit of a call. */
   timeout = 0;
-  /** The calls that began in this turn and in the last one. Older ones are forgotten. */
+  /** A cohort has the calls that began in one `cohortTime`. Only the last two cohorts count. */
   private young = { running: 0 };
   private old = { running: 0 };
   private cohortTime = DEFAULT_COHORT_TIME;
   private cohortBegan = 0;
-  /** Decides whether the fraction of the limit is a place. */
+  /** Decides whether the fraction of the limit is a slot. */
   private rounding = Math.random();
-  /** The draw of `wouldAdmit`, which the next call takes in place of its own. */
+  /** The draw of `wouldAdmit`, which the next call takes instead of its own. */
   private drawn: boolean | undefined;
   private tokens = 1;
   private filledAt = 0;
@@ -32,11 +32,11 @@ export class Load {
     this.limit = limit;
     const longest = limit?.max_call_ms ?? 0;
     this.cohortTime = longest > 0 ? longest : DEFAULT_COHORT_TIME;
-    // A shorter turn must not forget the calls that have just begun.
+    // A shorter `cohortTime` must not forget the calls that have just begun.
     this.cohortBegan = Math.max(this.cohortBegan, now - this.cohortTime);
   }
 
-  /** Takes a token if the call passes. `share` is that of the shedding, which a limit replaces. */
+  /** Takes a token if the call passes. A limit replaces `share`, the share of the shedding. */
   admits(now: number, share: number): boolean {
     const passes = (this.drawn ?? this.draw(share)) && this.hasRoom(now);
     this.drawn = undefined;
@@ -45,8 +45,9 @@ export class Load {
   }
 
   /**
-   * Whether a call would pass now. A question has the chance of a call. A yes stays until the next
-   * call. A no stays until the program awaits something, so that a second question gains nothing.
+   * Whether a call would pass now. The question draws with the same probability as a call. A yes
+   * stays until the next call. A no stays until the program awaits something, so that a second
+   * question gains nothing.
    */
   wouldAdmit(now: number, share: number): boolean {
     if (this.drawn === undefined) {

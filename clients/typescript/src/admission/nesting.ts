@@ -9,7 +9,7 @@ interface Outer {
   readonly ticket: Ticket;
 }
 
-/** The calls around the current task that lend a permit or a place, of any circuits. */
+/** The calls around the current task that share a permit or a slot, of any circuits. */
 const around = new AsyncLocalStorage<readonly Outer[]>();
 let allSharing = 0;
 
@@ -22,13 +22,13 @@ export class Nesting {
     return around.getStore()?.find(({ nesting, ticket }) => nesting === this && ticket.running)?.ticket;
   }
 
-  /** Each admitted call that `canShare` needs this and `end`, once. */
+  /** Each admitted call that `canShare` needs `begin` and `end`, once each. */
   begin(): void {
     this.sharing++;
     allSharing++;
   }
 
-  /** Runs the action of a call that `canShare`. All that it starts is inside it, until it ends. */
+  /** Runs the action of a call that `canShare`. All that it starts is inside the call. */
   run<T>(ticket: Ticket, action: () => T): T {
     const own = { nesting: this, ticket };
     const running = around.getStore()?.filter((outer) => outer.ticket.running);

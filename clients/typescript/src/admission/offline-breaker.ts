@@ -9,10 +9,10 @@ export class OfflineBreaker {
   state: State = "closed";
   reason: string | undefined;
   retryAt = 0;
-  /** The probe that has the only place, until `retryAt`. */
+  /** The probe that has the only slot, until `retryAt`. */
   probe: object | undefined;
   probes = new Probes();
-  /** Whether a view, a hold or a suspension has opened it, and it has not closed since. */
+  /** Whether a view, a hold or a suspension has opened the breaker, which has not closed since. */
   inherited = false;
   readonly window = new RateWindow();
 

@@ -1,4 +1,4 @@
-/** What one circuit has seen offline. By this, the cluster can end an outage without a call. */
+/** What one circuit has seen offline. With it, the cluster can end an outage without a call. */
 
 import type * as wire from "../base/wire.js";
 import type { Taken } from "./outcomes.js";

@@ -94,9 +94,10 @@ export class Item {
   readonly summary = new Tally();
   /** All calls that have ended, slow or not. */
   readonly results = new Tally();
+  /** The calls that were sampled for a report at once. */
   readonly sampled = new Tally();
   hasSlow = false;
-  /** It takes no further outcome. */
+  /** The item takes no further outcome. */
   complete: boolean;
   failure: Failure | undefined;
   facts: FactCounts | undefined;
@@ -105,7 +106,7 @@ export class Item {
 
   constructor(
     readonly generation: number | undefined,
-    /** The time of its first outcome. */
+    /** The time of the item's first outcome. */
     public began = Infinity,
     readonly permit = "",
   ) {
@@ -183,7 +184,7 @@ export class Outcomes {
     );
   }
 
-  /** The item that takes the next outcome. At the limit, that counts in the totals only. */
+  /** The item that takes the next outcome. At the limit, the outcome counts only in the totals. */
   itemFor(
     generation: number | undefined,
     permit: string,
@@ -254,7 +255,7 @@ export class Outcomes {
 }
 
 export interface Taken {
-  /** The time of its first outcome. */
+  /** The time of the item's first outcome. */
   readonly began: number;
   readonly item: wire.Item;
 }

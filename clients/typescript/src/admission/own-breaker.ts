@@ -1,4 +1,7 @@
-/** When a breaker of this process alone would probe: "Offline" in docs/internals/protocol.md. */
+/**
+ * When a breaker of this process alone would probe: "After a failed probe" in
+ * docs/internals/protocol.md.
+ */
 
 import type { OfflineRules } from "./view.js";
 

@@ -13,7 +13,7 @@ const BLAME_TIME = 250;
 const LATE_ROUNDS = 3;
 /** So many overdue siblings of a probe pass without a permit. */
 const MAX_OVERDUE = 8;
-/** After this time, a probe's siblings are overdue, and it loses its place in the local breaker. */
+/** After this time, a probe's siblings are overdue, and the offline breaker frees its slot. */
 export const PROBE_WAIT_LIMIT = 30_000;
 
 /** The ticket of a probe. */
@@ -47,14 +47,14 @@ export function noteFallback<Result>(error: RejectedError, answer: Promise<Resul
 class Probe {
   readonly rejections: SiblingRejection[] = [];
   passedSiblings = 0;
-  /** Its siblings wait because of the late rounds before it. */
+  /** The probe's siblings wait because of the late rounds before it. */
   isTrial = false;
-  /** When its caller's signal aborted. Its function can end much later. */
+  /** When the caller's signal aborted. The probe's function can end much later. */
   abortedAt = Infinity;
   /** Removes the listener of that signal. */
   unwatch: (() => void) | undefined;
   isCancelled = false;
-  /** A probe that ran beside it has already counted their late round. */
+  /** A probe that ran beside this one has already counted their late round. */
   isCounted = false;
   /** Whether the probe's outcome is in the batch in flight. */
   sent = false;
@@ -71,11 +71,11 @@ export class Probes {
 
   constructor(
     private readonly late = { rounds: 0 },
-    /** They wait once the rejection of one has cancelled a probe, as it would cancel the next. */
+    /** Siblings wait once a rejection has cancelled a probe, as it would cancel the next one. */
     private readonly siblings = { wait: false },
   ) {}
 
-  /** The probes of the same local breaker after another pause. */
+  /** The probes of the same offline breaker after another pause. */
   next(): Probes {
     return new Probes(this.late, this.siblings);
   }
@@ -114,7 +114,7 @@ export class Probes {
     return false;
   }
 
-  /** Takes a place for an overdue call that `detains`. Returns the probe that has one left. */
+  /** Takes a slot for an overdue sibling. Returns the probe that had a slot left. */
   letPass(askedAt: number): Ticket | undefined {
     for (const [ticket, probe] of this.pending) {
       if (!ticket.running || askedAt >= ticket.began + SIBLING_AGE || probe.passedSiblings >= MAX_OVERDUE)
@@ -157,7 +157,7 @@ export class Probes {
       this.late.rounds = 0;
       if (probe.isTrial && outcome === "success") this.siblings.wait = true;
     }
-    // No report follows the end of a local probe, or of a slow one.
+    // No report follows the end of an offline probe, or of a slow one.
     if (!ticket.permit || ticket.wasSlow) this.pending.delete(ticket);
   }
 

@@ -17,14 +17,14 @@ import type { Ticket } from "./ticket.js";
 
 /** Less lost time than this excuses no timeout. */
 const LOST_TIME = 10;
-/** The parts of a call that its wait, or its wait and the stalls, must exceed for that. */
+/** A timeout is excused if the wait, or the wait and the stalls, exceed this part of the call. */
 const WAIT_PART = 0.1;
 const STALL_PART = 0.5;
 
 const CLOSED = "the client is closed";
 
 export interface Urgency {
-  /** Only a share of picked calls causes the report. */
+  /** Only a share of sampled calls causes the report. */
   readonly canWait?: boolean;
   /** The report has the samples of the rates. */
   readonly regular?: boolean;
@@ -163,7 +163,7 @@ export class Recorder {
       else if (ticket.probes && ticket.probes === breaker?.probes) this.offline.probeBegan = ticket.began;
       if (!failure && !ticket.wasSlow) this.offline.onSuccess();
     }
-    // The success of a probe counts also after it has lost its place.
+    // The success of a probe counts also after it has lost its slot.
     if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
       this.endOfflineProbe(breaker, failure, now);
     }

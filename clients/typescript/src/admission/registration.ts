@@ -7,7 +7,7 @@ import type { View } from "./view.js";
 
 const REFUSAL_PAUSE = 10_000;
 
-/** What the program has said about a circuit. All its handles of one client share this. */
+/** What the program has said about a circuit. A client's handles of a circuit share it. */
 export interface Declaration {
   readonly name: wire.Name;
   readonly registration: wire.Registration;

@@ -9,7 +9,7 @@ const MAX_LINES = 20;
 
 /** The rejections of one circuit. */
 export class Rejections {
-  /** The cause and the explanation of the first one. Undefined while all calls are admitted. */
+  /** The cause and explanation of the first rejection. Undefined while all calls are admitted. */
   why: string | undefined;
   /** How the log says that calls are rejected. */
   logged: "named" | "counted" | undefined;
@@ -47,7 +47,7 @@ export class RejectionLog {
     this.beginPeriod(now);
     this.waiting.delete(rejections);
     if (!why === !logged) return;
-    // The end of a named circuit is never only counted, so its last line comes to be true.
+    // The end of a named circuit is never only counted, so its last line does not stay wrong.
     if (why ? now < rejections.quietUntil : logged === "named" && this.room === 0) {
       this.waiting.add(rejections);
     } else if (why) {

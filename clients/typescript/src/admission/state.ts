@@ -1,4 +1,4 @@
-/** The state of one circuit in one process, and whether the view or the local breaker has it. */
+/** The state of one circuit in one process: its view, its hold and its offline breaker. */
 
 import { explain, type RejectionCause, type State } from "../base/errors.js";
 import { Signal } from "../base/time.js";
@@ -39,11 +39,11 @@ export class CircuitState {
   report = new Reporting({});
   /** The cluster of `view`, or "" if that is missing. */
   cluster = "";
-  /** Undefined for a client without a cluster. */
+  /** The source of the views. A client without a cluster has none. */
   feed: ViewSource | undefined;
   search: ViewSearch | undefined;
   readonly heard = new HeardMode();
-  /** Set while it decides. `offlineBreaker` brings this up to date. */
+  /** The offline breaker, while it decides. `offlineBreaker` brings this field up to date. */
   breaker: OfflineBreaker | undefined;
   readonly own = new OwnBreaker();
   /** When this circuit alone goes offline, because its requests for permits get no answer. */
@@ -155,7 +155,7 @@ export class CircuitState {
     this.context.rejectionLog.note(this.rejections, why ? `(${cause}): ${why}` : `(${cause})`);
   }
 
-  /** How calls are decided while the local breaker has the state. */
+  /** How calls are decided while the offline breaker has the state. */
   offlineChoice(): GateContext["settings"]["onUnreachable"] {
     return this.suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
   }

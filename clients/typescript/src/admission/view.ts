@@ -1,4 +1,4 @@
-/** What a node says about a circuit, with times of this process in the place of durations. */
+/** What a node says about a circuit, with times of this process instead of durations. */
 
 import type { State } from "../base/errors.js";
 import * as wire from "../base/wire.js";
@@ -15,7 +15,7 @@ export interface Shedding {
   readonly explanation: string | undefined;
   /** The fleet is stopped, and only a trickle of calls passes. */
   readonly isDown: boolean;
-  /** The rest is for the rejections. */
+  /** This field and the next three describe the rejections. */
   readonly retryAfter: number;
   readonly spacing: number;
   readonly maxBacklog: number;
@@ -100,7 +100,7 @@ export class View {
   readonly generation: number | undefined;
   readonly reason: string | undefined;
   readonly retryAt: number;
-  /** 0 without a mode. */
+  /** The end of the mode, or 0 without one. */
   readonly modeUntil: number;
   readonly rampUntil: number;
   readonly shedding: Shedding | undefined;

@@ -63,7 +63,7 @@ export class Finisher {
     const { recorder, context } = gate;
     learnFromProbe(gate, ticket, error, circumstances.signal);
     const found = blameCall(error, circumstances);
-    // A timeout is what a stall by others causes. Other errors follow the call's own blocking.
+    // A stall by other code causes timeouts. Before other errors, the call itself has blocked.
     if (found !== "timeout" || attempt(() => isFromBlockingCall(error))) recorder.excuseBlocking(ticket);
     const hasOtherSuccess = (): boolean => recorder.successes > ticket.successesBefore;
     const kind = this.classifier.classify(error, found, circumstances, context.settings.log, hasOtherSuccess);
@@ -80,7 +80,7 @@ export class Finisher {
   }
 }
 
-/** Notes what the next probes need. Says whether this one's own circuit has made it fail. */
+/** Notes what the next probes need. Says whether its own circuit made this probe fail. */
 function learnFromProbe(gate: Gate, ticket: Ticket, error: unknown, signal?: AbortSignal): boolean {
   const { probes } = ticket;
   if (!probes) return false;

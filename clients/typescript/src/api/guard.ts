@@ -1,4 +1,4 @@
-/** Runs one guarded function: asks for admission, limits its time, and has its end judged. */
+/** Runs one guarded function: asks for admission, limits its time, and has its end counted. */
 
 import { admit, type Decision } from "../admission/decide.js";
 import type { Gate } from "../admission/gate.js";
@@ -13,7 +13,7 @@ export interface Plan<Result> {
   readonly finisher: Finisher;
   readonly action: (...args: never[]) => Result | PromiseLike<Result>;
   readonly timeouts: Timeouts | undefined;
-  /** The action gets a signal before its arguments. It costs more than all the rest of a call. */
+  /** The action gets a signal before its arguments. A signal costs more than the rest of a call. */
   readonly wantsSignal: boolean;
   /** The caller's signal is an option of the call. It ends a wait, and aborts the action's one. */
   readonly obeysSignal: boolean;
@@ -28,11 +28,11 @@ export interface ResultFailure extends Stated {
   readonly text: string;
 }
 
-/** All its methods run in the async context of the caller, also after a timeout. */
+/** The methods of an observer run in the async context of the caller, also after a timeout. */
 export interface Observer<Result> {
   onSuccess(result: Result, latency: number): void;
   onTimeout(error: TimeoutError, latency: number, args: unknown[]): void;
-  /** This and `onRejection` give the answer of the call. */
+  /** `onError` and `onRejection` give the answer of the call. */
   onError(error: unknown, verdict: Verdict, latency: number, args: unknown[]): Promise<Result>;
   onRejection(error: RejectedError, args: unknown[]): Promise<Result>;
 }
@@ -134,10 +134,10 @@ function either(own: AbortSignal, other: AbortSignal | false | undefined): Abort
 function isAsyncGenerator(result: object): result is AsyncGenerator {
   try {
     const tag = (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag];
-    // The end of a frozen one would never be seen.
+    // The end of a frozen generator would never be seen.
     return tag === "AsyncGenerator" && Object.isExtensible(result);
   } catch {
-    // Getters are code of others.
+    // A getter has thrown.
     return false;
   }
 }

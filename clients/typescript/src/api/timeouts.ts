@@ -20,7 +20,7 @@ export interface Running {
   clear: (() => void) | undefined;
 }
 
-/** For the option `timeout`. Throws a `ConfigError` for an invalid one. */
+/** Reads the option `timeout`. Throws a `ConfigError` if it is invalid. */
 export function timeoutsOf(timeout: number | false, shared = true): Timeouts | undefined {
   const limit = timeout === false ? 0 : checkNumber("timeout", timeout, 0, MAX_TIMEOUT);
   return limit > 0 ? new Timeouts(limit, shared) : undefined;
@@ -29,7 +29,7 @@ export function timeoutsOf(timeout: number | false, shared = true): Timeouts | u
 export class Timeouts {
   private first: Running | undefined;
   private last: Running | undefined;
-  /** It keeps the process alive only while a call runs. */
+  /** The timer keeps the process alive only while a call runs. */
   private timer: NodeJS.Timeout | undefined;
 
   /** Without `shared`, no timer remains after a call. */
@@ -54,7 +54,7 @@ export class Timeouts {
     return call;
   }
 
-  /** The call has ended. Call this once for each. */
+  /** Forgets a call that has ended. Each call needs this exactly once. */
   remove(call: Running): void {
     if (call.error) return;
     if (call.clear) return call.clear();

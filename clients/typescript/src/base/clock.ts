@@ -19,8 +19,8 @@ export class Clock {
   }
 
   /**
-   * For a call whose own code has just run. Returns the length of a stall that nothing else has
-   * noticed, and which is therefore the work of that call.
+   * Returns how long a call has blocked whose own code has just run. That is the length of a stall
+   * that nothing else has noticed.
    */
   blocked(): number {
     return this.stalls.blocked(this.read());

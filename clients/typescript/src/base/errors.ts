@@ -50,11 +50,11 @@ export class RejectedError extends BramaError {
   constructor(
     readonly circuit: string,
     readonly state: State = "open",
-    /** Mostly the last failure. It can come from another program, so the message leaves it out. */
+    /** The reason is mostly the last failure, perhaps of another program. The message omits it. */
     readonly reason?: string,
-    /** Milliseconds. Undefined if only an operator ends the rejections. */
+    /** The milliseconds until a retry. Undefined if only an operator ends the rejections. */
     readonly retryAfter?: number,
-    /** The message names it in the place of the state. */
+    /** The message names the cause instead of the state. */
     cause?: RejectionCause,
     /** What the message says about shedding. */
     shedding = reason,
@@ -65,7 +65,7 @@ export class RejectedError extends BramaError {
   }
 }
 
-/** @internal Brama writes the reason of shedding, so that has nothing private. */
+/** @internal Explains a cause. Brama writes the reason of shedding, so that is not private. */
 export function explain(cause: RejectionCause, shedding: string | undefined): string | undefined {
   return cause === "shedding" ? shedding : EXPLANATIONS[cause];
 }
@@ -113,7 +113,7 @@ export function asClusterError(error: unknown): ClusterError {
   return new ClusterError(`invalid response: ${messageOf(error)}`, "OUTCOME_UNKNOWN", 0, error);
 }
 
-/** @internal Works for all that can be thrown. */
+/** @internal The text of anything that can be thrown. */
 export function messageOf(error: unknown): string {
   try {
     const thrown = Object(error) as { message?: unknown; code?: unknown };
@@ -126,7 +126,7 @@ export function messageOf(error: unknown): string {
   }
 }
 
-/** @internal Getters are code of others. */
+/** @internal Returns undefined if `read` throws, as the getter of a foreign error can. */
 export function attempt<T>(read: () => T): T | undefined {
   try {
     return read();
@@ -135,7 +135,7 @@ export function attempt<T>(read: () => T): T | undefined {
   }
 }
 
-/** @internal A misspelt option would have no effect otherwise. */
+/** @internal Throws a `ConfigError` for a misspelt option, which would have no effect. */
 export function refuseUnknown(options: object, known: readonly string[], owner: string): void {
   const unknown = Object.keys(options).find((key) => !known.includes(key));
   if (unknown !== undefined) {

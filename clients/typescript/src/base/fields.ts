@@ -1,4 +1,4 @@
-/** Reads the fields of errors and results. Their getters are code of others. */
+/** Reads the fields of errors and results. Their getters are foreign code, which can throw. */
 
 import { isNativeError, isPromise } from "node:util/types";
 
@@ -26,7 +26,7 @@ export function field(owner: object, name: string): unknown {
   }
 }
 
-/** Runs no getter. In place of one, it reads the backing field, such as `_body` for `body`. */
+/** Reads a field without its getter. It takes the backing field, such as `_body` for `body`. */
 export function stored(owner: object, name: string): unknown {
   try {
     if (!(name in owner)) return undefined;
@@ -58,7 +58,7 @@ export function seek<Found>(
   return getters && first(getters, ([owner, name]) => parse(field(owner, name), name));
 }
 
-/** The nearest comes first. */
+/** The prototypes of an object. The nearest comes first. */
 export function prototypesOf(owner: object): object[] {
   const prototypes: object[] = [];
   let next = Reflect.getPrototypeOf(owner);

@@ -9,7 +9,7 @@ export interface CircuitName {
   readonly scope: string | undefined;
 }
 
-/** A function that throws is logged, and then the client chooses. */
+/** How failures are described. If a function throws, the client logs that and uses its default. */
 export interface FailureOptions {
   /** The reason that the fleet reads for a failure. It still loses its secrets. */
   reason?: ((error: unknown) => string | undefined) | undefined;

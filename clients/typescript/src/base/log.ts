@@ -14,7 +14,7 @@ export interface Logger {
 }
 
 const WARNING_GAP = 10_000;
-/** These could forge a line of the log, or reorder it. */
+/** These characters could forge a line of the log, or reorder it. */
 const UNPRINTABLE = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
 const debug = debuglog("brama");
 const standardError: Logger = {

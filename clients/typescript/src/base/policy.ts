@@ -26,7 +26,7 @@ export interface Policy {
   probeTimeout?: number | undefined;
   /** The time over which rates are measured. */
   window?: number | undefined;
-  /** A number of calls in the place of `window`. */
+  /** A number of calls instead of `window`. */
   windowCalls?: number | undefined;
   minimumCalls?: number | undefined;
   failureRateThreshold?: number | undefined;
@@ -85,7 +85,7 @@ const ENCODERS: Record<keyof Policy, Encoder> = {
   adaptive: oneOf(false, true),
   windowPerClient: oneOf(false, true),
 };
-/** The fields that the local breaker obeys. `rulesOf` reads them. */
+/** The fields that the offline breaker obeys. `rulesOf` reads them. */
 const OFFLINE_FIELDS = ["max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes"];
 
 /** @internal The options of a policy that have no effect without a cluster. */

@@ -14,7 +14,7 @@ import {
 } from "./hooks.js";
 import { Log, type Logger } from "./log.js";
 
-/** Times are in milliseconds. An option precedes its environment variable. */
+/** A client's options, which precede the environment variables. Times are in milliseconds. */
 export interface ClientOptions extends FailureOptions {
   /** `host:port` or `https://host:port` of all nodes, in a list or a text. `BRAMA_ENDPOINTS`. */
   endpoints?: string | readonly string[] | undefined;
@@ -48,7 +48,7 @@ export interface ClientOptions extends FailureOptions {
   unreachableAfter?: number | undefined;
   /** Use a breaker of this process (the default), allow all calls, or reject all calls. */
   onUnreachable?: "local" | "allow" | "reject" | undefined;
-  /** Default: standard error, with debug messages if `NODE_DEBUG` has `brama`. */
+  /** Gets the log. Default: standard error, with debug messages if `NODE_DEBUG` has `brama`. */
   logger?: Logger | undefined;
   /** `"type"`: the reason of a failure is only the type of its error. `BRAMA_REASONS`. */
   reasons?: "text" | "type" | undefined;
@@ -86,7 +86,7 @@ const DURATION = /(\d+(?:\.\d+)?) *(?:(ms|msec|millis)|(s|secs?|seconds?)|m|mins
 
 /** @internal The constructor throws a `ConfigError` for an invalid option or variable. */
 export class Settings {
-  /** Empty for a standalone client. */
+  /** A standalone client has no endpoints. */
   readonly endpoints: readonly Endpoint[];
   readonly stream: boolean;
   readonly service: string;
@@ -104,7 +104,7 @@ export class Settings {
   readonly log: Log;
   /** The absolute paths of the credentials. */
   readonly files: Record<"ca" | "cert" | "key" | "token", string | undefined>;
-  // Truly private, so that it is not printed with the client.
+  // The token is a private field, so that it is not printed with the client.
   readonly #token: string | undefined;
 
   constructor(options: ClientOptions, needsEndpoints: boolean) {

@@ -29,7 +29,7 @@ export function signalIn(args: readonly unknown[]): AbortSignal | undefined {
       if (signal instanceof AbortSignal) return signal;
     }
   } catch {
-    // Getters are code of others.
+    // A getter has thrown.
   }
   return undefined;
 }

@@ -82,7 +82,7 @@ export class Stalls {
     if (stall < STALL) return 0;
     this.total += stall;
     if (canResume && stall >= STANDSTILL && this.onResume) {
-      // Not `time`: the call that has found the standstill has read the clock before that.
+      // `time` would be too late: the call that has found the standstill read the clock earlier.
       this.resumedAt = since + TICK + STALL;
       this.onResume(since, time);
     }
@@ -90,7 +90,7 @@ export class Stalls {
   }
 }
 
-/** Bun and Deno can lack this figure. */
+/** How long the event loop has been idle. Bun and Deno can lack this figure. */
 function idleTime(): number {
   return (loop as { nodeTiming?: { idleTime?: number } }).nodeTiming?.idleTime ?? 0;
 }

@@ -47,7 +47,7 @@ export function cancel(timer: NodeJS.Timeout | undefined): void {
   clear(timer);
 }
 
-/** Keeps the process alive until `work` ends. Only for work that a caller awaits. */
+/** Keeps the process alive until `work` ends. A caller must be awaiting that work. */
 export async function awaited<T>(work: Promise<T>): Promise<T> {
   const timer = start(() => undefined, MAX_DELAY);
   try {

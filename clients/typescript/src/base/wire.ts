@@ -1,4 +1,4 @@
-/** The JSON of the nodes. fleet.proto documents the fields. */
+/** The messages: "Encoding" in docs/internals/protocol.md. fleet.proto documents the fields. */
 
 import type { Condition, State } from "./errors.js";
 
@@ -194,7 +194,7 @@ export interface SyncResponse {
   results?: { error?: Problem }[];
   permits?: Permit[];
   warning?: string;
-  /** Nodes before 0.8.0 lack it. */
+  /** Nodes before 0.8.0 send no notes. */
   policy_notes?: PolicyNote[];
 }
 
@@ -228,7 +228,7 @@ export interface EventMessage {
   has_quorum?: boolean;
 }
 
-/** Names have no control characters, so this is unique. */
+/** A key for maps. It is unique, because names have no control characters. */
 export function keyOf(name: Name): string {
   return `${name.scope ?? ""}\n${name.identifier}`;
 }
@@ -237,7 +237,7 @@ export function labelOf(name: Name): string {
   return name.scope ? `${name.scope} / ${name.identifier}` : name.identifier;
 }
 
-/** For the fields in which 0 means "no limit". */
+/** Reads a field in which 0 means "no limit". */
 export function limit(value: number | undefined): number {
   return value === undefined || value === 0 ? Infinity : value;
 }

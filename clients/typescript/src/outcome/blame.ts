@@ -10,7 +10,7 @@ import { get, isText } from "../base/fields.js";
 
 /**
  * `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process.
- * `pool`: the wait for a place has timed out. A dependency that hangs causes that, too.
+ * `pool`: the wait for a slot has timed out. A dependency that hangs causes that, too.
  */
 export type Blame = "dependency" | "timeout" | "pool" | "cancelled" | "caller";
 
@@ -58,7 +58,7 @@ const MISTAKE_TEXT = new RegExp(
     ...["^Request with GET/HEAD method cannot have body", "^Only absolute URLs are supported"],
     ...["^Only HTTP\\(S\\) protocols are supported", "^Unsupported protocol "],
     ...["^Metadata (?:key|string value) ", "^13 INTERNAL: Request message serialization failure"],
-    // Bottleneck, async-mutex, generic-pool and mysql2 refuse at once with these.
+    // Bottleneck, async-mutex, generic-pool and mysql2 refuse at once with these texts.
     ...["^This job has been dropped by Bottleneck", "^mutex already locked", "^max waitingClients count"],
     ...["^Queue limit reached\\.$", "^No connections available\\.$"],
   ].join("|"),
@@ -74,12 +74,12 @@ const SIGNAL_TIMER = "_onTimeout (node:internal/abort_controller";
 const FETCH_FRAME =
   /^ {4}at (?:async )?(?:node:internal\/deps\/undici\/undici:|[\w.]*fetch \(.*undici[\w/\\]*[/\\](?:index\.js|undici):)/;
 
-/** Each copy of undici, and so `fetch`, sets one of these when it is loaded. */
+/** Each copy of undici, and so `fetch`, sets one of these globals when it is loaded. */
 const DISPATCHERS = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
 /** In Jest, the modules of Node.js have another global object than this one. */
 const GLOBALS = [globalThis, runInThisContext("globalThis") as object];
 
-/** `signal` is the caller's, if the client knows it. */
+/** Whose fault the error is. `signal` is the caller's, if the client knows it. */
 export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
   const chain = chainOf(error);
   if (chain.some((link) => link instanceof RejectedError)) return "caller";
@@ -206,12 +206,12 @@ export function isTimeout(error: Thrown): boolean {
   return grpcCode(error) === "DEADLINE_EXCEEDED";
 }
 
-/** For the reason of an abort, which the program chooses freely. */
+/** Whether the reason of an abort, which the program chooses freely, speaks of a timeout. */
 function meansTimeout(reason: unknown): boolean {
   return chainOf(reason).some(isTimeout) || TIMEOUT_TEXT.test(messageOf(reason));
 }
 
-/** axios and `fetch` wrap the error of an invalid `Location`. Alone, it looks like a mistake. */
+/** axios and `fetch` wrap the error of an invalid `Location`. Alone, that looks like a mistake. */
 function isBadRedirect(chain: Thrown[]): boolean {
   return chain.some(
     (link) =>

@@ -9,7 +9,7 @@ const MAX_ERRORS = 256;
 const MAX_DEPTH = 16;
 const MAX_FIELDS = 64;
 
-/** The innermost error comes first. */
+/** An error with the errors around it. The innermost comes first. */
 export type Chain = readonly Link[];
 
 interface Node {
@@ -22,7 +22,7 @@ export function chainsOf(thrown: unknown): Chain[] {
   const chains: Chain[] = [];
   const nodes = new Map<unknown, Node>();
   let visits = 0;
-  /** Says whether it has seen all that is inside the error. */
+  /** Says whether the search has seen all that is inside the error. */
   const visit = (error: unknown, around: unknown[], outer: Chain): boolean => {
     if (++visits > MAX_ERRORS) return false;
     const node = nodes.get(error) ?? attempt(() => readNode(error)) ?? { link: {}, inner: [] };

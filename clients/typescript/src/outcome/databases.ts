@@ -9,7 +9,7 @@ const NUMBERS = ["errcode", "errno", "errorNum", "number", "code"];
 const RAW_QUERY = "P2010";
 const REDIS_TYPES = ["ReplyError", "ErrorReply", "UpstashError"];
 
-/** `code` is that of the error. */
+/** Finds the SQLSTATE. `code` is the error's field of that name. */
 export function sqlstateOf(error: object, code: unknown): string | undefined {
   if (code === RAW_QUERY) {
     const ofAdapter = storedAt(error, "meta", "driverAdapterError", "cause", "originalCode");
@@ -22,7 +22,7 @@ export function sqlstateOf(error: object, code: unknown): string | undefined {
   return ofPostgres ?? seek([error], SQLSTATES, asSqlstate);
 }
 
-/** The driver's own number. Those of system errors are negative. */
+/** The driver's own number. The numbers of system errors are negative. */
 export function numberOf(error: object): number | undefined {
   return first(NUMBERS, (name) => {
     const value = stored(error, name);

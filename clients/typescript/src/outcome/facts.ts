@@ -9,7 +9,7 @@ const MAX_CODES = 4;
 const MAX_TYPES = 16;
 const MAX_MEMBERS = 8;
 
-/** Works for all that can be thrown. The result has no empty field. */
+/** Finds the facts of anything that can be thrown. The result has no empty field. */
 export function findFacts(thrown: unknown, withCodes = true): Facts {
   const chains = chainsOf(thrown);
   if (chains.length === 1) return factsOf(chains[0] ?? [], withCodes);
@@ -25,7 +25,7 @@ export function findFacts(thrown: unknown, withCodes = true): Facts {
   return { members: members.length > MAX_MEMBERS ? [...members.slice(0, MAX_MEMBERS - 1), {}] : members };
 }
 
-/** Equal for facts that differ only in the length of a time. */
+/** A key that is equal for facts that differ only in the length of a time. */
 export function keyOf(facts: Facts): string {
   const { status, codes, sqlstate, types, number, timeout, network, retry_after_ms: time, members } = facts;
   if (members) return members.map(keyOf).join("|");

@@ -25,7 +25,7 @@ export const TIMEOUT = "timeout";
 
 /**
  * Of many failures, only the last is reported, so a text keeps its secrets until `reason` is read.
- * This holds no error: that can change, refers to other objects, and its getters can throw.
+ * A failure holds no error: that can change, refers to other objects, and its getters can throw.
  */
 export class Failure {
   #text: string;
@@ -35,7 +35,7 @@ export class Failure {
     text: string,
     readonly errorClass: string,
     readonly retryAfter?: number,
-    /** Lost time excuses it, also if a rule has given it another class. */
+    /** Lost time excuses a timeout, also if a rule has given it another class. */
     readonly isTimeout = errorClass === TIMEOUT,
     readonly facts?: Facts,
   ) {
@@ -66,7 +66,7 @@ export interface ClassLookup {
   ignores(errorClass: string): boolean;
 }
 
-/** What precedes the findings in an error. */
+/** The choices of the program and the circuit. They replace what the client finds in an error. */
 export interface Choices {
   readonly reason?: string | undefined;
   readonly errorClass?: string | undefined;
@@ -84,7 +84,7 @@ export interface Choices {
 const MAX_CLASS = 64;
 const LARGE_TEXT = 16_384;
 
-/** Works for all that can be thrown. */
+/** Describes anything that can be thrown. The function itself never throws. */
 export function describeError(error: unknown, choices: Choices = {}): Failure {
   const found = examine(error);
   const derived = choices.errorClass ?? (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
@@ -127,7 +127,7 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
     const chain = chainOf(error);
     const [thrown = {}, cause] = chain;
     const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
-    // The message of fetch is only "fetch failed". Those of many SDKs have the body of the response.
+    // The message of fetch is only "fetch failed". Many SDKs put the response's body into theirs.
     const texts =
       status && canHaveBody(chain)
         ? [type, `HTTP status ${status}`]
@@ -153,7 +153,7 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
       retryAfter: parseRetryAfter(header("retry-after"), header("date")),
     };
   } catch {
-    // Getters are code of others.
+    // A getter has thrown.
     return { text: messageOf(error) };
   }
 }

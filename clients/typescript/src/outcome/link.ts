@@ -35,9 +35,9 @@ const MILLISECONDS = ["retryAfterMs", "retryAfterInMs", "retry_after_ms"];
 const TIMES = [...MILLISECONDS, "retryAfter", "retryAfterSeconds", "retry_after"];
 
 const CODE = /^[A-Za-z][\w.-]{0,63}$/;
-/** Node.js and HTTP libraries set these, and no provider. That of SQLite explains its number. */
+/** Node.js and HTTP libraries set these codes. That of SQLite stays, as it explains the number. */
 const LOCAL_CODE = /^(?:UND_)?ERR_(?!SQLITE_)|^(?:[Ee]rror|system|basic|default|cors|ETIMEDOUT)$/;
-/** A connection that has failed in TLS or HTTP. */
+/** The codes of a connection that has failed in TLS or HTTP. */
 const BROKEN_CODE = /^(?:ERR_(?:SSL|TLS|HTTP2)_|HPE_|CERT_|UNABLE_TO_VERIFY_|EPROTO$)|SELF_SIGNED_CERT/;
 const TIMEOUT_CODE = /TIMED?_?OUT(?:_ERROR)?$/;
 const TIMEOUT_TEXT =
@@ -46,7 +46,7 @@ const TIMEOUT_TEXT =
 /** One error of a chain. */
 export interface Link {
   readonly status?: number | undefined;
-  /** The name of its code of gRPC or Connect. */
+  /** The name of the error's code of gRPC or Connect. */
   readonly rpc?: string | undefined;
   readonly sqlstate?: string | undefined;
   readonly number?: number | undefined;
@@ -56,16 +56,16 @@ export interface Link {
   readonly label?: string | undefined;
   readonly retryAfter?: number | undefined;
   readonly isTimeout?: boolean;
-  /** Its code or its message speaks of a timeout. */
+  /** The error's code or message speaks of a timeout. */
   readonly saysTimeout?: boolean;
   readonly isOfNetwork?: boolean;
-  /** It is a cancellation, or a rejection by Brama. */
+  /** The error is a cancellation, or a rejection by Brama. */
   readonly isCancelled?: boolean;
 }
 
-/** Runs each getter at most once. Throws only for a proxy that does. */
+/** Reads an error, and runs each getter at most once. Only a proxy can make it throw. */
 export function readLink(error: object): Link {
-  // The outcome and the class need these four anyway.
+  // The outcome and the class need these four fields anyway.
   const [name, text, code, response] = ["name", "message", "code", "response"].map((each) =>
     field(error, each),
   );
@@ -108,7 +108,7 @@ export function readLink(error: object): Link {
   };
 }
 
-/** Whether its list `errors` has members. Any other list is a part of a body. */
+/** Whether the error's list `errors` has members. Any other list is a part of a body. */
 export function isGroup(error: object): boolean {
   const errors = stored(error, "errors");
   return Array.isArray(errors) && (stored(error, "name") === "AggregateError" || errors.some(isError));
@@ -128,7 +128,7 @@ function rpcCodeOf(error: object, code: unknown): string | undefined {
 /** The error, its responses, and the bodies that these already hold. */
 function partsOf(error: object, responses: object[]): object[] {
   const parts = new Set([error, ...responses]);
-  // The getter `body` of Elasticsearch's errors reads this.
+  // The getter `body` of Elasticsearch's errors reads `meta.body`.
   const meta = asObject(stored(error, "meta"));
   if (meta && "body" in meta) parts.add(meta);
   for (const part of parts) {

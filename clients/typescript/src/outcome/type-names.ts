@@ -3,7 +3,7 @@
 import { isText, prototypesOf, stored } from "../base/fields.js";
 
 const NAME = /^[\w$.:-]{1,128}$/;
-/** These go by their names, because each realm has its own. pg calls all its errors `error`. */
+/** Each realm has its own built-in types, so names identify them. pg calls its errors `error`. */
 const BUILT_IN =
   /^(?:Object|Array|DOMException|error|(?:Aggregate|Eval|Range|Reference|Suppressed|Syntax|System|Type|URI|Node)?Error)$/;
 

@@ -6,7 +6,7 @@ import * as wire from "../base/wire.js";
 import { isStatus } from "./blame.js";
 
 const MAX_WARNINGS = 64;
-/** What lists, pages, folders and connections have, and the files and responses of Node.js. */
+/** The members of lists, pages, folders and connections, and of Node.js's files and responses. */
 const FINISHED = [Symbol.iterator, "hasNextPage", "getNextPage", "closeSync", "send", "write", "pipe"];
 
 /** What a call has returned, why that is no proof of a success, and what the program should do. */
@@ -29,7 +29,7 @@ export class UnseenWork {
 
   constructor(private readonly log: Log) {}
 
-  /** With `hasRule`, the program or an adapter judges responses. */
+  /** With `hasRule`, the program or an adapter classifies responses. */
   check(result: object, circuit: wire.Name, hasRule: boolean): void {
     try {
       if (Array.isArray(result)) return;
@@ -48,14 +48,14 @@ export class UnseenWork {
         this.warn("response", result.constructor.name, circuit);
       }
     } catch {
-      // Proxies and getters are code of others.
+      // A proxy or a getter has thrown.
     }
   }
 
   /** Examines the first result of a type, and says whether it is a response. */
   private learn(type: object, result: object, circuit: wire.Name): boolean {
     const kind = isStream(result) || isLazy(result) ? "stream" : isQuery(result) && "query";
-    // The action has read this one to its end, but the next one can differ.
+    // The action has read this stream to its end, but the next one can differ.
     if (kind && "ended" in result && result.ended === true) return false;
     const isResponse = "headers" in result;
     this.isResponse.set(type, isResponse);

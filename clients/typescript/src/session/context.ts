@@ -27,9 +27,9 @@ export class Context implements GateContext, TransportContext {
   readonly clock: Clock;
   readonly nodes: Nodes;
   readonly standalone: boolean;
-  /** Standalone, or closed. */
+  /** The client is standalone or closed. */
   alone: boolean;
-  /** What ends with the client. */
+  /** The open connections, which end with the client. */
   readonly connections = new Set<OpenConnection>();
   /** The current session, and the previous one. */
   sessions: [string, ...string[]] = [randomId()];
@@ -59,7 +59,7 @@ export class Context implements GateContext, TransportContext {
     this.clock = new Clock(this.standalone);
   }
 
-  /** It had a cluster, and reports to it no longer. */
+  /** The client had a cluster, and reports to it no longer. */
   get closed(): boolean {
     return this.alone && !this.standalone;
   }

@@ -16,7 +16,7 @@ export const MAX_CIRCUITS = 1000;
 export abstract class Feed {
   readonly gates: Gate[] = [];
   readonly search: NodeSearch;
-  /** The connection on which it asks for views that it lacks. */
+  /** The connection on which the feed asks for views that it lacks. */
   abstract readonly attempt: Connection | undefined;
   /** When the circuits begin to decide offline. Infinite while a node answers. */
   offlineAt: number;
@@ -66,7 +66,7 @@ export abstract class Feed {
     this.work.notify();
   }
 
-  /** The views are old, which is not the fault of the cluster. It gets its full time to answer. */
+  /** The views are old through no fault of the cluster, which gets its full time to answer. */
   protected awaitViews(now: number): void {
     const { acquireTimeout, unreachableAfter } = this.context.settings;
     this.awaitUntil = now + acquireTimeout;

@@ -1,7 +1,8 @@
 /**
- * Asks further nodes for the views of a feed whose own node is silent or has no quorum.
+ * Asks further nodes for the views of a feed whose own node is silent or has no quorum: "A silent
+ * node" in docs/internals/protocol.md.
  *
- * Its requests only read, so a node without a quorum answers them at once, and tells its modes.
+ * The requests only read, so a node without a quorum answers them at once, and tells its modes.
  */
 
 import type { Gate } from "../admission/gate.js";
@@ -19,7 +20,7 @@ const MAX_SILENCE = 250;
 /** Each node is asked about a circuit about once in this time. */
 const INTERVAL = 1000;
 
-/** What a scout needs to know about its feed. */
+/** What a node search needs to know about its feed. */
 export interface SearchedFeed {
   /** Circuits are only ever appended. */
   readonly gates: readonly Gate[];
@@ -120,7 +121,7 @@ export class NodeSearch {
     return inquiry?.covered === this.feed.gates.length ? inquiry.repeatAt : 0;
   }
 
-  /** It never rejects, and `rest` ends it. */
+  /** Asks one node. The promise never rejects, and `rest` ends the request. */
   private async ask(node: Node): Promise<void> {
     const { context, feed } = this;
     const since = clock();

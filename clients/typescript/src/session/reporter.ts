@@ -13,7 +13,7 @@ import { type Context, randomId } from "./context.js";
 const BURST = 8;
 const GAP = 15;
 const RETRY_LIMIT = 8 * 60_000;
-// These leave room for all items of one more circuit in a request.
+// These limits leave room for all items of one more circuit in a request.
 const BATCH_ITEMS = 800;
 const BATCH_BYTES = 150_000;
 
@@ -21,7 +21,7 @@ type Batch = Map<Gate, Taken[]>;
 
 export class Reporter {
   private sequence = 1;
-  /** The value says whether the report is a regular one. */
+  /** The gates that wait for a report, each with whether that report is a regular one. */
   private due = new Map<Gate, boolean>();
   private canWait = true;
   private regularAt: number;
@@ -61,8 +61,8 @@ export class Reporter {
   }
 
   /**
-   * Whether the cluster took all outcomes in time. Without patience, it gives up when each node has
-   * refused another attempt.
+   * Whether the cluster took all outcomes in time. Without `waitsIfUnreachable`, the flush gives up
+   * when each node has refused another attempt.
    */
   async flush(timeout: number, waitsIfUnreachable = true): Promise<boolean> {
     const { context } = this;
@@ -216,7 +216,7 @@ function take(due: Map<Gate, boolean>): Batch {
   return batch;
 }
 
-/** A node ignores the content of a repeated batch, so that still counts once. */
+/** Gives old items generation 0. That is safe, as a node ignores a repeated batch's content. */
 function age(batch: Batch, now: number): void {
   for (const [gate, taken] of batch) {
     for (const { began, item } of taken) {

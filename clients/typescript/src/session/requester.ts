@@ -76,7 +76,7 @@ export class Requester {
         await connection.failOver(error, deadline);
       }
     }
-    // That this short time has passed says nothing against a crowded node.
+    // A crowded node can need longer than this short time, so it has not failed.
     if (context.extraWait > 0) connection.failures = 0;
     permits.forEach(([gate, permit], index) => {
       this.permits.delete(gate);

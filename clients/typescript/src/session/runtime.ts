@@ -145,7 +145,7 @@ export class Runtime {
     for (const subscription of this.subscriptions) subscription.offer(gate.name, previous, state, reason);
   }
 
-  /** Node.js emits `beforeExit` again after this, so it must not try for ever. */
+  /** Node.js emits `beforeExit` again after this flush, so a failed flush is not repeated. */
   async reportBeforeExit(): Promise<void> {
     this.returnPermits();
     if (this.exitFailed || !this.reporter.hasWork) return;

@@ -7,7 +7,7 @@ import { Connection } from "../transport/connection.js";
 import type { Context } from "./context.js";
 
 export interface CircuitEvent {
-  /** Such as `circuit_opened`. `gap` says that the cluster no longer has some events. */
+  /** A name such as `circuit_opened`. `gap` says that the cluster no longer has some events. */
   readonly type: string;
   /** What has happened, if `type` is too coarse: for example `condition_updated`. */
   readonly subtype?: string | undefined;
@@ -15,16 +15,16 @@ export interface CircuitEvent {
   readonly scope: string | undefined;
   readonly previousState: State | undefined;
   readonly newState: State | undefined;
-  /** The condition after `condition_updated`, and after an event that `condition_change` selects. */
+  /** The condition after `condition_updated`, or after an event that `condition_change` selects. */
   readonly condition?: Condition | undefined;
   readonly reason: string | undefined;
-  /** For the option `after` of `subscribe`. */
+  /** The position of the event, for the option `after` of `subscribe`. */
   readonly cursor: string;
   /** All fields of events.proto. */
   readonly data: Readonly<Record<string, unknown>>;
 }
 
-/** @internal An empty list chooses all. */
+/** @internal Which events are wanted. An empty list chooses all. */
 export interface Filter {
   readonly names: readonly wire.Name[];
   readonly scopes: readonly string[];
@@ -37,14 +37,14 @@ const MAX_NAMES_LENGTH = 4000;
 const MAX_LOCAL_EVENTS = 10_000;
 const TRANSITIONS = { open: "circuit_opened", half_open: "circuit_half_opened", closed: "circuit_closed" };
 
-/** See `Client.subscribe`. */
+/** A running subscription. `Client.subscribe` creates it. */
 export class Subscription {
   /** Set if the cluster has ended the subscription for good. */
   error: ClusterError | undefined;
   readonly #context: Context;
   readonly #callback: (event: CircuitEvent) => unknown;
   readonly #filter: Filter;
-  /** Undefined for a client without a cluster. Its events wait in `#local`. */
+  /** A client without a cluster has no connection. Its events wait in `#local`. */
   readonly #connection: Connection | undefined;
   readonly #local: wire.Event[] = [];
   readonly #changes = new Signal();
@@ -84,7 +84,7 @@ export class Subscription {
     return this;
   }
 
-  /** @internal A transition of a local breaker. */
+  /** @internal Takes a transition of an offline breaker. */
   offer(name: wire.Name, previous: State, state: State, reason: string | undefined): void {
     const { names, scopes, events } = this.#filter;
     const type = TRANSITIONS[state];

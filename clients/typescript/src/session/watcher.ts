@@ -14,7 +14,7 @@ const TIME_PER_CIRCUIT = 2;
 interface Stream {
   readonly connection: Connection;
   readonly circuits: number;
-  /** Set when it has ended. */
+  /** Why the stream has ended. */
   error?: ClusterError;
 }
 
@@ -40,7 +40,7 @@ export class Watcher extends Feed {
 
   resume(since: number, now: number): void {
     if (since < this.offlineAt) this.awaitViews(now);
-    // What waits in their sockets is old, and the node can have given them up.
+    // What waits in the sockets of the streams is old, and the node can have given them up.
     for (const stream of [this.current, this.opening]) stream?.connection.close();
     this.current = this.opening = this.context.nodes.streaming = undefined;
     this.work.notify();
@@ -88,7 +88,7 @@ export class Watcher extends Feed {
         resolve();
       });
     });
-    // `resume` has closed it, which says nothing against the node.
+    // `resume` has closed the stream, which says nothing against the node.
     if (this.opening !== stream) return undefined;
     this.opening = undefined;
     if (stream.error || this.context.alone) return stream.error;

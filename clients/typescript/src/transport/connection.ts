@@ -18,13 +18,13 @@ class AbandonedError extends SilenceError {}
 
 /** One request or stream at a time. All failures are a `ClusterError`. */
 export class Connection {
-  /** Attempts that have failed in a row. The owner resets it. */
+  /** The attempts that have failed in a row. The owner resets this count. */
   failures = 0;
   /** How long a stream may be silent. */
   silence = 0;
   /** Since when a `Sync` or a `Watch` waits for the node, and not for this process. */
   waitsSince = Infinity;
-  /** Other requests can be commands, which must not be sent twice. */
+  /** Whether the request is a `Sync` or a `Watch`. Others can be commands, which are sent once. */
   private isRepeatable = false;
   private link: { http: HttpLink; usedAt: number } | undefined;
   private timer: NodeJS.Timeout | undefined;
@@ -59,7 +59,7 @@ export class Connection {
     if (pause > 0) await this.pause(Math.min(pause, deadline - now()));
   }
 
-  /** Ends early when the connection is closed. */
+  /** Waits for `delay`, or until the connection is closed. */
   async pause(delay: number): Promise<void> {
     if (!this.closed && delay > 0) await this.closing.wait(delay);
   }

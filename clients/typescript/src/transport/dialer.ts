@@ -22,7 +22,7 @@ const connecting = new Set<Socket>();
 /** Sockets that connect, and names that are being resolved. */
 let attempts = 0;
 let period: { began: number; timer: NodeJS.Timeout } | undefined;
-/** Infinite while a period that was cut off waits for the resolver, which cannot be interrupted. */
+/** The end of the gap. It is infinite while a cut-off period waits for the resolver to end. */
 let gapUntil = 0;
 
 /** How long to wait before asking again, or 0 if `dial` may be called now. */

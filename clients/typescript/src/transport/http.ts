@@ -14,7 +14,7 @@ import { Signal } from "../base/time.js";
 const MAX_HEAD = 128 << 10;
 
 export interface HttpRequest {
-  /** `host:port`. */
+  /** The node, as `host:port`. */
   readonly authority: string;
   readonly path: string;
   readonly token: string;
@@ -24,11 +24,11 @@ export interface HttpRequest {
 
 export interface HttpResponse {
   readonly status: number;
-  /** Read it to its end before the next request. */
+  /** The caller must read the body to its end before the next request. */
   readonly body: AsyncIterable<string>;
 }
 
-/** One request at a time. The owner sets a deadline by destroying the socket. */
+/** A link sends one request at a time. The owner sets a deadline by destroying the socket. */
 export class HttpLink {
   private unread: Buffer = Buffer.alloc(0);
   private closed = false;
@@ -46,7 +46,7 @@ export class HttpLink {
     });
   }
 
-  /** Whether it can take another request. */
+  /** Whether the link can take another request. */
   get isIdle(): boolean {
     return this.socket.writable && this.unread.length === 0;
   }
@@ -68,7 +68,7 @@ export class HttpLink {
     }
   }
 
-  /** The names and values are in lower case. */
+  /** Reads the headers. Their names and values are in lower case. */
   private async headers(): Promise<Map<string, string>> {
     const headers = new Map<string, string>();
     let size = 0;

@@ -13,20 +13,20 @@ import { now } from "../base/time.js";
 export interface Node {
   readonly endpoint: Endpoint;
   readonly position: number;
-  /** When its latest attempt was refused or reset, or found no address. Else `-Infinity`. */
+  /** When the node's latest attempt was refused or reset, or found no address. Else `-Infinity`. */
   failedAt: number;
-  /** It answers, but has said that it has no quorum since the client last had current views. */
+  /** The node has said that it has no quorum, since the client last had current views. */
   lacksQuorum: boolean;
 }
 
 const NO_ENDPOINT: Endpoint = { host: "", port: 0, tls: false, label: "no node" };
 
 export class Nodes {
-  /** The first one after shuffling. */
+  /** The first node after shuffling. */
   readonly home: Node;
   /** The node to which requests go first. */
   preferred: Node;
-  /** Undefined while there is no stream. */
+  /** The node of the stream, if there is one. */
   streaming: Node | undefined;
   /** The latest attempt on each node has failed, so that waiting is in vain. */
   unreachable = false;
@@ -50,7 +50,7 @@ export class Nodes {
     return this.all[this.all.indexOf(node) + 1] ?? this.home;
   }
 
-  /** Takes all addresses of the node's endpoint, and returns that of the node. */
+  /** Takes all addresses of the node's endpoint, and returns the node's own. */
   choose({ endpoint, position }: Node, addresses: readonly LookupAddress[]): LookupAddress | undefined {
     // IPv4 is first, because many hosts have an IPv6 address without a route.
     const ordered = [4, 6].flatMap((family) => {

@@ -7,7 +7,7 @@ import { createSecureContext, type SecureContext } from "node:tls";
 import { ConfigError, messageOf } from "../base/errors.js";
 import { type Endpoint, readCredential, type Settings } from "../base/settings.js";
 
-/** Throws a `ConfigError` for unusable credentials, or for those that would be sent in clear text. */
+/** Throws a `ConfigError` if the credentials are unusable, or would be sent in clear text. */
 export function checkCredentials(settings: Settings): void {
   const { endpoints, files } = settings;
   if (endpoints.length === 0) return;
