@@ -19,8 +19,14 @@ s/(_child\(Brama\.Supervisor, Brama)\.Callers/\1.API.CallerMonitor/
 
 # Functions that have moved to another module
 s/Brama\.Session\.Cluster\.put\(stalls:/:ets.insert(Brama.Base.Stalls, stalls:/
-s/Brama\.Session\.Cluster\.put\(patience:/Brama.Transport.Nodes.put(patience:/
+s/Brama\.Session\.Cluster\.put\(patience:/Brama.Transport.Nodes.put(extra_wait:/
 s/Brama\.Session\.Cluster\.random_id\(/Brama.Base.Wire.random_id(/
 s/Brama\.Session\.Cluster\.request\(/Brama.Transport.Requests.request(/
 s/\bOutcome\.timed\(/Brama.Admission.Load.timed(/
 s/\bOutcome\.new\(/Brama.Outcome.Classifier.of_verdict(/g
+
+# Functions and fields
+s/\bSiblings\.patient\?/Siblings.wait?/
+s/\bOutcomes\.outcomes\(/Outcomes.count(/
+s/\.reports\.outbox\b/.reports.outcomes/
+s/Permit\{place:/Permit{slot:/

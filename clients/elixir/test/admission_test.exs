@@ -1,5 +1,5 @@
 defmodule Brama.AdmissionTest do
-  # Lent places, the times of rejections, and the siblings of a probe. Most tests give the circuit
+  # Shared slots, the times of rejections, and the siblings of a probe. Most tests give the circuit
   # a view themselves, because a node sends these only to a fleet in trouble.
   use ExUnit.Case
 
@@ -14,7 +14,7 @@ defmodule Brama.AdmissionTest do
     %{id: id}
   end
 
-  test "an outer call lends its place until inner calls fail, or its generation ends", %{id: id} do
+  test "an outer call shares its slot until inner calls fail, or its generation ends", %{id: id} do
     disconnect()
 
     for {fields, result, passing} <- [
@@ -38,7 +38,7 @@ defmodule Brama.AdmissionTest do
     eventually(fn -> :ets.info(Brama.Admission.SlotOwner, :size) == 1 end)
   end
 
-  test "a call inside one that lends no more lends its own place", %{id: id} do
+  test "a call inside one that shares its slot no more shares its own slot", %{id: id} do
     disconnect()
     show(id, %{})
     middle = fn -> show(id, @shedding) && Brama.call(id, fn -> :ok end) end
@@ -56,10 +56,10 @@ defmodule Brama.AdmissionTest do
     show(id, Map.put(@shedding, "rejection", rejection))
     assert {advice.(), advice.()} == {100, 100}
 
-    for turn <- [0, 1, 2, 0, 1] do
+    for position <- [0, 1, 2, 0, 1] do
       show(id, Map.put(@shedding, "rejection", Map.put(rejection, "spacing_ms", 1_000_000)))
       refute Brama.available?(id)
-      assert advice.() in max(turn * 900_000, 50)..(turn * 1_000_000 + 150)
+      assert advice.() in max(position * 900_000, 50)..(position * 1_000_000 + 150)
     end
   end
 
@@ -150,7 +150,7 @@ defmodule Brama.AdmissionTest do
   defp cancel_probe(id, opts \\ []),
     do:
       eventually(fn ->
-        cancel_round(id, opts, 0) && Brama.Admission.Siblings.patient?(state(id))
+        cancel_round(id, opts, 0) && Brama.Admission.Siblings.wait?(state(id))
       end)
 
   defp cancel_round(id, opts, delay) do

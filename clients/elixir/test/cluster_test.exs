@@ -267,7 +267,7 @@ defmodule Brama.ClusterTest do
     eventually(fn -> Brama.available?(id) end)
     Brama.failure(id)
     circuit = :sys.get_state(Brama.ConnectionManager.whereis({nil, id}))
-    assert [%{generation: 0, summary: %{failures: 1}} | _] = circuit.reports.outbox.items
+    assert [%{generation: 0, summary: %{failures: 1}} | _] = circuit.reports.outcomes.items
   end
 
   test "shedding admits its share instead of that of the ramp, but not offline", %{id: id} do
@@ -295,7 +295,7 @@ defmodule Brama.ClusterTest do
     for _ <- 1..50, do: assert(Brama.call(id, fn -> :ok end) == :ok)
   end
 
-  test "a place returns after a kill, and after `available?` without a call", %{id: id} do
+  test "a slot returns after a kill, and after `available?` without a call", %{id: id} do
     limit(id, %{"running" => 1, "rate" => 0})
     elsewhere = &Task.await(Task.async(&1), :infinity)
     free? = fn -> elsewhere.(fn -> Brama.call(id, fn -> :ok end) end) == :ok end
@@ -311,7 +311,7 @@ defmodule Brama.ClusterTest do
     eventually(free?)
   end
 
-  test "only calls inside a running call share its place", %{id: id} do
+  test "only calls inside a running call share its slot", %{id: id} do
     Brama.register(id <> " other")
     limit(id, %{"running" => 1, "rate" => 0})
     passes? = fn -> Brama.call(id, fn -> true end) == true end
@@ -331,7 +331,7 @@ defmodule Brama.ClusterTest do
     refute Task.await(outliving, :infinity)
   end
 
-  test "the place of `available?` returns after a restart of the monitor", %{id: id} do
+  test "the slot of `available?` returns after a restart of the monitor", %{id: id} do
     limit(id, %{"running" => 1, "rate" => 0})
     {:ok, holder} = Agent.start(fn -> true = Brama.available?(id) end)
     :ok = Supervisor.terminate_child(Brama.Supervisor, Brama.API.CallerMonitor)

@@ -57,14 +57,14 @@ defmodule Brama.CostTest do
   end
 
   test "only the newest items that wait keep their errors" do
-    outbox =
-      Enum.reduce(1..50, %Outcomes{}, fn generation, outbox ->
+    outcomes =
+      Enum.reduce(1..50, %Outcomes{}, fn generation, outcomes ->
         details = %{reason: Reason.new(%Loud{}, nil, nil)}
         outcome = %Outcome{kind: :failures, generation: generation, details: details}
-        Outcomes.add(outbox, outcome, %View{}, Brama.Base.Clock.stamp())
+        Outcomes.add(outcomes, outcome, %View{}, Brama.Base.Clock.stamp())
       end)
 
-    {errors, texts} = Enum.split_while(outbox.items, &is_struct(&1.details.reason))
+    {errors, texts} = Enum.split_while(outcomes.items, &is_struct(&1.details.reason))
     assert length(errors) == 8
     assert Enum.all?(texts, &(&1.details.reason == "Brama.Loud"))
   end

@@ -128,7 +128,7 @@ defmodule Brama.FactsTest do
       assert found == if(adaptive, do: [{504, true}], else: [])
     end
 
-    permit = %Brama.Permit{place: {nil, nil}, started: System.monotonic_time()}
+    permit = %Brama.Permit{slot: {nil, nil}, started: System.monotonic_time()}
 
     chosen =
       &Brama.Admission.Load.timed(
@@ -212,7 +212,7 @@ defmodule Brama.FactsTest do
 
     items = items(for number <- 1..1_100, do: %{codes: ["code#{number}"]})
     assert Enum.map(items, &length(&1.facts)) == List.duplicate(16, 64)
-    assert Outcomes.outcomes(items) == 1_100
+    assert Outcomes.count(items) == 1_100
   end
 
   test "quick failures of one class keep their own facts", %{id: id} do

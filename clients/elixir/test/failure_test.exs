@@ -64,8 +64,8 @@ defmodule Brama.FailureTest do
         {Brama.Base.Clock.now() - 600_000, 0}
       )
 
-    outbox = Enum.reduce([999_999_999, 2, 1_500_000_000], %Outcomes{}, add)
-    assert Outcomes.outcomes(outbox.items) == 2_500_000_001
-    assert Enum.all?(outbox.items, &(&1.summary.successes <= 1_000_000_000))
+    outcomes = Enum.reduce([999_999_999, 2, 1_500_000_000], %Outcomes{}, add)
+    assert Outcomes.count(outcomes.items) == 2_500_000_001
+    assert Enum.all?(outcomes.items, &(&1.summary.successes <= 1_000_000_000))
   end
 end

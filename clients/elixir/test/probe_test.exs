@@ -14,7 +14,7 @@ defmodule Brama.ProbeTest do
     half_open(probe_timeout: 1_000)
 
     probe = fn ->
-      # Another probe gets the place.
+      # Another probe gets the permit.
       {:ok, _} = eventually(fn -> with {:error, _} <- elsewhere(&acquire/0), do: nil end)
       Brama.call("pay", fn -> {:ok, :inner} end)
     end
@@ -38,7 +38,7 @@ defmodule Brama.ProbeTest do
       assert {:error, %{state: :half_open}} = Task.await(sibling, :infinity)
       Task.shutdown(probe)
       eventually(fn -> circuit().running.probes == [] end)
-      Brama.Admission.Siblings.patient?(circuit())
+      Brama.Admission.Siblings.wait?(circuit())
     end)
 
     {probe, %{pid: pid} = sibling} = pair()

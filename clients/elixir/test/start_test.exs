@@ -21,7 +21,7 @@ defmodule Brama.StartTest do
     end)
 
     # No attempt ends by its own deadline.
-    Brama.Transport.Nodes.put(patience: 600_000)
+    Brama.Transport.Nodes.put(extra_wait: 600_000)
     assert {:error, %{cause: :forced}} = Brama.call("silent", &flunk/0)
     assert Brama.flush(30_000) == :ok
     eventually(fn -> Brama.health().connected end)

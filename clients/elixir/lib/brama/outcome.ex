@@ -24,7 +24,7 @@ defmodule Brama.Outcome do
   @type t :: %__MODULE__{}
 
   # `kind` is a field of the protocol's summary, and `details` are fields of its item. `rule` is the
-  # class or range that has its count. `picked` calls count as consecutive. `was_slow` marks the
+  # class or range that has its count. `sampled` calls count as consecutive. `was_slow` marks the
   # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or
   # else that of `reason`. The term is `hidden` from rejected callers if the program has chosen.
   # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Outcome.Failure`, and `facts` those of
@@ -35,7 +35,7 @@ defmodule Brama.Outcome do
                 class_facts: nil,
                 duration_ms: nil,
                 count: 1,
-                picked: 0,
+                sampled: 0,
                 was_slow: false,
                 hidden: false,
                 names: [],

@@ -6,10 +6,10 @@ defmodule Brama.Permit do
   # `gate` has admitted the call, in `epoch`. `monitor` is set if the circuit tracks the call. A
   # probe has `expires`, and an `id` if the cluster has granted it. A `nested` call runs inside a
   # probe. The caller has asked at `asked_at`, and was admitted at `started`, in native units. A
-  # `sibling` has waited for the end of a probe. `Brama.Admission.Load` has `place` and `paid`. An
+  # `sibling` has waited for the end of a probe. `Brama.Admission.Load` has `slot` and `paid`. An
   # inner call has a `Brama.Admission.SlotOwner`. `fallback` says that the call has one.
   defstruct [:gate, :epoch, :monitor, :id, :expires, :slow_at, :asked_at, :started] ++
-              [:place, :lender, paid: false, nested: false, sibling: false, options: %{}] ++
+              [:slot, :slot_owner, paid: false, nested: false, sibling: false, options: %{}] ++
               [fallback: false]
 
   @type t :: %__MODULE__{}

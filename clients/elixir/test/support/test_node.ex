@@ -2,7 +2,7 @@ defmodule Brama.TestNode do
   @moduledoc false
   # A node from `brama init`, with TLS and tokens, and the client's application for a test.
 
-  @patience 30_000
+  @longest_wait 30_000
   # The node ends with its standard input, so also when this VM is killed.
   @serve ~S("$0" serve --config "$1/node1.toml" > "$1/log" 2>&1 & read _; kill -9 $!; rm -rf "$1")
 
@@ -48,7 +48,13 @@ defmodule Brama.TestNode do
   def restart_client(mode, config \\ []) do
     _ = Application.stop(:brama)
     for {key, _} <- Application.get_all_env(:brama), do: Application.delete_env(:brama, key)
-    patient = [timeout: @patience, acquire_timeout: @patience, unreachable_after: @patience]
+
+    patient = [
+      timeout: @longest_wait,
+      acquire_timeout: @longest_wait,
+      unreachable_after: @longest_wait
+    ]
+
     base = %{standalone: [standalone: true], cluster: settings() ++ patient, unset: []}
     Application.put_all_env(brama: Keyword.merge(base[mode], config))
     Application.ensure_all_started(:brama)
@@ -80,7 +86,7 @@ defmodule Brama.TestNode do
   end
 
   @spec eventually((-> term()), integer()) :: term()
-  def eventually(condition, until \\ Brama.Base.Clock.deadline(@patience)) do
+  def eventually(condition, until \\ Brama.Base.Clock.deadline(@longest_wait)) do
     with result when result in [nil, false] <- condition.() do
       if Brama.Base.Clock.passed?(until), do: raise("the condition did not come true")
       Process.sleep(20)

@@ -36,7 +36,7 @@ defmodule Brama.Admission.Callers do
       end
 
     own =
-      if permit.monitor && !permit.place,
+      if permit.monitor && !permit.slot,
         do: [],
         else: [{permit.gate.pid, %{permit | gate: nil}}]
 

@@ -20,10 +20,10 @@ defmodule Brama.Admission.Decide do
   # `backlog` gives shed calls their `retry_after`, and `advice` the calls after an open period.
   #
   # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. In the epoch
-  # `patient_in`, the `cancellations` have shown that rejections cancel probes. Since then,
+  # `siblings_wait_in`, the `cancellations` have shown that rejections cancel probes. Since then,
   # `siblings` wait until the outcome `ended` of a probe is answered. The local breaker has a mark
   # of its own, because each of its pauses begins another epoch.
-  defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended] ++
+  defstruct [:waiting, :asking, :granted, :pause, :siblings_wait_in, :ended] ++
               [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}] ++
               [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
 
@@ -36,7 +36,7 @@ defmodule Brama.Admission.Decide do
   What the circuit's process knows of a caller. `lineage` is the caller, and the processes for which
   it is a task.
   """
-  @type request :: %{
+  @type caller :: %{
           :via => via(),
           :permit => Permit.t(),
           :lineage => [pid()],
@@ -52,7 +52,7 @@ defmodule Brama.Admission.Decide do
   @spec new() :: t()
   def new, do: %__MODULE__{waiting: :gb_trees.empty(), backlog: Backlog.new()}
 
-  @spec enqueue(State.t(), GenServer.from(), request()) :: State.t()
+  @spec enqueue(State.t(), GenServer.from(), caller()) :: State.t()
   def enqueue(circuit, from, request) do
     caller = Map.merge(request, %{from: from, since: request.permit.asked_at})
 
@@ -63,15 +63,15 @@ defmodule Brama.Admission.Decide do
 
   defp wait(circuit, key, caller) do
     decision = State.decision(circuit)
-    limit = limit(caller, decision)
-    remind(key, limit)
-    if decision in [:missing, :stale], do: circuit.link.hurry(limit - caller.since)
+    deadline = deadline(caller, decision)
+    remind(key, deadline)
+    if decision in [:missing, :stale], do: circuit.link.hurry(deadline - caller.since)
     circuit = if decision == :missing, do: State.register(circuit), else: circuit
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
 
   # When a caller stops waiting. Holds and registrations also have deadlines of their own.
-  defp limit(%{permit: permit, since: since} = caller, decision) do
+  defp deadline(%{permit: permit, since: since} = caller, decision) do
     longest = Settings.get().acquire_timeout
     timeout = permit.options[:timeout]
 
@@ -83,7 +83,7 @@ defmodule Brama.Admission.Decide do
         min(since + longest, caller.gives_up_at)
 
       decision == :ask ->
-        patience(permit, longest)
+        wait_deadline(permit, longest)
 
       timeout ->
         since + min(longest, div(timeout, 10))
@@ -98,7 +98,7 @@ defmodule Brama.Admission.Decide do
   end
 
   # The end of a wait that may take a quarter of the call's deadline.
-  defp patience(permit, longest),
+  defp wait_deadline(permit, longest),
     do: permit.asked_at + min(longest, div(permit.options[:timeout] || 4 * longest, 4))
 
   defp remind(key, time), do: time && Process.send_after(self(), {:waited, key}, Clock.left(time))
@@ -112,7 +112,7 @@ defmodule Brama.Admission.Decide do
       Enum.find(Siblings.probes_beside(circuit, caller), &(length(&1.passed) < @max_overdue))
 
     cond do
-      probe && Clock.passed?(patience(caller.permit, @sibling_wait)) ->
+      probe && Clock.passed?(wait_deadline(caller.permit, @sibling_wait)) ->
         monitor = if caller.via != :available, do: Process.monitor(hd(caller.lineage))
 
         put_in(without.running.calls[probe.permit.monitor].passed, [monitor | probe.passed])
@@ -130,8 +130,8 @@ defmodule Brama.Admission.Decide do
     decision = State.decision(circuit)
 
     with {caller, rest} <- :gb_trees.take_any(key, circuit.admission.waiting),
-         limit when limit != nil <- limit(caller, decision) do
-      if Clock.passed?(limit) do
+         deadline when deadline != nil <- deadline(caller, decision) do
+      if Clock.passed?(deadline) do
         circuit = if decision in [:missing, :stale], do: State.end_wait(circuit), else: circuit
         circuit = Recorder.publish(put_in(circuit.admission.waiting, rest))
 
@@ -152,7 +152,7 @@ defmodule Brama.Admission.Decide do
             reject(circuit, caller, @retry_soon)
         end
       else
-        tap(circuit, fn _ -> remind(key, limit) end)
+        tap(circuit, fn _ -> remind(key, deadline) end)
       end
     else
       _ -> circuit
@@ -194,7 +194,10 @@ defmodule Brama.Admission.Decide do
         {key, caller, rest} = :gb_trees.take_smallest(waiting)
         # The view can have changed since the caller has read the gate.
         caller =
-          update_in(caller.permit.lender, &(&1 && SlotOwner.find(circuit.gate, caller.lineage)))
+          update_in(
+            caller.permit.slot_owner,
+            &(&1 && SlotOwner.find(circuit.gate, caller.lineage))
+          )
 
         case decide(put_in(circuit.admission.waiting, rest), circuit.gate.admit, caller) do
           :wait ->
@@ -261,7 +264,7 @@ defmodule Brama.Admission.Decide do
       epoch == circuit.gate.epoch and not Clock.passed?(until) ->
         {:refuse, Clock.left(until)}
 
-      Clock.passed?(limit(caller, :ask)) and admission.asking != nil ->
+      Clock.passed?(deadline(caller, :ask)) and admission.asking != nil ->
         {:refuse, 0}
 
       admission.asking ->
@@ -277,7 +280,7 @@ defmodule Brama.Admission.Decide do
     {passes?, circuit} =
       cond do
         # An inner call passes.
-        permit.lender -> {true, circuit}
+        permit.slot_owner -> {true, circuit}
         view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, permit.paid))
         # `Brama.available?/2` has drawn for this call.
         permit.paid -> {true, circuit}
@@ -297,13 +300,13 @@ defmodule Brama.Admission.Decide do
   # 9. Admit.
   defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
-  # There is no place for another probe.
+  # The caller gets no permit for another probe.
   defp refuse(circuit, key, %{permit: permit} = caller, pause) do
     probes = for probe <- Siblings.probes_beside(circuit, caller), do: probe.permit
 
-    if Siblings.patient?(circuit) and probes != [] do
+    if Siblings.wait?(circuit) and probes != [] do
       caller = Map.put_new(caller, :gives_up_at, Siblings.gives_up_at(permit, hd(probes)))
-      remind(key, patience(permit, @sibling_wait))
+      remind(key, wait_deadline(permit, @sibling_wait))
       remind(key, caller.gives_up_at)
       put_in(circuit.admission.siblings[key], put_in(caller.permit.sibling, true))
     else
@@ -357,7 +360,7 @@ defmodule Brama.Admission.Decide do
     %Permit{} =
       permit = struct!(caller.permit, [epoch: gate.epoch, monitor: monitor] ++ times ++ fields)
 
-    permit = Load.begin(permit, Load.place(circuit.reports.load))
+    permit = Load.begin(permit, Load.slot(circuit.reports.load))
     GenServer.reply(caller.from, {:ok, %{permit | gate: gate}})
     if monitor, do: Running.track(circuit, permit, caller), else: circuit
   end

@@ -80,12 +80,12 @@ defmodule Brama.Admission.Events do
     for connection <- [nil, Name.part(about.connection) || "nil"],
         scope <- scopes,
         origin == :own or connection != nil or scope != nil,
-        {_, {owner, wanted, backlog}} <- lookup({topic(type), connection, scope}),
+        {_, {owner, wanted, mailbox}} <- lookup({topic(type), connection, scope}),
         name = name(type, about.data, wanted) do
       event = Map.merge(about, %{event: name, timestamp: Brama.Base.Clock.now()})
 
-      if backlog,
-        do: Mailbox.push(backlog, {:event, event}, "the filter of a subscription"),
+      if mailbox,
+        do: Mailbox.push(mailbox, {:event, event}, "the filter of a subscription"),
         else: send(owner, {:brama_event, event})
     end
 

@@ -20,13 +20,13 @@ defmodule Brama.Admission.Gate do
   alias Brama.Base.{Clock, Name}
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, :place, :cause, :counts_at, :down] ++
+              [:pause, :slot, :cause, :counts_at, :down] ++
               [probing: false, follows: false, options: %{}]
 
   @type t :: %__MODULE__{}
 
   @retired -(2 ** 62)
-  @slots %{rejected: 1, ignored: 2}
+  @counters %{rejected: 1, ignored: 2}
   @last_success 3
   @wake_at 4
   @waiting 5
@@ -84,8 +84,8 @@ defmodule Brama.Admission.Gate do
   end
 
   defp waiting?(successes, shared) do
-    :atomics.get(successes, 1) != 0 or :atomics.get(shared, @slots.rejected) != 0 or
-      :atomics.get(shared, @slots.ignored) != 0 or :atomics.get(shared, @waiting) != 0
+    :atomics.get(successes, 1) != 0 or :atomics.get(shared, @counters.rejected) != 0 or
+      :atomics.get(shared, @counters.ignored) != 0 or :atomics.get(shared, @waiting) != 0
   end
 
   @spec size() :: non_neg_integer()
@@ -131,7 +131,7 @@ defmodule Brama.Admission.Gate do
 
   @spec count(t(), :rejected | :ignored) :: :ok
   def count(gate, kind) do
-    if :atomics.add_get(gate.shared, @slots[kind], 1) == 1, do: WorkQueue.add(gate.pid)
+    if :atomics.add_get(gate.shared, @counters[kind], 1) == 1, do: WorkQueue.add(gate.pid)
     :ok
   end
 
@@ -172,7 +172,7 @@ defmodule Brama.Admission.Gate do
 
   @spec take(t(), :successes | :rejected | :ignored) :: integer()
   def take(gate, :successes), do: :atomics.exchange(gate.successes, 1, 0)
-  def take(gate, kind), do: :atomics.exchange(gate.shared, @slots[kind], 0)
+  def take(gate, kind), do: :atomics.exchange(gate.shared, @counters[kind], 0)
 
   @doc "Begins another epoch. Also returns the last successes of the old one."
   @spec renew(t(), tuple()) :: {integer(), t()}

@@ -27,7 +27,7 @@ defmodule Brama.Admission.Link do
   @callback report_interval() :: pos_integer()
 
   @doc "The time that each timeout gets in addition. It is 0 unless the node is crowded."
-  @callback patience() :: non_neg_integer()
+  @callback extra_wait() :: non_neg_integer()
 
   @doc "A call needs a view within this time."
   @callback hurry(non_neg_integer()) :: term()

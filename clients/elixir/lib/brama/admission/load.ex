@@ -2,35 +2,35 @@ defmodule Brama.Admission.Load do
   @moduledoc false
   # Counts and limits the running calls of a circuit: "Limit" in docs/internals/protocol.md.
   #
-  # `young` and `old` count the calls that began in this turn and in the last one. Older ones are
+  # `young` and `old` count the calls that began in this span and in the last one. Older ones are
   # forgotten. Callers change these atomics and `last` themselves, through a place.
   #
-  # A call with a lender gets a place without a counter, so it is timed, but does not count as
+  # A call with a slot_owner gets a place without a counter, so it is timed, but does not count as
   # running.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Base.Clock
 
-  defstruct [:young, :old, :last, :turned_at, :filled_at, :limit, tokens: 1]
+  defstruct [:young, :old, :last, :young_since, :filled_at, :limit, tokens: 1]
 
   @type t :: %__MODULE__{}
-  @type place :: {:atomics.atomics_ref() | nil, :atomics.atomics_ref()} | nil
+  @type slot :: {:atomics.atomics_ref() | nil, :atomics.atomics_ref()} | nil
 
-  @slots %{ends: 1, success_us: 2, timeout_ms: 3, timed_out_ms: 4}
+  @indexes %{ends: 1, success_us: 2, timeout_ms: 3, timed_out_ms: 4}
   @range 2 ** 32 - 1
 
   @spec follow(t() | nil, Brama.Admission.View.t()) :: t() | nil
   def follow(load, view) do
     if view.report["load"] || view.limit do
       load = %{advance(load || new(Clock.now())) | limit: view.limit}
-      # A shorter turn must not forget the calls that have just begun.
-      %{load | turned_at: max(load.turned_at, Clock.now() - turn(load))}
+      # A shorter span must not forget the calls that have just begun.
+      %{load | young_since: max(load.young_since, Clock.now() - span(load))}
     end
   end
 
   defp new(now) do
-    last = :atomics.new(map_size(@slots), [])
-    %__MODULE__{young: counter(), old: counter(), last: last, turned_at: now, filled_at: now}
+    last = :atomics.new(map_size(@indexes), [])
+    %__MODULE__{young: counter(), old: counter(), last: last, young_since: now, filled_at: now}
   end
 
   @doc "Takes a token if the call passes, unless `Brama.available?/2` has `paid?` for it."
@@ -45,29 +45,29 @@ defmodule Brama.Admission.Load do
       else: {free? and paid?, load}
   end
 
-  @spec place(t() | nil) :: place()
-  def place(load), do: load && {load.young, load.last}
+  @spec slot(t() | nil) :: slot()
+  def slot(load), do: load && {load.young, load.last}
 
-  @spec begin(Permit.t(), place()) :: Permit.t()
+  @spec begin(Permit.t(), slot()) :: Permit.t()
   def begin(permit, nil), do: permit
 
-  def begin(%{lender: {_, _, _}} = permit, {running, last}) when running != nil,
+  def begin(%{slot_owner: {_, _, _}} = permit, {running, last}) when running != nil,
     do: begin(permit, {nil, last})
 
-  def begin(permit, {running, last} = place) do
+  def begin(permit, {running, last} = slot) do
     if running, do: :atomics.add(running, 1, 1)
     if timeout = permit.options[:timeout], do: put(last, :timeout_ms, timeout)
-    %{permit | place: place}
+    %{permit | slot: slot}
   end
 
-  @spec own_place?(Permit.t()) :: boolean()
-  def own_place?(permit), do: match?({running, _} when running != nil, permit.place)
+  @spec own_slot?(Permit.t()) :: boolean()
+  def own_slot?(permit), do: match?({running, _} when running != nil, permit.slot)
 
   @spec finish(Permit.t(), Outcome.t() | nil) :: :ok
-  def finish(%{place: nil}, _outcome), do: :ok
+  def finish(%{slot: nil}, _outcome), do: :ok
 
-  def finish(%{place: {running, last}, started: started}, outcome) do
-    if running, do: :atomics.add(last, @slots.ends, 1)
+  def finish(%{slot: {running, last}, started: started}, outcome) do
+    if running, do: :atomics.add(last, @indexes.ends, 1)
     took = :erlang.convert_time_unit(:erlang.monotonic_time() - started, :native, :microsecond)
     if match?(%{kind: :successes}, outcome), do: succeed(last, took)
     if match?(%{class: "timeout"}, outcome), do: put(last, :timed_out_ms, div(took, 1000))
@@ -77,13 +77,13 @@ defmodule Brama.Admission.Load do
   # A success that takes longer than a guessed timeout refutes it.
   defp succeed(last, took) do
     put(last, :success_us, max(took, 1))
-    guess = :atomics.get(last, @slots.timed_out_ms)
+    guess = :atomics.get(last, @indexes.timed_out_ms)
     if guess > 0 and div(took, 1000) > guess, do: put(last, :timed_out_ms, 0)
   end
 
   @doc "Gives a failure its duration, if the view asks for the load."
   @spec timed(Outcome.t(), Permit.t()) :: Outcome.t()
-  def timed(%{kind: :failures} = outcome, %{place: {_, _}} = permit) do
+  def timed(%{kind: :failures} = outcome, %{slot: {_, _}} = permit) do
     took =
       System.convert_time_unit(System.monotonic_time() - permit.started, :native, :millisecond)
 
@@ -104,20 +104,20 @@ defmodule Brama.Admission.Load do
   end
 
   defp advance(load) do
-    {now, turn, rate} = {Clock.now(), turn(load), load.limit["rate"] || 0}
+    {now, span, rate} = {Clock.now(), span(load), load.limit["rate"] || 0}
     tokens = min(2 + rate / 2, load.tokens + rate * (now - load.filled_at) / 1000)
     load = %{load | tokens: if(rate > 0, do: tokens, else: 1), filled_at: now}
 
-    case div(now - load.turned_at, turn) do
+    case div(now - load.young_since, span) do
       0 -> load
-      1 -> %{load | old: load.young, young: counter(), turned_at: load.turned_at + turn}
-      _ -> %{load | old: counter(), young: counter(), turned_at: now}
+      1 -> %{load | old: load.young, young: counter(), young_since: load.young_since + span}
+      _ -> %{load | old: counter(), young: counter(), young_since: now}
     end
   end
 
-  defp turn(load), do: with(none when none in [nil, 0] <- load.limit["max_call_ms"], do: 600_000)
+  defp span(load), do: with(none when none in [nil, 0] <- load.limit["max_call_ms"], do: 600_000)
   defp running(load), do: max(:atomics.get(load.young, 1) + :atomics.get(load.old, 1), 0)
   defp counter, do: :atomics.new(1, [])
-  defp get(load, slot), do: :atomics.get(load.last, @slots[slot])
-  defp put(last, slot, value), do: :atomics.put(last, @slots[slot], min(value, @range))
+  defp get(load, field), do: :atomics.get(load.last, @indexes[field])
+  defp put(last, field, value), do: :atomics.put(last, @indexes[field], min(value, @range))
 end

@@ -11,7 +11,7 @@ defmodule Brama.Admission.OfflineBreaker do
   alias Brama.Admission.Window
   alias Brama.Base.Clock
 
-  defstruct [:rules, :generation, :since, :expiry, :probe_until, patient: false] ++
+  defstruct [:rules, :generation, :since, :expiry, :probe_until, siblings_wait: false] ++
               [state: :closed, failures: 0, openings: 0, runs: %{}, window: %{}, inherited: false]
 
   @type t :: %__MODULE__{}
@@ -31,7 +31,7 @@ defmodule Brama.Admission.OfflineBreaker do
 
   @spec close(t()) :: t()
   def close(breaker),
-    do: enter(%{breaker | openings: 0, inherited: false, patient: false}, :closed)
+    do: enter(%{breaker | openings: 0, inherited: false, siblings_wait: false}, :closed)
 
   @spec reset(t()) :: t()
   def reset(breaker), do: close(%{breaker | failures: 0})

@@ -28,53 +28,57 @@ defmodule Brama.Admission.Outcomes do
   @max_count 1_000_000_000
 
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
-  def add(outbox, %{count: count} = outcome, view, cutoff) when count > @max_count do
-    picked = min(outcome.picked, @max_count)
+  def add(outcomes, %{count: count} = outcome, view, cutoff) when count > @max_count do
+    sampled = min(outcome.sampled, @max_count)
 
-    outbox
-    |> add(%{outcome | count: @max_count, picked: picked}, view, cutoff)
-    |> add(%{outcome | count: count - @max_count, picked: outcome.picked - picked}, view, cutoff)
+    outcomes
+    |> add(%{outcome | count: @max_count, sampled: sampled}, view, cutoff)
+    |> add(
+      %{outcome | count: count - @max_count, sampled: outcome.sampled - sampled},
+      view,
+      cutoff
+    )
   end
 
-  def add(outbox, outcome, view, cutoff) do
-    count = length(outbox.items)
+  def add(outcomes, outcome, view, cutoff) do
+    count = length(outcomes.items)
     periodic? = view.report["rates"] || view.report["every_calls"]
-    outbox = if periodic?, do: add_to_period(outbox, outcome, view, cutoff), else: outbox
+    outcomes = if periodic?, do: add_to_period(outcomes, outcome, view, cutoff), else: outcomes
     other? = &(&1.generation != outcome.generation or &1.permit_id != nil)
-    {newer, older} = Enum.split_while(outbox.items, other?)
+    {newer, older} = Enum.split_while(outcomes.items, other?)
     last = if outcome.permit_id == nil, do: List.first(older)
     last = if last && last.count + outcome.count <= @max_count, do: last
 
     cond do
       last && (count >= @crowded or (last.began > cutoff and continues?(last, outcome, view))) ->
-        %{outbox | items: newer ++ [append(last, outcome) | tl(older)]}
+        %{outcomes | items: newer ++ [append(last, outcome) | tl(older)]}
 
       count < @max_items ->
-        %{outbox | items: [append(item(outcome), outcome) | release_errors(outbox.items)]}
+        %{outcomes | items: [append(item(outcome), outcome) | release_errors(outcomes.items)]}
 
       true ->
-        %{outbox | dropped: outbox.dropped + outcome.count}
+        %{outcomes | dropped: outcomes.dropped + outcome.count}
     end
   end
 
   @doc "The calls since the last regular report."
   @spec calls(t()) :: non_neg_integer()
-  def calls(outbox), do: sample(outbox.period[:summary]).calls
+  def calls(outcomes), do: sample(outcomes.period[:summary]).calls
 
   @doc "The outcomes in these items, whether they wait here or are on their way."
-  @spec outcomes([map()]) :: non_neg_integer()
-  def outcomes(items) do
+  @spec count([map()]) :: non_neg_integer()
+  def count(items) do
     kinds = [:successes, :failures, :slow, :ignored, :rejected]
     Enum.sum(for item <- items, kind <- kinds, do: item.summary[kind] || 0)
   end
 
   @doc "Takes all items in order, each with the time at which it began."
   @spec take(t(), View.t(), boolean(), stamp()) :: {[{stamp(), map()}], t()}
-  def take(outbox, view, regular?, cutoff) do
-    period = if regular? and view.report["rates"], do: period(outbox, view, cutoff)
-    items = if period, do: with_period(outbox.items, period), else: outbox.items
+  def take(outcomes, view, regular?, cutoff) do
+    period = if regular? and view.report["rates"], do: period(outcomes, view, cutoff)
+    items = if period, do: with_period(outcomes.items, period), else: outcomes.items
     items = for item <- Enum.reverse(items), do: {item.began, to_wire(item, view.report)}
-    {items, %__MODULE__{period: if(not regular?, do: outbox.period)}}
+    {items, %__MODULE__{period: if(not regular?, do: outcomes.period)}}
   end
 
   defp release_errors(items) do
@@ -94,13 +98,13 @@ defmodule Brama.Admission.Outcomes do
       facts_fit?(item, outcome)
   end
 
-  defp add_to_period(outbox, %{generation: same} = outcome, %{generation: same} = view, cutoff)
+  defp add_to_period(outcomes, %{generation: same} = outcome, %{generation: same} = view, cutoff)
        when outcome.kind in [:successes, :failures, :slow] and outcome.permit_id == nil do
-    period = period(outbox, view, cutoff) || item(outcome)
-    %{outbox | period: put(period, %{outcome | details: %{}})}
+    period = period(outcomes, view, cutoff) || item(outcome)
+    %{outcomes | period: put(period, %{outcome | details: %{}})}
   end
 
-  defp add_to_period(outbox, _outcome, _view, _cutoff), do: outbox
+  defp add_to_period(outcomes, _outcome, _view, _cutoff), do: outcomes
 
   defp period(%{period: period}, view, cutoff),
     do: if(period && period.generation == view.generation && period.began > cutoff, do: period)
@@ -157,7 +161,7 @@ defmodule Brama.Admission.Outcomes do
         classes: classify(item.classes, outcome.class, in_time),
         results: summarize(item.results, kind, outcome.count),
         result_classes: classify(item.result_classes, outcome.class, outcome.count),
-        consecutive: summarize(item.consecutive, kind, outcome.picked),
+        consecutive: summarize(item.consecutive, kind, outcome.sampled),
         details: Map.merge(item.details, outcome.details),
         rule: if(kind == :failures, do: outcome.rule, else: item.rule),
         slow: item.slow or outcome.was_slow

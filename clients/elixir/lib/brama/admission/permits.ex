@@ -38,7 +38,7 @@ defmodule Brama.Admission.Permits do
   @doc "Keeps the clients of a large fleet from asking for a permit all at once."
   @spec delay(State.t()) :: State.t()
   def delay(circuit) do
-    case circuit.link.patience() do
+    case circuit.link.extra_wait() do
       0 -> circuit
       most -> pause(circuit, State.epoch(circuit), :rand.uniform(most))
     end

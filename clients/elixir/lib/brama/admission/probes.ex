@@ -43,7 +43,7 @@ defmodule Brama.Admission.Probes do
       ) do
     others = circuit.running.probes
 
-    {patient?, cancellations} =
+    {wait?, cancellations} =
       Cancellations.finish(admission.cancellations, probe.monitor, ending, others, Clock.now())
 
     admission = %{
@@ -58,9 +58,9 @@ defmodule Brama.Admission.Probes do
     circuit = %{circuit | admission: admission, breaker: breaker}
 
     cond do
-      not patient? -> circuit
-      breaker -> put_in(circuit.breaker.patient, breaker.state != :closed)
-      true -> put_in(circuit.admission.patient_in, probe.epoch)
+      not wait? -> circuit
+      breaker -> put_in(circuit.breaker.siblings_wait, breaker.state != :closed)
+      true -> put_in(circuit.admission.siblings_wait_in, probe.epoch)
     end
   end
 end

@@ -21,15 +21,15 @@ defmodule Brama.Admission.Recorder do
     # The failures of `Brama.Admission.Recorder.Repeats`, as one outcome.
     :repeats,
     :load,
-    outbox: %Outcomes{},
+    outcomes: %Outcomes{},
     own: %OwnBreaker{},
     offline: %OfflineCalls{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
-    # Consecutive failures by rule: how many, since when, and how many of them were not picked.
+    # Consecutive failures by rule: how many, since when, and how many of them were not sampled.
     runs: %{},
-    # The share of picked successes, and how many precede the next pick.
-    picking: {1, 0},
+    # The share of sampled successes, and how many precede the next sample.
+    sampling: {1, 0},
     next_success: false,
     regular: false,
     # Outcomes are numbered, so that a flush knows when it is done.
@@ -82,7 +82,7 @@ defmodule Brama.Admission.Recorder do
           status: State.public_status(circuit, admit),
           cause: State.cause(circuit, admit),
           pause: circuit.pause,
-          place: Load.place(circuit.reports.load),
+          slot: Load.slot(circuit.reports.load),
           down: view.shedding[:down],
           probing: Probes.guarded?(circuit),
           options: circuit.options,
@@ -115,15 +115,15 @@ defmodule Brama.Admission.Recorder do
     Enum.min([
       if(reports.next_success || timed?, do: 1),
       with(0 <- missing_calls(circuit), do: nil),
-      if(report["share"] && !reports.due, do: elem(reports.picking, 1) + 1),
-      if(every && !reports.regular, do: max(every - Outcomes.calls(reports.outbox), 1))
+      if(report["share"] && !reports.due, do: elem(reports.sampling, 1) + 1),
+      if(every && !reports.regular, do: max(every - Outcomes.calls(reports.outcomes), 1))
     ])
   end
 
   @doc "Whether the next regular report must ask the circuit."
   @spec waiting?(State.t()) :: boolean()
-  def waiting?(%{reports: %{outbox: outbox} = reports}) do
-    outbox.items != [] or outbox.period != nil or reports.due != nil or
+  def waiting?(%{reports: %{outcomes: outcomes} = reports}) do
+    outcomes.items != [] or outcomes.period != nil or reports.due != nil or
       reports.answered < reports.recorded
   end
 
@@ -256,7 +256,7 @@ defmodule Brama.Admission.Recorder do
   @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
   def record(circuit, outcome, {cluster_id, generation, local_generation}) do
     generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
-    outcome = %{outcome | generation: generation, picked: outcome.count}
+    outcome = %{outcome | generation: generation, sampled: outcome.count}
     circuit = follow_own(%{circuit | active_at: Clock.now()}, outcome)
 
     local_probe? =
@@ -347,7 +347,7 @@ defmodule Brama.Admission.Recorder do
           {request(circuit, :urgent), outcome}
 
         current? and view.admit == :all ->
-          circuit |> watch_rate(outcome) |> pick(outcome) |> judge()
+          circuit |> watch_rate(outcome) |> sample(outcome) |> follow_run()
 
         true ->
           {circuit, outcome}
@@ -357,20 +357,20 @@ defmodule Brama.Admission.Recorder do
   end
 
   defp store(%{reports: reports, view: view} = circuit, outcome) do
-    outbox = Outcomes.add(reports.outbox, outcome, view, cutoff(circuit))
+    outcomes = Outcomes.add(reports.outcomes, outcome, view, cutoff(circuit))
 
-    if outbox.dropped > 0 do
+    if outcomes.dropped > 0 do
       Log.warning("#{Name.describe(circuit.name)} drops outcomes: too many wait for the cluster")
-      circuit.link.count_dropped(outbox.dropped)
+      circuit.link.count_dropped(outcomes.dropped)
     end
 
     circuit = %{
       circuit
-      | reports: %{reports | outbox: %{outbox | dropped: 0}, recorded: reports.recorded + 1}
+      | reports: %{reports | outcomes: %{outcomes | dropped: 0}, recorded: reports.recorded + 1}
     }
 
     every = view.report["every_calls"]
-    full? = every && Outcomes.calls(circuit.reports.outbox) >= every
+    full? = every && Outcomes.calls(circuit.reports.outcomes) >= every
     if full?, do: request(put_in(circuit.reports.regular, true), :can_wait), else: circuit
   end
 
@@ -399,47 +399,54 @@ defmodule Brama.Admission.Recorder do
   defp missing_calls(%{view: %{offline: rules}} = circuit),
     do: rules[:rate] && Window.missing_calls(circuit.reports.window, rules)
 
-  defp pick(%{view: %{report: %{"share" => share}}} = circuit, outcome)
+  defp sample(%{view: %{report: %{"share" => share}}} = circuit, outcome)
        when share != nil and outcome.kind in [:successes, :failures] do
     circuit = draw(circuit)
-    {share, gap} = circuit.reports.picking
+    {share, gap} = circuit.reports.sampling
     factor = max(circuit.view.report["failure_factor"] || 1, 1)
 
-    {picked, gap} =
+    {sampled, gap} =
       case outcome.kind do
-        :successes -> picks(outcome.count, gap, share, 0)
+        :successes -> samples(outcome.count, gap, share, 0)
         :failures -> {if(:rand.uniform() < share * factor, do: 1, else: 0), gap}
       end
 
-    circuit = put_in(circuit.reports.picking, {share, gap})
-    {if(picked > 0, do: request(circuit, :can_wait), else: circuit), %{outcome | picked: picked}}
+    circuit = put_in(circuit.reports.sampling, {share, gap})
+
+    {if(sampled > 0, do: request(circuit, :can_wait), else: circuit),
+     %{outcome | sampled: sampled}}
   end
 
-  defp pick(circuit, outcome), do: {circuit, outcome}
+  defp sample(circuit, outcome), do: {circuit, outcome}
 
-  defp draw(%{reports: %{picking: {old, _}}} = circuit) do
+  defp draw(%{reports: %{sampling: {old, _}}} = circuit) do
     share = min(circuit.view.report["share"] || 1, circuit.link.max_share())
-    if share == old, do: circuit, else: put_in(circuit.reports.picking, {share, gap(share)})
+    if share == old, do: circuit, else: put_in(circuit.reports.sampling, {share, gap(share)})
   end
 
-  # Successes arrive in bulk. So this draws the gaps between picks, not a number for each call.
-  defp picks(calls, gap, _share, picked) when calls <= gap, do: {picked, gap - calls}
-  defp picks(calls, gap, share, picked), do: picks(calls - gap - 1, gap(share), share, picked + 1)
+  # Successes arrive in bulk. So this draws the gaps between samples, not a number for each call.
+  defp samples(calls, gap, _share, sampled) when calls <= gap, do: {sampled, gap - calls}
+
+  defp samples(calls, gap, share, sampled),
+    do: samples(calls - gap - 1, gap(share), share, sampled + 1)
 
   defp gap(share) when share >= 1, do: 0
   defp gap(share), do: trunc(:math.log(:rand.uniform_real()) / :math.log(1 - max(share, 1.0e-12)))
 
-  defp judge({%{reports: reports} = circuit, %{kind: :successes} = outcome}) do
+  defp follow_run({%{reports: reports} = circuit, %{kind: :successes} = outcome}) do
     circuit = %{circuit | reports: %{reports | runs: %{}, next_success: false}}
     {urgent_if(put_in(circuit.status.failure_count, 0), reports.next_success), outcome}
   end
 
-  defp judge(
+  defp follow_run(
          {%{reports: reports, view: %{report: report} = view} = circuit,
           %{kind: :failures} = outcome}
        ) do
-    {count, since, unpicked} = Map.get(reports.runs, outcome.rule, {0, Clock.now(), 0})
-    runs = Map.put(reports.runs, outcome.rule, {count + 1, since, unpicked + 1 - outcome.picked})
+    {count, since, unsampled} = Map.get(reports.runs, outcome.rule, {0, Clock.now(), 0})
+
+    runs =
+      Map.put(reports.runs, outcome.rule, {count + 1, since, unsampled + 1 - outcome.sampled})
+
     exact? = report["failures"] == true and report["share"] == nil
 
     circuit = %{
@@ -456,7 +463,7 @@ defmodule Brama.Admission.Recorder do
       limit && !reports.hold && max(count + 1, known) >= limit ->
         burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
         circuit = if count + 1 >= limit, do: open_own(circuit), else: circuit
-        {hold(circuit), if(burst?, do: %{outcome | picked: unpicked + 1}, else: outcome)}
+        {hold(circuit), if(burst?, do: %{outcome | sampled: unsampled + 1}, else: outcome)}
 
       report["retry_after"] && outcome.details[:retry_after_ms] ->
         {hold(circuit), outcome}
@@ -466,7 +473,7 @@ defmodule Brama.Admission.Recorder do
     end
   end
 
-  defp judge({circuit, outcome}),
+  defp follow_run({circuit, outcome}),
     do: {urgent_if(circuit, outcome.kind == :slow and circuit.view.report["slow_calls"]), outcome}
 
   defp urgent_if(circuit, urgent?), do: if(urgent?, do: request(circuit, :urgent), else: circuit)
@@ -492,7 +499,7 @@ defmodule Brama.Admission.Recorder do
   @doc "Drops the outcomes that wait, and counts them."
   @spec give_up(State.t()) :: {non_neg_integer(), State.t()}
   def give_up(%{reports: reports} = circuit),
-    do: {Outcomes.outcomes(reports.outbox.items), put_in(circuit.reports.outbox, %Outcomes{})}
+    do: {Outcomes.count(reports.outcomes.items), put_in(circuit.reports.outcomes, %Outcomes{})}
 
   @doc "Takes up what a view of the stream asks for."
   @spec obey_stream(State.t()) :: State.t()
@@ -519,8 +526,8 @@ defmodule Brama.Admission.Recorder do
   end
 
   @spec flush(State.t()) :: State.t()
-  def flush(%{reports: %{outbox: outbox} = reports} = circuit) do
-    if outbox.items != [] || (outbox.period && circuit.view.report["rates"]),
+  def flush(%{reports: %{outcomes: outcomes} = reports} = circuit) do
+    if outcomes.items != [] || (outcomes.period && circuit.view.report["rates"]),
       do:
         request(
           %{circuit | reports: %{reports | regular: true, recorded: reports.recorded + 1}},
@@ -532,8 +539,8 @@ defmodule Brama.Admission.Recorder do
   @doc "The circuit's part of a batch, or `nil`."
   @spec take(State.t(), boolean()) :: {map() | nil, State.t()}
   def take(%{reports: reports} = circuit, regular?) do
-    {items, outbox} =
-      Outcomes.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))
+    {items, outcomes} =
+      Outcomes.take(reports.outcomes, circuit.view, regular? or reports.regular, cutoff(circuit))
 
     share = min(circuit.view.report["share"] || 0, circuit.link.max_share())
     {seen_offline, offline} = OfflineCalls.take(reports.offline)
@@ -551,10 +558,18 @@ defmodule Brama.Admission.Recorder do
           due: reports.due
         }
 
-        Map.put(part, :declares?, wanted.register != nil and not circuit.declaration.answered)
+        Map.put(part, :declares?, wanted.register != nil and not circuit.registration.answered)
       end
 
-    reports = %{reports | outbox: outbox, offline: offline, load: load, due: nil, regular: false}
+    reports = %{
+      reports
+      | outcomes: outcomes,
+        offline: offline,
+        load: load,
+        due: nil,
+        regular: false
+    }
+
     {part, %{circuit | reports: reports}}
   end
 

@@ -29,8 +29,8 @@ defmodule Brama.Admission.Registration do
 
     %{
       policy: if(follows or wire != %{}, do: wire),
-      metadata: circuit.declaration.metadata,
-      follow: follows and not circuit.declaration.answered
+      metadata: circuit.registration.metadata,
+      follow: follows and not circuit.registration.answered
     }
   end
 
@@ -47,19 +47,19 @@ defmodule Brama.Admission.Registration do
   @spec answer(State.t(), map(), [map()] | nil) :: State.t()
   def answer(circuit, register, notes) do
     answered? = circuit.view.admit != :missing and register.follow == circuit.follows
-    circuit = update_in(circuit.declaration.answered, &(&1 or answered?))
+    circuit = update_in(circuit.registration.answered, &(&1 or answered?))
     Enum.reduce(notes || notes_of_old_node(circuit, register), circuit, &log_once/2)
   end
 
   # Later registrations of a policy that follows do not say so, so `kept` means nothing.
   defp log_once(%{"kind" => "kept"}, %{follows: true} = circuit), do: circuit
 
-  defp log_once(%{"kind" => kind, "text" => text}, %{declaration: %{noted: noted}} = circuit) do
+  defp log_once(%{"kind" => kind, "text" => text}, %{registration: %{noted: noted}} = circuit) do
     if kind in noted do
       circuit
     else
       Log.write(if(kind == "newer_process", do: :info, else: :warning), text)
-      put_in(circuit.declaration.noted, [kind | noted])
+      put_in(circuit.registration.noted, [kind | noted])
     end
   end
 
@@ -67,7 +67,7 @@ defmodule Brama.Admission.Registration do
     name = Name.describe(circuit.name)
 
     kept =
-      for {key, value} <- circuit.declaration.found || %{},
+      for {key, value} <- circuit.registration.found || %{},
           key not in @new_options and Map.get(circuit.policy, key, value) != value,
           do: "#{key}: #{inspect(value)}"
 

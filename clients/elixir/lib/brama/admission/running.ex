@@ -15,7 +15,7 @@ defmodule Brama.Admission.Running do
 
   @type t :: %__MODULE__{}
 
-  @spec track(State.t(), Permit.t(), Decide.request()) :: State.t()
+  @spec track(State.t(), Permit.t(), Decide.caller()) :: State.t()
   def track(circuit, permit, request) do
     call = %{permit: permit, request: request, timer: time(permit), slow: false, passed: []}
     circuit = put_in(circuit.running.calls[permit.monitor], call)
@@ -26,7 +26,7 @@ defmodule Brama.Admission.Running do
   end
 
   @doc "A guarded call takes the probe of `available?`."
-  @spec adopt(State.t(), reference(), Decide.request()) :: State.t()
+  @spec adopt(State.t(), reference(), Decide.caller()) :: State.t()
   def adopt(%{running: %{calls: calls}} = circuit, monitor, request)
       when is_map_key(calls, monitor) do
     %{permit: permit} = call = calls[monitor]
@@ -110,8 +110,8 @@ defmodule Brama.Admission.Running do
     outcome = if ignored?, do: %{outcome | kind: :ignored}, else: outcome
     epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch
 
-    if permit.lender && State.classify(circuit, outcome).kind == :failures,
-      do: SlotOwner.count_failure(permit.lender)
+    if permit.slot_owner && State.classify(circuit, outcome).kind == :failures,
+      do: SlotOwner.count_failure(permit.slot_owner)
 
     Recorder.finish(circuit, outcome, epoch || State.epoch(circuit), permit.started)
   end

@@ -13,7 +13,7 @@ defmodule Brama.Admission.Siblings do
   @overdue_wait 120_000
 
   @doc "Notes a rejection that can cancel probes. `at` is `nil` if a fallback answers it."
-  @spec note_rejection(State.t(), Decide.request(), integer() | nil) :: State.t()
+  @spec note_rejection(State.t(), Decide.caller(), integer() | nil) :: State.t()
   def note_rejection(circuit, caller, at) do
     # A call that has waited for a probe is close to its own limit, so its end shows nothing.
     probes =
@@ -25,7 +25,7 @@ defmodule Brama.Admission.Siblings do
   end
 
   @doc "The probes whose sibling the caller is. A caller that holds a probe would wait for itself."
-  @spec probes_beside(State.t(), Decide.request()) :: [map()]
+  @spec probes_beside(State.t(), Decide.caller()) :: [map()]
   def probes_beside(circuit, caller) do
     for %{permit: probe, request: %{lineage: [pid | _]}} = call <- Probes.all(circuit),
         caller.permit.asked_at < Permit.admitted_at(probe) + @sibling_window,
@@ -42,16 +42,19 @@ defmodule Brama.Admission.Siblings do
     do: Permit.admitted_at(probe) + @sibling_window + (permit.options[:timeout] || @overdue_wait)
 
   @doc "Whether siblings wait."
-  @spec patient?(State.t()) :: boolean()
-  def patient?(%{admission: %{cancellations: %{trial: true}}}), do: true
-  def patient?(%{breaker: nil} = circuit), do: circuit.admission.patient_in == circuit.gate.epoch
-  def patient?(circuit), do: circuit.breaker.patient
+  @spec wait?(State.t()) :: boolean()
+  def wait?(%{admission: %{cancellations: %{trial: true}}}), do: true
+
+  def wait?(%{breaker: nil} = circuit),
+    do: circuit.admission.siblings_wait_in == circuit.gate.epoch
+
+  def wait?(circuit), do: circuit.breaker.siblings_wait
 
   @doc "Whether siblings are waiting, and the circuit can decide about them now."
   @spec due?(State.t()) :: boolean()
   def due?(%{admission: %{siblings: siblings, ended: ended}} = circuit) do
     siblings != %{} and
-      (not patient?(circuit) or circuit.gate.admit in [:all, :none] or
+      (not wait?(circuit) or circuit.gate.admit in [:all, :none] or
          (ended != nil and (circuit.breaker != nil or circuit.reports.answered >= ended)))
   end
 end

@@ -24,19 +24,19 @@ defmodule Brama.Admission.SlotOwner do
   defp among([], _pid, _gate), do: nil
 
   defp among([{circuit, permit} | outer], pid, %{epoch: {cluster, generation, _}} = gate) do
-    lender = {pid, circuit, permit.started}
+    slot_owner = {pid, circuit, permit.started}
 
-    if circuit == gate.pid and Load.own_place?(permit) and
+    if circuit == gate.pid and Load.own_slot?(permit) and
          match?({^cluster, ^generation, _}, permit.epoch) and
-         failures(lender) < if(gate.down, do: 1, else: @max_failures),
-       do: lender,
+         failures(slot_owner) < if(gate.down, do: 1, else: @max_failures),
+       do: slot_owner,
        else: among(outer, pid, gate)
   end
 
-  @doc "An inner call of this lender has failed."
+  @doc "An inner call of this slot_owner has failed."
   @spec count_failure(t()) :: term()
-  def count_failure({pid, _, _} = lender) do
-    if failures(lender) < @max_failures, do: :ets.insert(__MODULE__, lender)
+  def count_failure({pid, _, _} = slot_owner) do
+    if failures(slot_owner) < @max_failures, do: :ets.insert(__MODULE__, slot_owner)
 
     # In this order, no row outlasts a process that exits meanwhile, and none of a new call is lost.
     rows = :ets.lookup(__MODULE__, pid)
@@ -48,6 +48,6 @@ defmodule Brama.Admission.SlotOwner do
   @spec forget(pid()) :: true
   def forget(pid), do: :ets.delete(__MODULE__, pid)
 
-  defp failures({pid, _, _} = lender),
-    do: Enum.count(:ets.lookup(__MODULE__, pid), &(&1 == lender))
+  defp failures({pid, _, _} = slot_owner),
+    do: Enum.count(:ets.lookup(__MODULE__, pid), &(&1 == slot_owner))
 end

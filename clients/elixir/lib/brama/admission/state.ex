@@ -40,7 +40,7 @@ defmodule Brama.Admission.State do
     :reports,
     :admission,
     running: %Running{},
-    declaration: %Registration{},
+    registration: %Registration{},
     # Whether the policy follows the deployment.
     follows: false,
     view: %View{},
@@ -113,7 +113,7 @@ defmodule Brama.Admission.State do
     fields = Map.take(backup, [:status, :policy, :follows, :options, :declared])
     circuit = circuit |> Map.merge(fields) |> unanswered()
 
-    circuit = put_in(circuit.declaration.metadata, Text.metadata(backup.status.metadata))
+    circuit = put_in(circuit.registration.metadata, Text.metadata(backup.status.metadata))
     circuit = %{circuit | refusal: nil, refused_until: nil}
 
     circuit = follow_view(%{circuit | seen: 0, unregistered: false})
@@ -133,7 +133,7 @@ defmodule Brama.Admission.State do
 
   def follow(circuit, _backup), do: circuit
 
-  defp unanswered(circuit), do: put_in(circuit.declaration.answered, false)
+  defp unanswered(circuit), do: put_in(circuit.registration.answered, false)
 
   @spec register(t()) :: t()
   def register(%{registering_until: nil} = circuit) do
@@ -487,7 +487,7 @@ defmodule Brama.Admission.State do
   end
 
   # The VM that has restored a missing circuit can be older than this one.
-  defp follow_again(%{follows: true, declaration: %{answered: false}, view: view} = circuit)
+  defp follow_again(%{follows: true, registration: %{answered: false}, view: view} = circuit)
        when view.admit != :missing,
        do: Recorder.request(circuit, :urgent)
 
@@ -527,7 +527,7 @@ defmodule Brama.Admission.State do
     # The view can lack outcomes that this VM has counted already.
     own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
     found = if circuit.seen == 0, do: Policy.from_wire(wire["status"]["policy"])
-    circuit = update_in(circuit.declaration.found, &(found || &1))
+    circuit = update_in(circuit.registration.found, &(found || &1))
     if not Settings.get().stream, do: announce_change(circuit, status)
 
     circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}

@@ -51,7 +51,7 @@ defmodule Brama.API.Call do
     try do
       case Deadline.run(fun, permit.options[:timeout]) do
         {:ok, result} ->
-          {result, outcome(judge(result, error_handler, permit), permit)}
+          {result, outcome(verdict(result, error_handler, permit), permit)}
 
         :timeout ->
           {{:error, :timeout}, Classifier.of_verdict({:failure, :timeout, class: :timeout})}
@@ -73,7 +73,7 @@ defmodule Brama.API.Call do
 
   # The default handler ignores results that it does not know. If it did so for a probe, a healthy
   # dependency would never close its circuit.
-  defp judge(result, handler, permit) do
+  defp verdict(result, handler, permit) do
     verdict = handler.(result)
 
     if verdict == :ignore and permit.expires != nil and
@@ -119,7 +119,7 @@ defmodule Brama.API.Call do
          {:ok, permit} <-
            admit(permit(gate, [], System.monotonic_time()), take_permit(name), :available) do
       Process.put({__MODULE__, name}, permit)
-      if permit.place && !permit.monitor, do: Callers.hold(name, %{permit | gate: nil})
+      if permit.slot && !permit.monitor, do: Callers.hold(name, %{permit | gate: nil})
       true
     else
       _ -> false
@@ -153,7 +153,7 @@ defmodule Brama.API.Call do
   def release(permit, verdict), do: finish(permit, outcome(verdict, permit))
 
   # `Brama.HTTP` does not know the circuit. Only an adaptive one has places.
-  defp outcome({:failure, _, [response: :forbidden]}, %{gate: %{place: nil}}),
+  defp outcome({:failure, _, [response: :forbidden]}, %{gate: %{slot: nil}}),
     do: Classifier.of_verdict(:success)
 
   defp outcome(verdict, permit), do: Classifier.of_verdict(verdict, permit.options)
@@ -193,7 +193,7 @@ defmodule Brama.API.Call do
   def forget(name), do: name |> take_permit() |> cancel()
 
   defp take_permit(name) do
-    with %Permit{place: {_, _}} = permit <- Process.delete({__MODULE__, name}),
+    with %Permit{slot: {_, _}} = permit <- Process.delete({__MODULE__, name}),
          do: tap(permit, fn _ -> Callers.hold(name, nil) end)
   end
 
@@ -211,7 +211,7 @@ defmodule Brama.API.Call do
       epoch: gate.epoch,
       asked_at: now,
       started: asked,
-      lender: gate.place && SlotOwner.find(gate, Callers.lineage()),
+      slot_owner: gate.slot && SlotOwner.find(gate, Callers.lineage()),
       slow_at: gate.slow_ms && now + gate.slow_ms,
       fallback: gate.admit != :all and is_function(opts[:fallback]),
       options: CallOptions.merge(gate.options, opts)
@@ -232,7 +232,7 @@ defmodule Brama.API.Call do
   end
 
   # No call has followed `available?/1`, or this is that call.
-  defp admit(permit, %Permit{place: {_, _}} = held, via) do
+  defp admit(permit, %Permit{slot: {_, _}} = held, via) do
     cancel(held)
     admit(%{permit | paid: via != :available}, nil, via)
   end
@@ -250,7 +250,7 @@ defmodule Brama.API.Call do
 
     cond do
       final? and gate.admit == :all and not Gate.tracks?(gate, via) ->
-        {:ok, Load.begin(permit, gate.place)}
+        {:ok, Load.begin(permit, gate.slot)}
 
       final? and gate.admit == :none and not Clock.passed?(min(gate.retry_at, gate.counts_at)) ->
         Gate.reject(gate, gate.retry_at && max(Clock.left(gate.retry_at), 1))

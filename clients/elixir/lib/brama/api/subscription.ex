@@ -40,15 +40,15 @@ defmodule Brama.API.Subscription do
   def init({owner, opts}) do
     Process.monitor(owner)
     {:ok, _} = Registry.register(Brama.Subscribers, owner, opts)
-    backlog = opts[:filter] && Mailbox.new()
+    mailbox = opts[:filter] && Mailbox.new()
     topics = MapSet.new(List.wrap(opts[:events] || [:success, :failure, :other]), &Events.topic/1)
 
     for topic <- topics do
       key = {topic, Name.part(opts[:connection]), Name.part(opts[:scope])}
-      Registry.register(Brama.Subscribers, key, {owner, opts[:events], backlog})
+      Registry.register(Brama.Subscribers, key, {owner, opts[:events], mailbox})
     end
 
-    {:ok, %{owner: owner, filter: opts[:filter], backlog: backlog}}
+    {:ok, %{owner: owner, filter: opts[:filter], mailbox: mailbox}}
   end
 
   @impl true
@@ -56,7 +56,7 @@ defmodule Brama.API.Subscription do
     do: {:stop, :normal, state}
 
   def handle_info({:event, event}, state) do
-    Mailbox.done(state.backlog)
+    Mailbox.done(state.mailbox)
     if passes?(state.filter, event), do: send(state.owner, {:brama_event, event})
     {:noreply, state}
   end

@@ -6,17 +6,17 @@ defmodule Brama.Base.Mailbox do
 
   @limit 10_000
 
-  @doc "The backlog of the calling process."
+  @doc "The mailbox of the calling process."
   @spec new() :: t()
   def new, do: {self(), :atomics.new(1, [])}
 
   @doc "Sends the message, or drops it and logs that `consumer` is too slow."
   @spec push(t(), term(), String.t()) :: term()
-  def push({pid, count} = backlog, message, consumer) do
+  def push({pid, count} = mailbox, message, consumer) do
     if :atomics.add_get(count, 1, 1) <= @limit do
       send(pid, message)
     else
-      done(backlog)
+      done(mailbox)
       Brama.Log.warning("dropping events, because #{consumer} is too slow")
     end
   end

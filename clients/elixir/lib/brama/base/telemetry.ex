@@ -56,18 +56,18 @@ defmodule Brama.Base.Telemetry do
 
   @impl true
   def init(nil) do
-    backlog = Mailbox.new()
-    :ets.insert(__MODULE__, mailbox: backlog)
-    {:ok, backlog}
+    mailbox = Mailbox.new()
+    :ets.insert(__MODULE__, mailbox: mailbox)
+    {:ok, mailbox}
   end
 
   @impl true
-  def handle_info({__MODULE__, events}, backlog) do
-    Mailbox.done(backlog)
+  def handle_info({__MODULE__, events}, mailbox) do
+    Mailbox.done(mailbox)
     execute(events)
-    {:noreply, backlog}
+    {:noreply, mailbox}
   end
 
   # What a handler has left behind.
-  def handle_info(_message, backlog), do: {:noreply, backlog}
+  def handle_info(_message, mailbox), do: {:noreply, mailbox}
 end

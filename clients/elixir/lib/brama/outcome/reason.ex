@@ -20,7 +20,7 @@ defmodule Brama.Outcome.Reason do
           hidden: boolean()
         }
 
-  @least_patience 50
+  @least_wait 50
 
   @spec new(term(), term(), String.t() | nil) :: t()
   def new(term, chosen, class),
@@ -28,7 +28,7 @@ defmodule Brama.Outcome.Reason do
 
   @doc "The deadline for `text/2`. It leaves most of its time to a hold that waits for the report."
   @spec deadline() :: integer()
-  def deadline, do: Clock.deadline(max(div(Settings.get().acquire_timeout, 4), @least_patience))
+  def deadline, do: Clock.deadline(max(div(Settings.get().acquire_timeout, 4), @least_wait))
 
   @doc "The text, or the type of the error if the program's code has not given one by `until`."
   @spec text(t(), integer()) :: String.t()

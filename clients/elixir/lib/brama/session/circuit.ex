@@ -282,7 +282,7 @@ defmodule Brama.Session.Circuit do
   # A stream can bring the view before the cluster has answered the registration.
   defp met?(%{condition: :declared} = parked, circuit) do
     met?(%{parked | condition: :synced}, circuit) and
-      (circuit.declaration.answered or circuit.view.admit == :missing)
+      (circuit.registration.answered or circuit.view.admit == :missing)
   end
 
   defp removable?(circuit) do

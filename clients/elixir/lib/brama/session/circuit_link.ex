@@ -28,7 +28,7 @@ defmodule Brama.Session.CircuitLink do
   def report_interval, do: Cluster.report_interval()
 
   @impl true
-  def patience, do: Nodes.get(:patience)
+  def extra_wait, do: Nodes.get(:extra_wait)
 
   @impl true
   def hurry(wait), do: NodeSearch.hurry(wait)

@@ -161,7 +161,7 @@ defmodule Brama.Session.NodeSearch do
         %{task: nil, since: nil, covered: MapSet.new(), repeat_at: Clock.now()}
 
   defp renew(inquiry) do
-    pause = @interval + round(Nodes.get(:patience) * (1 + :rand.uniform()))
+    pause = @interval + round(Nodes.get(:extra_wait) * (1 + :rand.uniform()))
 
     if Clock.passed?(inquiry.repeat_at),
       do: %{inquiry | covered: MapSet.new(), repeat_at: Clock.deadline(pause)},

@@ -103,7 +103,7 @@ defmodule Brama.Session.Reporter do
 
       {parts, rest} ->
         batch = %{parts: age(parts), cluster_id: Cluster.get(:id), give_up_at: nil, failures: 0}
-        Cluster.put(in_flight: Outcomes.outcomes(items(parts)))
+        Cluster.put(in_flight: Outcomes.count(items(parts)))
         cost = if regular? or items(parts) == [], do: 0, else: @gap
         early_at = max(state.early_at, Clock.now() - (@burst - 1) * @gap) + cost
 
@@ -189,7 +189,7 @@ defmodule Brama.Session.Reporter do
         results = reply["results"] || []
         refused = for {item, %{"error" => %{}}} <- Enum.zip(items, results), do: item
         Cluster.put(in_flight: 0)
-        Cluster.count_dropped(Outcomes.outcomes(refused))
+        Cluster.count_dropped(Outcomes.count(refused))
         acknowledge(parts, results)
         if items == [], do: session, else: %{session | sequence: session.sequence + 1}
 
@@ -249,7 +249,7 @@ defmodule Brama.Session.Reporter do
       Log.warning("dropped a report: #{error.message}")
       Nodes.put(last_error: error.message)
       Cluster.put(in_flight: 0)
-      Cluster.count_dropped(Outcomes.outcomes(items(batch.parts)))
+      Cluster.count_dropped(Outcomes.count(items(batch.parts)))
       acknowledge(batch.parts, [])
       new_session()
     end

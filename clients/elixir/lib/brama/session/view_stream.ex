@@ -70,7 +70,7 @@ defmodule Brama.Session.ViewStream do
   defp leave(state, error) do
     delay = round(state.spread * (0.5 + 1.5 * :rand.uniform()))
     if Nodes.get(:stream_node) == state.node, do: Nodes.put(stream_node: nil)
-    if Nodes.get(:patience) > 0, do: Cluster.put(reconnect_at: Clock.deadline(delay))
+    if Nodes.get(:extra_wait) > 0, do: Cluster.put(reconnect_at: Clock.deadline(delay))
     Process.sleep(delay)
     Requests.back_off(error, state.failures + 1)
     %{state | node: state.node + 1, failures: state.failures + 1, spread: 0}
@@ -108,7 +108,7 @@ defmodule Brama.Session.ViewStream do
   end
 
   defp handle(message, state, _source) do
-    until = min(state.until, Clock.deadline(@without_quorum + Nodes.get(:patience)))
+    until = min(state.until, Clock.deadline(@without_quorum + Nodes.get(:extra_wait)))
     # The node does not send these views again.
     lost? = state.first or message["views"] not in [nil, []]
     NodeSearch.no_quorum(state.node)

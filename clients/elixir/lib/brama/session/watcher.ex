@@ -107,7 +107,7 @@ defmodule Brama.Session.Watcher do
         state
 
       true ->
-        start_timer(state, :offline, Settings.get().unreachable_after + Nodes.get(:patience))
+        start_timer(state, :offline, Settings.get().unreachable_after + Nodes.get(:extra_wait))
     end
   end
 

@@ -17,12 +17,12 @@ defmodule Brama.Transport.Lanes do
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "Runs `fun` in the caller when it is its turn, unless that is after `until`."
-  @spec run(lane(), integer(), (-> result)) :: result | :no_turn when result: term()
+  @spec run(lane(), integer(), (-> result)) :: result | :too_late when result: term()
   def run(lane, until, fun) do
     id = System.unique_integer([:monotonic])
 
     try do
-      if take(lane, id, until), do: fun.(), else: :no_turn
+      if take(lane, id, until), do: fun.(), else: :too_late
     after
       GenServer.cast(@name, {:done, id})
     end

@@ -14,25 +14,25 @@ defmodule Brama.Transport.Requests do
   @doc "Takes the `spread_ms` of the node in use. A crowded node gets more time for each attempt."
   @spec set_spread(non_neg_integer()) :: true
   def set_spread(spread),
-    do: Nodes.put(patience: if(spread >= @crowded_spread, do: 2 * spread, else: 0))
+    do: Nodes.put(extra_wait: if(spread >= @crowded_spread, do: 2 * spread, else: 0))
 
   @doc "The milliseconds that one attempt may take."
   @spec attempt_timeout() :: pos_integer()
-  def attempt_timeout, do: @attempt_timeout + Nodes.get(:patience)
+  def attempt_timeout, do: @attempt_timeout + Nodes.get(:extra_wait)
 
   @doc "Tries the nodes in turn until the deadline. The request must be safe to repeat."
   @spec request(String.t(), String.t(), map() | nil, integer(), Lanes.lane()) :: HTTP.result()
   def request(method, path, body, until, lane \\ :commands) do
     attempt = fn -> attempt(method, path, body, min(until, Clock.deadline(attempt_timeout()))) end
 
-    in_turn = fn ->
-      with :no_turn <- Lanes.run(lane, until, attempt) do
+    in_lane = fn ->
+      with :too_late <- Lanes.run(lane, until, attempt) do
         message = "the client is closed, or its other requests have left no time for this one"
         {:error, %Error{reason: "UNREACHABLE", message: message}}
       end
     end
 
-    retry(in_turn, {until, lane}, 1, false)
+    retry(in_lane, {until, lane}, 1, false)
   end
 
   defp retry(attempt, {until, lane} = limits, number, maybe_applied) do
@@ -62,7 +62,7 @@ defmodule Brama.Transport.Requests do
       # An election, or the end of a short deadline, says nothing against a crowded node. If all
       # its clients left it, they would overload the next one.
       excused? = error.reason == "NO_LEADER" or (short? and Clock.passed?(until))
-      stays? = excused? and Nodes.get(:patience) > 0 and Nodes.get(:stream_node) == node
+      stays? = excused? and Nodes.get(:extra_wait) > 0 and Nodes.get(:stream_node) == node
 
       if (transient?(error) or error.status == 401) and not stays? and Nodes.get(:node) == node,
         do: Nodes.put(node: node + 1)

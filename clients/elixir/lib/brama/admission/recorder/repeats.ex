@@ -2,7 +2,7 @@ defmodule Brama.Admission.Recorder.Repeats do
   @moduledoc false
   # The fast path for a failure that follows another in the same millisecond, and changes no
   # decision. The gate and the deadlines stay as they are. `Brama.Admission.Recorder.collect/1` puts
-  # these failures into the outbox before the circuit handles another message.
+  # these failures into the outcomes before the circuit handles another message.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{Events, Gate, OfflineBreaker, Recorder, State}
@@ -26,7 +26,7 @@ defmodule Brama.Admission.Recorder.Repeats do
   defp ordinary?(
          %{gate: %{admit: :all, epoch: epoch} = gate, parked: [], registering_until: nil} =
            circuit,
-         %{epoch: epoch, monitor: nil, slow_at: nil, nested: false, lender: nil} = permit,
+         %{epoch: epoch, monitor: nil, slow_at: nil, nested: false, slot_owner: nil} = permit,
          %{kind: :failures, class: class, details: details, pool_timeout: false} = outcome
        )
        when map_size(details) == 0 do
@@ -48,11 +48,11 @@ defmodule Brama.Admission.Recorder.Repeats do
        )
        when not is_map_key(report, "share") and not is_map_key(report, "every_calls") and
               view.offline.rate == nil do
-    with %{runs: %{nil => {run, since, 0}} = runs, outbox: %{items: [_ | _]}} = reports <-
+    with %{runs: %{nil => {run, since, 0}} = runs, outcomes: %{items: [_ | _]}} = reports <-
            circuit.reports,
          true <- reports.due == :urgent or !report["failures"],
          %{class: ^class, facts: ^facts, count: count} <- reports.repeats || %{outcome | count: 0} do
-      repeats = %{outcome | count: count + 1, picked: count + 1, generation: view.generation}
+      repeats = %{outcome | count: count + 1, sampled: count + 1, generation: view.generation}
 
       %{
         circuit
