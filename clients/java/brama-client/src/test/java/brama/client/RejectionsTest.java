@@ -1,7 +1,9 @@
 package brama.client;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import brama.client.internal.admission.Gate;
 import brama.client.internal.admission.rejection.RejectionKind;
@@ -13,6 +15,10 @@ import brama.client.internal.base.Log;
 import brama.client.internal.base.Threads;
 import brama.client.internal.outcome.ReasonRedactor;
 import brama.client.junit.BramaExtension;
+import java.io.ByteArrayInputStream;
+import java.io.ByteArrayOutputStream;
+import java.io.ObjectInputStream;
+import java.io.ObjectOutputStream;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -161,5 +167,20 @@ final class RejectionsTest {
     IntStream.range(0, 20)
         .forEach(name -> expected.add("INFO the circuit logged" + name + " admits calls again"));
     awaitLines(expected);
+  }
+
+  @Test
+  void eachCauseSurvivesSerializationUnderItsReleasedTypeName() throws Exception {
+    var rejection = new Rejection(new CircuitName("", "a"), State.CLOSED, null, null);
+    for (RejectionKind kind : RejectionKind.values()) {
+      var bytes = new ByteArrayOutputStream();
+      try (var out = new ObjectOutputStream(bytes)) {
+        out.writeObject(new Constructors().rejected(rejection, kind.name(), "why"));
+      }
+      assertTrue(bytes.toString(ISO_8859_1).contains("brama.client.RejectionCause"));
+      try (var in = new ObjectInputStream(new ByteArrayInputStream(bytes.toByteArray()))) {
+        assertEquals(Json.nameOf(kind), ((RejectedException) in.readObject()).rejectionCause());
+      }
+    }
   }
 }
