@@ -15,7 +15,7 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   Call took(Duration duration);
 
   /**
-   * Runs {@code work}. While this call runs, calls of its circuit in there share its place under a
+   * Runs {@code work}. While this call runs, calls of its circuit in there share its slot under a
    * limit or shedding, and the permit of a probe.
    */
   <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work) throws E;

@@ -25,7 +25,7 @@ final class Gate {
       this(admitted, call, null);
     }
 
-    /** Runs the guarded work, so that the calls inside it share its place or its permit. */
+    /** Runs the guarded work, so that the calls inside it share its slot or its permit. */
     <T extends @Nullable Object, E extends Throwable> T run(Circuit.Work<T, E> work) throws E {
       return call == null ? work.call() : call.inside(work);
     }

@@ -25,13 +25,15 @@ import java.util.function.Consumer;
 final class Meter implements CircuitBreaker.Metrics {
   private static final int MOST_REPLAYED = 10_000;
 
-  /** If the fleet stays closed after these, its other calls or an operator's rules say so. */
+  /**
+   * If the fleet stays closed after so many holds, its other calls or an operator's rules say so.
+   */
   private static final int MOST_HOLDS = 3;
 
   /** A window of time in the cluster decides nothing for so long. */
   private static final Duration HOLD = Duration.ofSeconds(1);
 
-  @SuppressWarnings("StaticAssignmentOfThrowable") // It is never thrown or shown.
+  @SuppressWarnings("StaticAssignmentOfThrowable") // This error is never thrown or shown.
   private static final Exception FAILURE = new Exception("a failed call");
 
   private final String name;

@@ -97,7 +97,7 @@ final class Outcomes {
       phase.standIn().releasePermission();
     }
     if (ignored.isProbe() && causes(error).anyMatch(Outcomes::isCancellation)) {
-      ignored.forget(); // It is ignored too, and the client learns to protect the next probe.
+      ignored.forget(); // The call is ignored too, and the client learns to protect the next probe.
     } else {
       ignored.ignore();
     }
@@ -129,7 +129,7 @@ final class Outcomes {
       boolean isAccepted = hasResultRule && HttpResponses.statusOf(result) != 0;
       outcome = isAccepted ? call.succeed() : call.succeedWith(result);
     } else if (failure instanceof ResultRecordedAsFailureException) {
-      // Its message has the result, which is not for the whole fleet.
+      // The error's message has the result, which is not for the whole fleet.
       Failure recorded = Failure.of("recordResult counts the result as a failure");
       outcome = result == null ? call.fail(recorded) : call.failWith(recorded, result);
     } else {
@@ -148,7 +148,7 @@ final class Outcomes {
       if (pause != null && standIn.getState() == State.CLOSED) {
         standIn.transitionToOpenStateFor(pause);
       }
-      probes.end(call, counts); // Its siblings wait for the verdict.
+      probes.end(call, counts); // The probe's siblings wait for the verdict.
     } else if (probes.end(call, counts)
         || (counts
             && phase.state() == State.CLOSED

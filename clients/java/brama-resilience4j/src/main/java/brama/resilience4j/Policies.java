@@ -89,7 +89,7 @@ final class Policies {
   }
 
   /**
-   * Resilience4j judges a number of probes by their failure rate. The cluster gives the same
+   * Resilience4j decides about a number of probes by their failure rate. The cluster gives the same
    * verdict as soon as the remaining probes cannot change it.
    */
   private Policy whileHalfOpen(Policy policy) {

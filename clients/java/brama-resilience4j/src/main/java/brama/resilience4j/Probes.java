@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * The calls that this process makes while the breaker is half-open. As in Resilience4j, each takes
- * one of the permitted places, and only a call that does not count gives its place back.
+ * one of the permitted slots, and only a call that does not count gives its slot back.
  *
  * <p>Most callers have no object for their call, and tell only its duration at the end. That gives
  * its start, and a call that began before all probes is none of them.
@@ -25,7 +25,7 @@ final class Probes {
   /** The cluster's default probe_timeout. A caller that throws an Error never ends its call. */
   private static final long LIFETIME = SECONDS.toNanos(30);
 
-  // These bound the wait of a sibling: "Siblings" in protocol.md.
+  // These constants bound the wait of a sibling: "Siblings" in protocol.md.
   private static final long OVERDUE_AFTER = SECONDS.toNanos(30);
   private static final long LONGEST_WAIT = SECONDS.toNanos(120);
 
@@ -38,10 +38,10 @@ final class Probes {
     final Call call;
     final CompletableFuture<Boolean> ended = new CompletableFuture<>();
 
-    /** Null if it is taken for a call inside or beside another probe, and so has no place. */
+    /** Null if the probe is taken for a call inside or beside another probe, and so has no slot. */
     final Siblings.@Nullable OfProbe siblings;
 
-    /** Its caller has the call, and ends that itself. */
+    /** Whether the probe's caller has the call, and ends that itself. */
     boolean owned = true;
 
     Probe(Call call, Siblings.@Nullable OfProbe siblings) {
@@ -71,7 +71,7 @@ final class Probes {
   private boolean hasRejected;
   private boolean wide;
 
-  /** Stands for the current half-open state. */
+  /** A token for the current half-open state. */
   private Object period = new Object();
 
   /** {@code wait} is the time for which the breaker stays open. */
@@ -94,7 +94,7 @@ final class Probes {
     return running.isEmpty();
   }
 
-  /** Returns whether a call is rejected because probes without permits leave no place. */
+  /** Returns whether a call is rejected because probes without permits leave no slot. */
   synchronized boolean isFull() {
     boolean full = taken >= slots && running.stream().anyMatch(probe -> !probe.call.isProbe());
     hasRejected |= full;
@@ -107,7 +107,7 @@ final class Probes {
    * round begins.
    */
   synchronized @Nullable Call admit(boolean failing, Supplier<Call> call) {
-    // Parallel calls can need more places than are left, and a rejected one cancels the others.
+    // Parallel calls can need more slots than are left, and a rejected one cancels the others.
     if (isIdle() && (taken >= slots || hasRejected) && (!failing || age(takenAt) >= pause)) {
       taken = 0;
       hasRejected = false;
@@ -122,7 +122,7 @@ final class Probes {
   }
 
   /**
-   * Decides about a call for which no place is left. If its rejection would cancel a probe, it
+   * Decides about a call for which no slot is left. If its rejection would cancel a probe, it
    * waits, or passes when it is overdue. {@code last} is its previous wait.
    */
   synchronized Decision decideSibling(@Nullable Wait last, boolean canWait, Supplier<Call> call) {
@@ -174,7 +174,7 @@ final class Probes {
     rule.onClosed();
   }
 
-  /** Returns whether the call runs, and has one of the permitted places. */
+  /** Returns whether the call runs, and has one of the permitted slots. */
   boolean hasSlot(Call call) {
     if (!inUse) {
       return false;
@@ -260,7 +260,7 @@ final class Probes {
 
   /**
    * Gives up the oldest adopted probe. Its outcome, if one follows, counts without a permit.
-   * Returns false if it had no place.
+   * Returns false if it had no slot.
    */
   boolean release() {
     if (!inUse) {

@@ -136,7 +136,7 @@ final class SharedBreaker implements CircuitBreaker {
     if (probes.release() && standIn != null) {
       standIn.releasePermission();
     }
-    circuit.pastCall(Duration.ZERO).forget(); // Frees the place of a detached call.
+    circuit.pastCall(Duration.ZERO).forget(); // Frees the slot of a detached call.
   }
 
   @Override

@@ -10,7 +10,7 @@ public final class Caller {
   public final long askedAt;
   final long timeout;
 
-  /** The running call of its circuit in which it has begun. */
+  /** The running call of the same circuit inside which the caller asks. */
   final @Nullable Ticket outer;
 
   /** The time that the call has, or 0 if it must not wait. */
@@ -21,7 +21,7 @@ public final class Caller {
 
   public @Nullable CompletableFuture<Boolean> change;
 
-  /** When its wait for the cluster has begun. That begins anew after a wait for a probe. */
+  /** When the wait for the cluster has begun. The wait begins anew after a wait for a probe. */
   long waitsSince;
 
   boolean waitsForProbe;

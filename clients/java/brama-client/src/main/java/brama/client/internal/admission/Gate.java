@@ -64,21 +64,21 @@ public final class Gate {
   public volatile View view = new View(Json.EMPTY, Json.EMPTY, false, 0);
   public volatile Reporting report = Reporting.of(Json.EMPTY);
 
-  /** A call has succeeded at this time or later. */
+  /** The latest success was at this time or later. */
   volatile long succeededAt = -NEVER;
 
-  /** The last failure of a call that {@link Ticket#isStray}. */
+  /** The time of the last failure of a call that {@link Ticket#isStray}. */
   volatile long strayFailedAt = -NEVER;
 
-  /** Whether {@link #report} is that of a stream. */
+  /** Whether {@link #report} has come from a stream. */
   public boolean streamed;
 
   String tag = "";
 
-  /** That of the last view with a quorum. */
+  /** The revision of the last view with a quorum. */
   long revision;
 
-  /** Set while it decides. */
+  /** The offline breaker while that decides, and else null. */
   public @Nullable OfflineBreaker breaker;
 
   @Nullable Hold hold;
@@ -92,7 +92,7 @@ public final class Gate {
   private final ReentrantLock lock = new ReentrantLock();
   private volatile Era era = new Era(Origin.NO_VIEW, -NEVER, Origin.NO_VIEW);
 
-  /** When time alone changes something. */
+  /** The next time at which the gate changes without a call or a message. */
   private volatile long dueAt = NEVER;
 
   private long lastSuspension;
@@ -286,14 +286,14 @@ public final class Gate {
 
   public void onReported() {
     if (probes.onReported()) {
-      permits.askAt = 0; // The place of the probe is free.
+      permits.askAt = 0; // The slot of the probe is free.
     }
     if (hold != null && hold.sent) {
       endHold();
     }
   }
 
-  /** The process has stood still, so its failures are old. */
+  /** Forgets the failures so far, which are old because the process has stood still. */
   public void onResumed() {
     endHold();
     recorder.forgetCalls();

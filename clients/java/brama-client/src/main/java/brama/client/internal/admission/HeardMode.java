@@ -13,19 +13,19 @@ import java.util.List;
 public final class HeardMode {
   private final Gate gate;
 
-  /** Empty until such a node has answered. */
+  /** The id of the cluster. It is empty until a node without a quorum has answered. */
   private String cluster = "";
 
   private Json message = Json.EMPTY;
   private long heardAt;
 
-  /** The gate's view does not have it yet. */
+  /** Whether the gate's view still lacks the heard mode. */
   private boolean isPending;
 
-  /** The client has found no quorum in time for a call. */
+  /** Whether the client has found no quorum in time for a call. */
   private boolean isDue;
 
-  /** Each node has answered without a quorum, or has failed. */
+  /** Whether each node has answered without a quorum, or has failed. */
   private volatile boolean isFinal;
 
   HeardMode(Gate gate) {
@@ -47,7 +47,7 @@ public final class HeardMode {
     }
   }
 
-  /** Takes the lock itself. */
+  /** Notes that no node has a quorum. This method takes the gate's lock itself. */
   public void onNoQuorum() {
     if (!isFinal) {
       gate.change(

@@ -7,9 +7,10 @@ import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The way of healthy calls past the lock of a gate. While it is open, a call reads one field to be
- * admitted, and adds to a striped counter when it succeeds. Each holder of the lock first takes
- * these successes, so they keep their order with all other outcomes.
+ * The fast path of healthy calls past the lock of a gate: a cached result of {@link Decide#decide}.
+ * While it is open, a call reads one field to be admitted, and adds to a striped counter when it
+ * succeeds. Each holder of the lock first takes these successes, so they keep their order with all
+ * other outcomes.
  */
 public final class Lane {
   /**
@@ -18,7 +19,7 @@ public final class Lane {
    * @param origin names the view that admits calls
    * @param view that view
    * @param until when the view needs a renewal
-   * @param share of the successes that need the lock: those that are picked, or all
+   * @param share the share of the successes that need the lock: those that are sampled, or all
    * @param snapshot what the program sees meanwhile; null while calls fail
    */
   public record Open(
@@ -65,7 +66,7 @@ public final class Lane {
     return successes.sum() != taken;
   }
 
-  /** Needs the lock of the gate. */
+  /** Returns the successes since the last call. Needs the lock of the gate. */
   long take() {
     long before = taken;
     long sum = successes.sum();

@@ -11,14 +11,17 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
-/** "Limit" in protocol.md. The methods that take the time need the gate's lock. */
+/**
+ * Counts the running calls, and applies the limit: "Limit" in protocol.md. The methods that take
+ * the time need the gate's lock.
+ */
 public final class Load {
   private static final long PERIOD_WITHOUT_LIMIT = 600 * Clock.SECOND;
 
-  /** So many successes of a report pay for reading the clock, and then one in so many. */
+  /** So many successes of each report are timed. After them, one in so many is timed. */
   private static final int TIMED = 256;
 
-  /** The calls that began in one turn. Those that never end are forgotten with it. */
+  /** The calls that began in one period. Those that never end are forgotten with it. */
   record Cohort(long since, LongAdder running, AtomicLong detached) {
     Cohort(long since) {
       this(since, new LongAdder(), new AtomicLong());
@@ -54,7 +57,7 @@ public final class Load {
     limit = next;
     long longest = Clock.millis(next, "max_call_ms", 0);
     period = longest > 0 ? longest : PERIOD_WITHOUT_LIMIT;
-    rotatedAt = Math.max(rotatedAt, now - period); // A shorter turn must not forget young calls.
+    rotatedAt = Math.max(rotatedAt, now - period); // A shorter period must not forget young calls.
   }
 
   /** Takes a token if the call passes. */
@@ -72,7 +75,7 @@ public final class Load {
         .put("timeout_ms", Math.min((timeout > 0 ? timeout : timedOut) / MILLI, Integer.MAX_VALUE));
   }
 
-  /** Lets the time pass, and returns the running calls. */
+  /** Refills the tokens, rotates the cohorts, and returns the number of running calls. */
   private long advance(long now) {
     double rate = limit.number("rate", 0);
     double gained = rate * (double) Math.max(now - filledAt, 0) / Clock.SECOND;
@@ -100,7 +103,7 @@ public final class Load {
     }
   }
 
-  /** Gives a past call the place of a detached one. Its start is not exact. */
+  /** Gives a past call the slot of a detached one. The start of a past call is not exact. */
   public Ticket resume(Ticket ticket) {
     if (ticket.gate.report.load() && ticket.began >= old.since) {
       Cohort likely = ticket.began >= young.since ? young : old;
@@ -117,7 +120,7 @@ public final class Load {
       }
       ticket.cohort.running.decrement();
     } else if (!ticket.gate.report.load()) {
-      return; // Otherwise the time of a past call counts, also if it has no place.
+      return; // Otherwise the time of a past call counts, also if it has no slot.
     }
     // Any success can refute a guessed timeout.
     boolean guesses = timedOut > 0 && timeout == 0;

@@ -14,16 +14,16 @@ public final class OfflineBreaker {
   /** When the open period ends, or the probe is given up. */
   public long retryAt = NEVER;
 
-  /** The probe that has the place. */
+  /** The running probe, which has the only slot. */
   @Nullable Ticket probe;
 
-  /** Stands for the time since the last change of the state. */
+  /** A token for the current state. Each change of the state replaces it. */
   Object period = new Object();
 
-  /** Stands for the time since it has last closed. */
+  /** A token for the current outage. It is replaced when the breaker closes. */
   Object outage = new Object();
 
-  /** Whether a view, a hold or a suspension has opened it, and it has not closed since. */
+  /** Whether a view, a hold or a suspension has opened the breaker, which has not closed since. */
   boolean inherited;
 
   public void open(@Nullable String why, long until) {

@@ -38,7 +38,7 @@ public final class Permits {
     returnOldPermit(now);
   }
 
-  /** A request from {@code askedAt} has been neither granted nor refused. */
+  /** Notes that a request from {@code askedAt} has been neither granted nor refused. */
   public void onNoAnswer(long askedAt, long pause, long now) {
     if (gate.view.admit == Admit.ASK && gate.unansweredAt == NEVER) {
       gate.unansweredAt = askedAt + gate.context.settings.unreachableAfter;

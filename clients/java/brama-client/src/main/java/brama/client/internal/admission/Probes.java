@@ -67,8 +67,9 @@ public final class Probes {
   }
 
   /**
-   * The circuit has rejected a call inside its own probe, which a pool or a future has moved to
-   * another thread. No probe could ever succeed, so each call now passes while one runs here.
+   * Notes that the circuit has rejected a call inside its own probe. A pool or a future has moved
+   * that call to another thread. No probe could ever succeed, so each call now passes while one
+   * runs here.
    */
   void widen() {
     wide = true;
@@ -135,7 +136,7 @@ public final class Probes {
     }
   }
 
-  /** {@code reported}: whether the cluster gets a report of this end. */
+  /** Notes the end of a probe. {@code reported} says whether the cluster gets a report of it. */
   void onEnd(Ticket ticket, Outcome outcome, boolean reported, long now) {
     for (Probe probe : current) {
       if (probe.ticket != ticket) {
@@ -160,12 +161,17 @@ public final class Probes {
     return current.removeIf(probe -> probe.sent);
   }
 
-  /** Unlike a period, this outlasts the pauses of the offline breaker. */
+  /**
+   * Returns a token for the outage. Unlike a period, an outage outlasts the pauses of the offline
+   * breaker.
+   */
   private Object outage() {
     return gate.breaker == null ? gate.origin() : gate.breaker.outage;
   }
 
-  /** The offline breaker has no generations. */
+  /**
+   * Returns a token for the generation, or for the state of the offline breaker, which has none.
+   */
   private Object period() {
     return gate.breaker == null ? gate.origin() : gate.breaker.period;
   }

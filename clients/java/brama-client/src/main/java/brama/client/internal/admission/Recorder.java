@@ -34,7 +34,7 @@ public final class Recorder {
     long unsampled;
   }
 
-  /** Calls that count alike. */
+  /** A number of calls with equal origin and permit. */
   private record Calls(Origin origin, String permit, boolean wasSlow, long count) {}
 
   public final Outcomes outcomes = new Outcomes();
@@ -78,11 +78,11 @@ public final class Recorder {
     return Math.max(Math.min(report.share(), gate.context.pace.maxShare), 0);
   }
 
-  /** Counts the successes that took the lane. None of them was picked. */
+  /** Counts the successes that took the lane. None of them was sampled. */
   void countLane() {
     long count = gate.lane.take();
     if (count > 0) {
-      // They are from after the last tick, and so perhaps from before a standstill.
+      // The successes are from after the last tick, and so perhaps from before a standstill.
       long time = Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
       gate.offlineCalls.addSuccesses(count);
@@ -107,7 +107,9 @@ public final class Recorder {
     }
   }
 
-  /** Counts the end of a call, and returns as what. It is picked if {@code draw} is low. */
+  /**
+   * Counts the end of a call, and returns its outcome. The call is sampled if {@code draw} is low.
+   */
   public Outcome end(
       Ticket ticket,
       boolean countedSlow,
@@ -152,7 +154,7 @@ public final class Recorder {
       long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
       breaker.open(failure.reason(), until);
     } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
-      // A success counts even if the probe has lost its place.
+      // A success counts even if the probe has lost its slot.
       breaker.close();
       runs.clear();
       gate.suspended = false;
@@ -161,7 +163,7 @@ public final class Recorder {
     return outcome;
   }
 
-  /** Outcomes from before this time must not open the circuit. */
+  /** Returns the time before which outcomes are too old to open the circuit. */
   public long oldBefore(long now) {
     long interval = Math.min(gate.context.reportInterval(), gate.report.every());
     long age = Math.max(gate.view.offline.window(), 2 * interval);
@@ -184,7 +186,7 @@ public final class Recorder {
     return items;
   }
 
-  /** The calls so far no longer count for a rate. */
+  /** Forgets the calls so far, so that they count for no rate. */
   void forgetCalls() {
     outcomes.period = new Item();
     ownRate.clear();
@@ -204,7 +206,10 @@ public final class Recorder {
     return new Calls(old ? Origin.TOTALS : ticket.origin, ticket.permit, wasSlow, 1);
   }
 
-  /** A call during which the process stood still says nothing about the dependency. */
+  /**
+   * Returns whether the process has stood still during the call, which then says nothing about the
+   * dependency.
+   */
   private boolean wasInterrupted(Ticket ticket) {
     return !gate.context.status.standalone && ticket.began < gate.context.stalls.resumedAt;
   }

@@ -42,7 +42,7 @@ public final class Registration {
   private Map<String, String> metadata = Map.of();
   private volatile boolean follows;
 
-  /** The cluster has answered a registration of this policy with {@code follow}. */
+  /** Whether the cluster has answered a registration of this policy with {@code follow}. */
   private volatile boolean hasFollowed;
 
   /** The cluster takes only this policy from the client, and has no note for a later one. */
@@ -52,7 +52,8 @@ public final class Registration {
   private long seen;
 
   /**
-   * Until this time, calls wait for the answer. 0 without a request, and never until a call waits.
+   * Until this time, calls wait for the answer. It is 0 without a request, and {@code NEVER} until
+   * a call waits.
    */
   private long awaitUntil;
 
@@ -127,7 +128,7 @@ public final class Registration {
     return wanted;
   }
 
-  /** The program wants the circuit, even if somebody has unregistered it. */
+  /** Notes that the program wants the circuit, even if somebody has unregistered it. */
   public void insist() {
     seen = 0;
     retryAt = 0;

@@ -10,7 +10,7 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The calls that can become slow. A thread mostly has one call at a time, so it gets a slot in a
+ * The calls that can become slow. A thread mostly has one call at a time, so it gets a cell in a
  * cache line of its own, and only further calls need a map.
  */
 public final class RunningCalls {
@@ -38,7 +38,7 @@ public final class RunningCalls {
     }
   }
 
-  /** Only the end of a call removes it from a slot, so that nothing else writes there. */
+  /** Only the end of a call removes it from a cell, so that nothing else writes there. */
   void remove(Ticket ticket) {
     if (ticket.cell >= 0) {
       requireNonNull(cells.get()).setRelease(ticket.cell, null);
@@ -47,7 +47,9 @@ public final class RunningCalls {
     }
   }
 
-  /** Calls {@code action} for each call that is slow now. It can get a call again. */
+  /**
+   * Calls {@code action} for each call that is slow now. The action can get the same call again.
+   */
   void forSlow(long now, Consumer<Ticket> action) {
     var array = cells.get();
     if (array == null) {

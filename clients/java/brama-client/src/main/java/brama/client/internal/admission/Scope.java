@@ -3,7 +3,7 @@ package brama.client.internal.admission;
 import brama.client.Circuit;
 import org.jspecify.annotations.Nullable;
 
-/** The work of a call that lends its permit or its place to the calls inside it. */
+/** The work of a call that shares its permit or its slot with the calls inside it. */
 public final class Scope {
   /** The innermost scope around the code of a thread, and of the threads that it starts. */
   private static final ThreadLocal<@Nullable Scope> CURRENT = new InheritableThreadLocal<>();

@@ -51,7 +51,7 @@ public final class Siblings {
     private final long ownRound = round;
     private final Object outage;
 
-    /** They wait because of late rounds. */
+    /** Whether the siblings wait because of late rounds. */
     private final boolean isTrial;
 
     private final boolean canBeBlamed;
@@ -67,7 +67,7 @@ public final class Siblings {
       this.canBeBlamed = canBeBlamed;
     }
 
-    /** Returns whether they wait for the probe, because their rejection would cancel it. */
+    /** Returns whether the siblings wait for the probe, because their rejection would cancel it. */
     public boolean mustWait() {
       return isTrial || outage.equals(waitIn);
     }

@@ -32,39 +32,48 @@ public final class Ticket implements Call {
   final Origin origin;
   public final long began;
 
-  /** The time after which it is slow, or 0. */
+  /** The time after which the call is slow, or 0. */
   public final long slow;
 
-  // The decider sets these before the caller gets the ticket.
+  // `Decide` sets these fields before the caller gets the ticket.
   public String permit = "";
   public boolean probe;
 
-  /** It has passed beside a probe, which the rejection of a call inside it would cancel. */
+  /**
+   * Whether the call has passed as an overdue sibling. Its inner calls then pass too, since their
+   * rejection would cancel the probe.
+   */
   boolean overdue;
 
   long waited;
   Load.@Nullable Cohort cohort;
 
-  /** The call whose place it shares. */
+  /** The outer call whose slot this call shares. */
   public @Nullable Ticket slotOwner;
 
-  /** A past call that ends outside any call. It can have begun inside one, on another thread. */
+  /**
+   * Whether this is a past call that ends outside any call. It can have begun inside one, on
+   * another thread.
+   */
   public boolean isStray;
 
-  // Only probes use these.
+  // Only probes use these fields.
   @Nullable Object period;
   public volatile @Nullable Thread acquirer;
   volatile boolean sawRejection;
   public boolean cancelled;
 
-  /** The call's place among the {@link RunningCalls}. An int would enlarge each ticket. */
+  /** The call's cell among the {@link RunningCalls}. An int would enlarge each ticket. */
   short cell = RunningCalls.NONE;
 
   private final Handle handle;
   private long stated = -1;
   private volatile int phase;
 
-  /** Needs the gate's lock. The lane can read an old count, but then nothing is shed. */
+  /**
+   * The failures of inner calls. Needs the gate's lock. The lane can read an old count, but then
+   * nothing is shed.
+   */
   private byte innerFailures;
 
   public Ticket(Gate gate, Handle handle, Origin origin, long began, long slow) {
@@ -83,7 +92,10 @@ public final class Ticket implements Call {
     return cohort != null && !cohort.isShared();
   }
 
-  /** A call can last for hours, and must not turn the guard off: "Limit" in protocol.md. */
+  /**
+   * Returns whether inner calls share the slot: "Limit" in protocol.md. Sharing ends when they
+   * fail, because a call that lasts for hours must not turn the guard off.
+   */
   boolean sharesSlot() {
     boolean works =
         gate.view.down
@@ -92,7 +104,7 @@ public final class Ticket implements Call {
     return probe || (works && origin.equals(gate.origin()));
   }
 
-  /** Tells its failure to the call around it. Needs the gate's lock. */
+  /** Tells this call's failure to the call around it. Needs the gate's lock. */
   void onFailed(long now) {
     if (slotOwner != null && slotOwner.innerFailures < MAX_INNER_FAILURES) {
       slotOwner.innerFailures++;
@@ -109,7 +121,7 @@ public final class Ticket implements Call {
     return stated >= 0 ? stated : Math.max(now - began, 0);
   }
 
-  /** A stall of the process makes no call slow. */
+  /** Returns whether the call is slow, without the time that the process has stalled. */
   boolean isSlow(long now) {
     return slow > 0
         && duration(now) >= slow
@@ -139,7 +151,7 @@ public final class Ticket implements Call {
   @Override
   public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
       throws E {
-    // A shared place is not passed on, so that it ends with the call that owns it.
+    // A shared slot is not passed on, so that it ends with the call that owns it.
     return probe || overdue || hasOwnSlot() ? Scope.run(this, work) : work.call();
   }
 
@@ -306,7 +318,7 @@ public final class Ticket implements Call {
         && began >= stalls.resumedAt
         // The last tick often shows that the call was fast, which saves reading the clock.
         && (slow == 0 || duration(stalls.tickedAt + Stalls.LATE) < slow || !isSlow(stalls.now()))) {
-      // This reads no clock, and the threads write to the shared field once in a millisecond.
+      // This path reads no clock, and the threads write to the shared field once in a millisecond.
       long earliest = Math.max(began, stalls.tickedAt < Clock.NEVER ? stalls.tickedAt : 0);
       if (earliest - gate.succeededAt > Clock.MILLI) {
         gate.succeededAt = earliest;

@@ -185,7 +185,7 @@ final class Commands {
     return URLEncoder.encode(text, UTF_8).replace("+", "%20");
   }
 
-  /** Tries one node after the other. Without patience, it ends when all of them refuse. */
+  /** Tries one node after the other. Unless {@code untilDeadline}, it ends when all refuse. */
   private Json attempt(
       long deadline, boolean repeatable, boolean untilDeadline, Function<Long, Json> request) {
     long began = Clock.read();

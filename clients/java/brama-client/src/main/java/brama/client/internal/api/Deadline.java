@@ -39,7 +39,7 @@ final class Deadline {
     }
   }
 
-  /** The work has returned to its thread, which calls this. */
+  /** Notes that the work has returned. The thread of the work calls this. */
   void leaveThread() {
     lock.lock();
     try {
@@ -52,7 +52,7 @@ final class Deadline {
     }
   }
 
-  /** The call has ended. Returns whether it has counted as a timeout before. */
+  /** Notes the end of the call. Returns whether it has counted as a timeout before. */
   boolean end() {
     cancel.run();
     Outcome outcome;

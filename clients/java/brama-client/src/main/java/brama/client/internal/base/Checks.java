@@ -14,7 +14,7 @@ public final class Checks {
     }
   }
 
-  /** Returns from 0 to ten years, so that no sum of times overflows. */
+  /** Returns the nanoseconds of a time from 0 to ten years, so that no sum of times overflows. */
   public static long nanos(Duration time) {
     return time.isNegative() ? 0 : (time.compareTo(LONGEST) > 0 ? LONGEST : time).toNanos();
   }
@@ -26,7 +26,7 @@ public final class Checks {
     return time;
   }
 
-  /** Rounds up, since 0 often means "off". */
+  /** Returns the milliseconds, rounded up, since 0 often means "off". */
   public static long millis(String option, Duration time) {
     require(!time.isNegative(), option + " must not be negative");
     return (nanos(time) + 999_999) / 1_000_000;

@@ -26,7 +26,7 @@ public final class Settings {
       Pattern.compile(
           "(\\d+(?:\\.\\d+)?) *(?:(ms|msec|millis)|(s|secs?|seconds?)|m|mins?|minutes?)(?![a-z]) *");
 
-  /** An IPv6 address as the host has its brackets. */
+  /** The address of a node. A host that is an IPv6 address has its brackets. */
   public record Endpoint(String host, int port, boolean tls) {
     public boolean keepsSecrets() {
       return tls || host.matches("localhost|\\[::1]|127(\\.\\d+){3}");
@@ -161,7 +161,7 @@ public final class Settings {
     return Checks.nanos(Duration.ofNanos((long) total));
   }
 
-  /** The main class, or the jar without its version: all releases need the same name. */
+  /** Returns the main class, or the jar without its version: all releases need the same name. */
   private static String program() {
     String command = System.getProperty("sun.java.command", "java");
     String jar = System.getProperty("java.class.path", "");

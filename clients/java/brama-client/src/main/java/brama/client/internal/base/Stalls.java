@@ -12,7 +12,7 @@ import java.util.concurrent.locks.ReentrantLock;
 public final class Stalls {
   public static final long TICK = 100 * MILLI;
 
-  /** This time without a tick shows a stall. */
+  /** A pause of this length between two ticks is a stall. */
   public static final long LATE = TICK + 250 * MILLI;
 
   private static final long STANDSTILL = 3 * SECOND;
@@ -20,10 +20,10 @@ public final class Stalls {
 
   private record Stall(long from, long until) {}
 
-  /** {@link Clock#NEVER} while nothing ticks. */
+  /** The time of the last tick, or {@link Clock#NEVER} while nothing ticks. */
   public volatile long tickedAt = NEVER;
 
-  /** Calls and outcomes from before this time are from before a standstill. */
+  /** The time of the last standstill. Earlier calls and outcomes are old. */
   public volatile long resumedAt = -NEVER;
 
   private final List<Stall> stalls = new CopyOnWriteArrayList<>();

@@ -29,10 +29,12 @@ final class Answer {
               + " sdkhttpresponse protocolresponse errorresponse error errors stripeerror details"
               + " errordetails awserrordetails sdkerrormetadata");
 
-  /** Only an error has its body in memory. A response could read it. */
+  /**
+   * The names of a body. Only an error has it in memory: a response could read it from the network.
+   */
   private static final List<String> BODIES = names("body value");
 
-  /** The most specific first. */
+  /** The names of a code, with the most specific first. */
   private static final List<String> CODES =
       names("errorcode code reason type errortype status error");
 
@@ -46,7 +48,7 @@ final class Answer {
 
   private static final Pattern CODE = Pattern.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}");
 
-  /** The errors of databases have a numeric code too. */
+  /** Whether a type is about HTTP. The numeric code of a database error is no status. */
   private static final ClassValue<Boolean> IS_OF_HTTP =
       new ClassValue<>() {
         @Override
@@ -79,7 +81,10 @@ final class Answer {
     return CODE.matcher(text).matches();
   }
 
-  /** Other results are not read, because their getters can load data. */
+  /**
+   * Returns whether the result is a response. Other results are not read, because their getters can
+   * load data.
+   */
   static boolean isResponse(Object result) {
     return IS_OF_HTTP.get(result.getClass()) || Results.of(result).isResponse();
   }
@@ -197,7 +202,10 @@ final class Answer {
         || HEADERS.stream().anyMatch(name -> part(holder, name) != null);
   }
 
-  /** An error inside a stream has 200. Other low numbers are rather exit codes or an errno. */
+  /**
+   * Returns the status, or 0. An error inside a stream has 200. Other low numbers are rather exit
+   * codes or an errno.
+   */
   private int statusIn(Object holder, List<String> names) {
     for (String name : names) {
       if (part(holder, name) instanceof Number number) {
@@ -210,7 +218,7 @@ final class Answer {
     return 0;
   }
 
-  /** Also reads the trees of Jackson and Gson. */
+  /** Returns a part of the holder, which can also be a tree of Jackson or Gson. */
   private @Nullable Object part(Object holder, String name) {
     String type = holder.getClass().getName();
     if (type.endsWith(".node.ObjectNode") || type.endsWith(".gson.JsonObject")) {

@@ -16,7 +16,10 @@ final class ChainLink {
   private static final int MAX_CODES = 4;
   private static final int MAX_TYPES = 16;
 
-  /** Of the JDK's types, only those of JDBC say something about a request. */
+  /**
+   * The types that a report names. Of the JDK's types, only those of JDBC say something about a
+   * request.
+   */
   private static final Pattern REPORTED_TYPE =
       Pattern.compile("(?!java\\.(?!sql\\.)|javax\\.net\\.|jdk\\.|sun\\.)[\\w.$]{1,128}");
 

@@ -39,7 +39,9 @@ public final class Chains {
     }
   }
 
-  /** {@code stated} is the time to retry, if the response has none. */
+  /**
+   * Returns the facts of a response. {@code stated} is the time to retry if the response has none.
+   */
   static Facts inResult(Object result, @Nullable Duration stated) {
     try {
       if (!Answer.isResponse(result)) {

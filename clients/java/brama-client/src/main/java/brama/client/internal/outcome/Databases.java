@@ -11,7 +11,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Reads the errors of database drivers, without their causes. */
 final class Databases {
-  /** jOOQ says 00000, the state of a success, if it has none. */
+  /** A SQLSTATE. jOOQ says 00000, the state of a success, if an error has none. */
   private static final Pattern SQLSTATE = Pattern.compile("(?!00000)[0-9A-Z]{5}");
 
   private static final Pattern REDIS_DRIVER =
@@ -71,7 +71,10 @@ final class Databases {
     return List.of();
   }
 
-  /** Goes by the text, because wrappers repeat the message of their cause. */
+  /**
+   * Removes the arguments of a Redis command. It goes by the text, because wrappers repeat the
+   * message of their cause.
+   */
   static String withoutRedisArguments(String message) {
     return REDIS_ARGUMENTS.matcher(message).replaceFirst("");
   }

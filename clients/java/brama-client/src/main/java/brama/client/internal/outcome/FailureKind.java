@@ -81,8 +81,9 @@ public enum FailureKind {
   }
 
   /**
-   * Returns the first verdict among the error and its causes. A silent server fills a pool too, so
-   * only {@code othersSucceeded} during the call excuses the timeout of a pool.
+   * Returns the first kind other than {@link #DEPENDENCY} among the error and its causes. A silent
+   * server fills a pool too, so only {@code othersSucceeded} during the call excuses the timeout of
+   * a pool.
    */
   public static FailureKind of(Throwable error, boolean othersSucceeded) {
     Throwable cause = Throwables.find(error, each -> ofOne(each, othersSucceeded) != DEPENDENCY);
@@ -105,14 +106,14 @@ public enum FailureKind {
     return ALL.get(BY_TYPE.get(error.getClass()));
   }
 
-  /** Does not look at the causes. */
+  /** Returns whether the error itself is a timeout, without its causes. */
   static boolean isTimeout(Throwable error) {
     return ALL.get(BY_TYPE.get(error.getClass())) == TIMEOUT
         || isTimeoutOfOkHttp(error)
         || "DEADLINE_EXCEEDED".equals(Grpc.codeOf(error));
   }
 
-  /** Does not look at the causes. */
+  /** Returns whether the error itself is one of the network, without its causes. */
   static boolean isOfNetwork(Throwable error) {
     return IS_OF_NETWORK.get(error.getClass());
   }
@@ -164,7 +165,10 @@ public enum FailureKind {
     };
   }
 
-  /** An invalid URL in a redirect is a malformed response. */
+  /**
+   * Returns whether the caller has built an invalid request. An invalid URL in a redirect is the
+   * server's fault.
+   */
   private static boolean isInvalidRequest(Throwable error) {
     return (error instanceof URISyntaxException
             || error instanceof MalformedURLException

@@ -32,7 +32,7 @@ final class Groups {
             || Throwables.find(member, Groups::isRejection) != null);
   }
 
-  /** Reactor, RxJava and Mutiny use this name. */
+  /** Reactor, RxJava and Mutiny all call their groups {@code CompositeException}. */
   private static boolean isGroup(Throwable error) {
     return error.getClass().getName().endsWith("CompositeException");
   }

@@ -9,7 +9,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Reads the errors of gRPC. */
 final class Grpc {
-  /** Connect has the same, with one L in the first. */
+  /** The codes of gRPC. Connect has the same codes, but writes {@code CANCELED}. */
   static final Set<String> CODES =
       Set.of(
           ("CANCELLED CANCELED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS"
@@ -29,7 +29,7 @@ final class Grpc {
       Pattern.compile(
           "(?i)RST.STREAM|HTTP/2|GOAWAY|^CANCELLED: (Failed to|Client send|server cancel)");
 
-  /** These give the program no call that it could cancel. */
+  /** The frames of blocking stubs, which give the program no call that it could cancel. */
   private static final Pattern BLOCKING_STUBS =
       Pattern.compile("^io\\.grpc\\.stub\\.ClientCalls( blocking|\\$BlockingResponseStream)");
 
@@ -43,7 +43,10 @@ final class Grpc {
     return code.find() ? code.group() : null;
   }
 
-  /** Servers and proxies send the same code, and both they and the caller can choose any text. */
+  /**
+   * Returns whether the caller has cancelled. Servers and proxies send the same code, and both they
+   * and the caller can choose any text.
+   */
   static boolean isCancelledByCaller(Throwable error) {
     String message = Throwables.messageOf(error);
     return BY_THE_CALLER.matcher(message).lookingAt()

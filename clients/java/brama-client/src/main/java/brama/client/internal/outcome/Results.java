@@ -24,7 +24,7 @@ public enum Results {
   /** The HTTP response of the JDK. */
   HTTP;
 
-  /** By name, since a program can lack these libraries. */
+  /** The types of pending work. They go by name, since a program can lack these libraries. */
   private static final Pattern ENDS_LATER =
       Pattern.compile(
           "java\\.util\\.concurrent\\.(Future|Flow\\$Publisher)|org\\.reactivestreams\\.Publisher"
@@ -98,7 +98,7 @@ public enum Results {
     return QUERIES.matcher(type).matches() ? QUERY : PLAIN;
   }
 
-  /** Judges a result of the kind {@link #HTTP}. */
+  /** Classifies a result of the kind {@link #HTTP}. */
   public static @Nullable Failure failureOf(Object result) {
     var response = (HttpResponse<?>) result;
     int status = response.statusCode();

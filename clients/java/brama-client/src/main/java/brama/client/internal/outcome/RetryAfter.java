@@ -15,7 +15,7 @@ final class RetryAfter {
 
   private RetryAfter() {}
 
-  /** {@code unit} is in milliseconds. */
+  /** Reads a decimal number of units. {@code unit} is in milliseconds. */
   static @Nullable Duration ofNumber(String text, long unit) {
     return !text.isEmpty() && NUMBER.matcher(text).matches()
         ? Duration.ofMillis(Math.round(Double.parseDouble(text) * (double) unit))

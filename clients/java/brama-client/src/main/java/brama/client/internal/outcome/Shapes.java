@@ -25,7 +25,10 @@ final class Shapes {
   private static final Pattern RAW_BODY =
       Pattern.compile("body String|\\w+ (void|byte\\[]|ByteBuffer|\\w*InputStream|\\w*Reader)");
 
-  /** These run on any type if nothing is stored. The error's class needs `response` anyway. */
+  /**
+   * These getters run on any type if no field stores the value. The error's class needs `response`
+   * anyway.
+   */
   private static final Pattern COMMON_GETTER =
       Pattern.compile(
           "(http|response)?(status|code|statuscode|headers)|statusline|errorcode|sqlstate"

@@ -102,7 +102,7 @@ public final class ClientRuntime {
     gates.values().forEach(gate -> gate.tick(now));
     gates.forgetUnused();
     gateContext.rejections.tick(now);
-    // Between the loss of a node and `unreachableAfter`, the client is neither.
+    // Between the loss of a node and `unreachableAfter`, the client is neither online nor offline.
     boolean connected = isConnected();
     if ((connected || feeds.stream().anyMatch(feed -> now >= feed.offlineAt))
         && !Objects.equals(online, connected)) {
@@ -170,7 +170,10 @@ public final class ClientRuntime {
     threads.stop(Clock.read() + STOP_TIMEOUT);
   }
 
-  /** Only flushes, since other hooks can still make calls. Loggers can have stopped by now. */
+  /**
+   * Runs at the exit. It only flushes, since other hooks can still make calls. Loggers can have
+   * stopped by now.
+   */
   private void onExit() {
     long timeout = settings.timeout;
     boolean offline = feeds.stream().allMatch(feed -> Clock.read() >= feed.offlineAt);

@@ -30,7 +30,7 @@ abstract class Feed implements ViewSource {
   final Signal work = new Signal();
   final NodeSearch search;
 
-  /** When the circuits begin to decide offline. Never while a node answers. */
+  /** When the circuits begin to decide offline. It is {@code NEVER} while a node answers. */
   volatile long offlineAt;
 
   /** Until this time, calls wait for current views. */
@@ -57,13 +57,15 @@ abstract class Feed implements ViewSource {
   /** Runs one round of the feed's task. */
   abstract void step();
 
-  /** The process has stood still. The gates are refreshed afterwards. */
+  /** Follows a standstill of the process. The gates are refreshed afterwards. */
   abstract void resume();
 
   /** Returns the connection of the latest attempt to get views. */
   abstract @Nullable Connection attempt();
 
-  /** This node has answered with a quorum, so attempts that wait for another one come here. */
+  /**
+   * Moves the attempts that wait for another node to this one, which has answered with a quorum.
+   */
   void moveTo(Nodes.Node node) {
     runtime.network.nodes.preferred = node;
     runtime.network.connections.forEach(Connection::onMove);
@@ -108,7 +110,7 @@ abstract class Feed implements ViewSource {
     }
   }
 
-  /** The views are old, which is not the fault of the cluster. It gets its full time to answer. */
+  /** Gives the cluster its full time to answer, because it is not at fault for the old views. */
   final void awaitViews(long now) {
     awaitUntil = now + runtime.settings.acquireTimeout;
     offlineAt = now + runtime.settings.unreachableAfter;
@@ -130,7 +132,7 @@ abstract class Feed implements ViewSource {
     }
   }
 
-  /** {@code since} is when the node was last expected to answer. */
+  /** Notes the loss of the node. {@code since} is when it was last expected to answer. */
   final void onLost(long since) {
     if (offlineAt == NEVER) {
       offlineAt = since + runtime.settings.unreachableAfter + runtime.pace.extraTime;

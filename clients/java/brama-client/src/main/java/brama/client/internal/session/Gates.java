@@ -34,7 +34,9 @@ public final class Gates {
    */
   private static final int KEPT_IN_TROUBLE = 5000;
 
-  /** The program reaches this through each handle and call of the gate. */
+  /**
+   * A token that each handle and each call of the gate holds. The gate stays while it is reachable.
+   */
   public record Use(Gate gate) {}
 
   private static final class Entry {

@@ -50,13 +50,15 @@ final class NodeSearch {
   private final ClientRuntime runtime;
   private final Feed feed;
 
-  /** The time after which a node is silent. Never, until a call needs a view. */
+  /**
+   * The time after which a node counts as silent. It is {@code NEVER} until a call needs a view.
+   */
   private final AtomicLong silenceLimit = new AtomicLong(NEVER);
 
   private final AtomicBoolean woken = new AtomicBoolean();
   private final AtomicBoolean ended = new AtomicBoolean();
 
-  // Only the timer uses these.
+  // Only the timer uses these fields.
   private final Map<Node, Inquiry> inquiries = new HashMap<>();
   private boolean hasWinner;
   private @Nullable Runnable cancelAlarm;
@@ -66,14 +68,16 @@ final class NodeSearch {
     this.feed = feed;
   }
 
-  /** A call waits so long for a view, or 0 if it cannot wait. Takes no lock of a gate. */
+  /**
+   * Notes that a call waits so long for a view, or 0 if it cannot wait. Takes no lock of a gate.
+   */
   void need(long wait) {
     long silence = wait > 0 ? Math.max(wait / 3, SHORTEST_SILENCE) : NEVER;
     silenceLimit.accumulateAndGet(Math.min(silence, LONGEST_SILENCE), Math::min);
     wake();
   }
 
-  /** The feed has current views. */
+  /** Ends the search, because the feed has current views. */
   void end() {
     silenceLimit.set(NEVER);
     ended.set(true);

@@ -27,7 +27,7 @@ public final class Reporter {
   private static final long GAP = 15 * MILLI;
   private static final long RETRY_LIMIT = 8 * 60 * SECOND;
 
-  // These leave room for all items of one more circuit in a request.
+  // These limits leave room for all items of one more circuit in a request.
   private static final int BATCH_ITEMS = 800;
   private static final int BATCH_CHARACTERS = 150_000;
 
@@ -46,7 +46,7 @@ public final class Reporter {
 
   private final Condition progress = lock.newCondition();
 
-  /** The value says whether the report is a regular one. */
+  /** The gates whose report is due, and for each whether that report is a regular one. */
   private Map<Gate, Boolean> due = new LinkedHashMap<>();
 
   private boolean canWait = true;
@@ -82,8 +82,8 @@ public final class Reporter {
   }
 
   /**
-   * Returns whether the cluster has taken all outcomes in time. Without patience, it gives up when
-   * each node has refused another attempt.
+   * Returns whether the cluster has taken all outcomes in time. Unless {@code untilDeadline}, it
+   * gives up when each node has refused another attempt.
    */
   public boolean flush(long deadline, boolean untilDeadline) {
     long dropped = runtime.status.dropped.get();
@@ -274,7 +274,10 @@ public final class Reporter {
     }
   }
 
-  /** A node ignores the content of a repeated batch, so that still counts once. */
+  /**
+   * Gives old items generation 0. A node ignores the content of a repeated batch, so a changed
+   * batch still counts once.
+   */
   private void age(Map<Gate, List<Taken>> batch) {
     long now = runtime.stalls.now();
     batch.forEach(

@@ -36,7 +36,7 @@ public final class Connection {
 
   public volatile Node node;
 
-  /** Attempts that have failed in a row. The owner resets it. */
+  /** The number of attempts that have failed in a row. The owner resets it. */
   public volatile int failures;
 
   /** How long a stream may be silent. */
@@ -47,10 +47,10 @@ public final class Connection {
   private volatile boolean closed;
   private volatile @Nullable TimedSocket socket;
 
-  /** The running request can be repeated on another node. */
+  /** Whether the running request can be repeated on another node. */
   private volatile boolean movable;
 
-  /** The client itself has ended the last request, for a node that answers. */
+  /** Whether the client itself has ended the last request, to move to a node that answers. */
   private volatile boolean moved;
 
   private @Nullable Http http;

@@ -28,7 +28,7 @@ public final class Nodes {
   /** The node to which requests go first. */
   public volatile Node preferred;
 
-  /** Null while there is no stream. */
+  /** The node of the stream, or null while there is none. */
   public volatile @Nullable Node streaming;
 
   /** The latest attempt on each node has failed, so that waiting is in vain. */

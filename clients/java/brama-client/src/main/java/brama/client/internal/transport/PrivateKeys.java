@@ -40,7 +40,10 @@ final class PrivateKeys {
     return key;
   }
 
-  /** {@code certified} is the key of the certificate, which names the algorithm and the curve. */
+  /**
+   * Decodes the key. {@code certified} is the key of the certificate, which names the algorithm and
+   * the curve.
+   */
   static PrivateKey read(Matcher key, PublicKey certified) throws GeneralSecurityException {
     byte[] encoded = Base64.getMimeDecoder().decode(key.group(2));
     String algorithm = key.group(1);
@@ -62,7 +65,7 @@ final class PrivateKeys {
     return CURVE.matcher(KEY.matcher(pem).replaceAll("")).replaceAll("");
   }
 
-  /** The JDK has encoded the sequence, so it is valid. */
+  /** Returns the first field of a DER sequence. The JDK has encoded that, so it is valid. */
   private static byte[] firstField(byte[] sequence) {
     int start = 2 + furtherBytes(sequence[1]);
     int further = furtherBytes(sequence[start + 1]);

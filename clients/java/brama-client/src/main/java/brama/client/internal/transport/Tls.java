@@ -46,7 +46,10 @@ public final class Tls {
     given = settings.sslContext;
   }
 
-  /** Never the default context of the JVM, in which other code can have turned checks off. */
+  /**
+   * Returns the context. It is never the default context of the JVM, in which other code can have
+   * turned checks off.
+   */
   public SSLContext context() {
     if (given != null) {
       return given;

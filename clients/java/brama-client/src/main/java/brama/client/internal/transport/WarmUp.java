@@ -13,7 +13,7 @@ public final class WarmUp {
   private volatile long steppedAt = NEVER;
   private volatile boolean ended;
 
-  /** A request has begun or ended a wait for its node. */
+  /** Notes that a request has begun or ended a wait for its node. */
   void onStep() {
     if (!ended) {
       steppedAt = Clock.read();

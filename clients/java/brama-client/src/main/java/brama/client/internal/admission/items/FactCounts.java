@@ -38,7 +38,7 @@ public final class FactCounts {
         || indexOf(failure.errorClass(), failure.facts()) >= 0;
   }
 
-  /** Without room, the failures have no facts. */
+  /** Counts failures with these facts. If the item has no room, it drops the facts. */
   void add(String errorClass, Facts facts, long failures) {
     int index = indexOf(errorClass, facts);
     long earlier = index < 0 ? 0 : entries.remove(index).failures;

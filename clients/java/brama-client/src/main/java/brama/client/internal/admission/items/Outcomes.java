@@ -38,7 +38,7 @@ public final class Outcomes {
     public long began;
     boolean hasSlow;
 
-    /** It takes no further outcome. */
+    /** Whether the item takes no further outcome. */
     public boolean complete;
 
     @Nullable Cause failure;
@@ -101,7 +101,7 @@ public final class Outcomes {
 
   private final Deque<Item> items = new ArrayDeque<>();
 
-  /** What counts in the totals only. A further item takes many minutes to fill. */
+  /** The items that count in the totals only. One of them takes many minutes to fill. */
   private final Deque<Item> totals = new ArrayDeque<>();
 
   /** Returns the item for outcomes with generation 0. */

@@ -23,7 +23,10 @@ public enum RejectionKind {
     return this == OPEN || this == HALF_OPEN;
   }
 
-  /** Never has a failure, which can be private. Brama itself writes the reason of shedding. */
+  /**
+   * Returns the explanation. It never quotes a failure, which can be private. Brama itself writes
+   * the reason of shedding.
+   */
   public String explain(View view) {
     return this == SHEDDING
         ? view.json.object("shedding").text("reason", explanation)

@@ -78,7 +78,7 @@ public final class View implements ClassRules {
   public final @Nullable String reason;
   public final long retryAt;
 
-  /** 0 without a mode. */
+  /** When the mode ends; 0 without a mode. */
   public final long modeUntil;
 
   public final long slow;
@@ -89,7 +89,7 @@ public final class View implements ClassRules {
   public final long receivedAt;
   public final boolean limited;
 
-  /** The fleet is stopped. */
+  /** Whether the fleet is stopped. */
   public final boolean down;
 
   private final double shedShare;
@@ -131,7 +131,7 @@ public final class View implements ClassRules {
     }
   }
 
-  /** Also holds for a view that has only a heard mode. */
+  /** Returns whether the cluster lacks the circuit, or the view has only a heard mode. */
   public boolean isMissing() {
     return generation < 0;
   }
