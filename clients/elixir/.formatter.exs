@@ -1,1 +1,1 @@
-[inputs: ["{mix,.formatter}.exs", "{bench,conformance,lib,test}/**/*.{ex,exs}"]]
+[inputs: ["{mix,.formatter}.exs", "{bench,conformance,lib,scripts,test}/**/*.{ex,exs}"]]
