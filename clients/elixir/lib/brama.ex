@@ -50,7 +50,7 @@ defmodule Brama do
   at the first call, and raises `Brama.Error` if these are invalid.
 
     * `:error_handler` maps the result to a `t:Brama.Outcome.verdict/0`. The default is
-      `Brama.Decorator.default_error_handler/1`. `Brama.HTTP.error_handler/1` judges responses.
+      `Brama.Decorator.default_error_handler/1`. `Brama.HTTP.error_handler/1` classifies responses.
     * `:fallback` gets the status if the call is rejected, and gives the result. Without it, the
       result is `{:error, status}`.
     * `:timeout` runs `fun` in a task, and kills that at the deadline. The result is then
@@ -65,7 +65,7 @@ defmodule Brama do
       default.
 
   Inside a probe, further calls of that circuit are admitted, also those of the caller's tasks.
-  Inside any other call of an adaptive circuit, they share its place, so neither a limit nor
+  Inside any other call of an adaptive circuit, they share its slot, so neither a limit nor
   shedding rejects them. That ends when three of them have failed, or when the fleet is stopped.
 
   Exceptions, throws and exits count as failures, and reach the caller unchanged.

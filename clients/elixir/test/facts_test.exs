@@ -250,7 +250,7 @@ defmodule Brama.FactsTest do
     end
   end
 
-  test "the handler judges the responses of each library, and the default does not" do
+  test "the handler classifies the responses of each library, and the default does not" do
     headers = [{"Retry-After", "2"}]
 
     for result <- [

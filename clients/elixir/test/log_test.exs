@@ -32,7 +32,7 @@ defmodule Brama.LogTest do
     assert log_of({:ok, %{body: %{__struct__: Req.Response.Async}}}) =~ "Req.Response.Async"
   end
 
-  test "so do a lazy query, and a server's error in a response that no handler judges" do
+  test "so do a lazy query, and a server's error in a response that no handler classifies" do
     assert log_of(%{__struct__: Ecto.Query}) =~ "Ecto.Query"
     response = &{:ok, %{__struct__: Req.Response, status: &1, headers: %{}}}
     own_rule = [error_handler: fn _ -> :success end]

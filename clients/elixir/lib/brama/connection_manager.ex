@@ -63,7 +63,7 @@ defmodule Brama.ConnectionManager do
   end
 
   # A guarded call does not fail for what this finds. Nothing fails for the options of calls,
-  # because the library ignores them.
+  # because Brama 1.1.0 from Hex ignores them.
   defp check(name, opts, policy, by) do
     result = Policy.check(opts, policy)
 
@@ -73,7 +73,7 @@ defmodule Brama.ConnectionManager do
     if by == :register, do: result, else: :ok
   end
 
-  # Unlike a look at the gate, this comes after starts and cleanups that have begun.
+  # Unlike `Gate.lookup/1`, this function waits for the starts and cleanups that have begun.
   @doc false
   @spec whereis(Name.t()) :: pid() | nil
   def whereis(name), do: call({:whereis, name})

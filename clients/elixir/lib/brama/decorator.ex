@@ -97,7 +97,8 @@ defmodule Brama.Decorator do
 
   defp decorated?({_env, [options | _]}), do: options != []
 
-  # The clauses in effect, with their head. Earlier ones were overridden, as those of `use GenServer`.
+  # The clauses in effect, with their head. Earlier clauses were overridden, such as the defaults
+  # of `use GenServer`.
   defp last_clauses([{_, [_, _, _, body]} = clause | earlier], count, found)
        when count > 0 or body == nil,
        do: last_clauses(earlier, if(body, do: count - 1, else: count), [clause | found])

@@ -1,6 +1,6 @@
 defmodule Brama.HTTP do
   @moduledoc """
-  Judges HTTP responses, which most libraries return as `{:ok, response}` whatever their status.
+  Classifies HTTP responses, which most libraries return as `{:ok, response}` whatever their status.
 
       Brama.call("shop", fn -> Req.get(url, retry: false) end,
         error_handler: &Brama.HTTP.error_handler/1
@@ -40,13 +40,13 @@ defmodule Brama.HTTP do
 
   defp response(%{status: status, headers: _} = response), do: {status, response}
   defp response(%{status_code: status, headers: _} = response), do: {status, response}
-  # Of `:httpc`, also with `full_result: false`.
+  # The responses of `:httpc`, also with `full_result: false`.
   defp response({{_version, status, _phrase}, headers, body}), do: response(status, headers, body)
 
   defp response({status, body}) when is_binary(body) or is_list(body),
     do: response(status, [], body)
 
-  # Of hackney, also for `HEAD`.
+  # The responses of hackney, also for `HEAD`.
   defp response({:ok, status, headers, body}), do: response(status, headers, body)
   defp response({:ok, status, headers}), do: response(status, headers, "")
   defp response(_other), do: nil

@@ -1,6 +1,8 @@
 defmodule Brama.Log do
   @moduledoc false
   # The lines of the client in the log. An equal warning is logged once a minute.
+  #
+  # The module belongs to the room `base`. Its name is public, because it is in the lines' metadata.
 
   require Logger
 
@@ -9,7 +11,7 @@ defmodule Brama.Log do
   @spec create_table() :: :ets.table()
   def create_table, do: :ets.new(__MODULE__, [:named_table, :public])
 
-  @doc "For texts of which there are few."
+  @doc "Logs the text only once. The table keeps each text, so there must be few of them."
   @spec warning_once(String.t()) :: :ok
   def warning_once(text), do: if(first?(text), do: write(:warning, text), else: :ok)
 

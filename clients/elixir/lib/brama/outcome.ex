@@ -24,11 +24,15 @@ defmodule Brama.Outcome do
   @type t :: %__MODULE__{}
 
   # `kind` is a field of the protocol's summary, and `details` are fields of its item. `rule` is the
-  # class or range that has its count. `sampled` calls count as consecutive. `was_slow` marks the
-  # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or
-  # else that of `reason`. The term is `hidden` from rejected callers if the program has chosen.
-  # `names`, `rejected_by` and `pool_timeout` are those of `Brama.Outcome.Failure`, and `facts` those of
-  # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so they are sent only with `duration_ms`.
+  # class or range under which a failure is counted. Of the `count` calls, `sampled` count as
+  # consecutive. `was_slow` marks the end of a slow call.
+  #
+  # `reason` is the term for this VM. The fleet gets the text of `chosen`, or else that of `reason`.
+  # The term is `hidden` from rejected callers if the program has chosen the reason.
+  #
+  # `names`, `rejected_by` and `pool_timeout` come from `Brama.Outcome.Failure`, and `facts` from
+  # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so a report has them only together
+  # with `duration_ms`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
                 facts: nil,

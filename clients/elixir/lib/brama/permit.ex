@@ -3,11 +3,17 @@ defmodule Brama.Permit do
 
   alias Brama.Base.{Clock, Settings, Stalls}
 
-  # `gate` has admitted the call, in `epoch`. `monitor` is set if the circuit tracks the call. A
-  # probe has `expires`, and an `id` if the cluster has granted it. A `nested` call runs inside a
-  # probe. The caller has asked at `asked_at`, and was admitted at `started`, in native units. A
-  # `sibling` has waited for the end of a probe. `Brama.Admission.Load` has `slot` and `paid`. An
-  # inner call has a `Brama.Admission.SlotOwner`. `fallback` says that the call has one.
+  # This struct is the ticket of an admitted call.
+  #
+  # `gate` has admitted the call, in `epoch`. `monitor` is set if the circuit tracks the call. The
+  # caller has asked at `asked_at`, in milliseconds, and was admitted at `started`, in native units.
+  # `fallback` says that the call has a fallback.
+  #
+  # A probe has `expires`, and an `id` if the cluster has granted it. A `nested` call runs inside a
+  # probe. A `sibling` has waited for the end of a probe.
+  #
+  # `slot` counts the call in `Brama.Admission.Load`, and an inner call has a `slot_owner`. A call
+  # is `paid` if `Brama.available?/2` has passed the shedding for it.
   defstruct [:gate, :epoch, :monitor, :id, :expires, :slow_at, :asked_at, :started] ++
               [:slot, :slot_owner, paid: false, nested: false, sibling: false, options: %{}] ++
               [fallback: false]

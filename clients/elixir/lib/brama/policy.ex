@@ -105,8 +105,8 @@ defmodule Brama.Policy do
   @spec fields() :: [String.t()]
   def fields, do: @fields
 
-  # The library ignores unknown options, and its examples have some. So they are no error. Without
-  # a cluster, this makes the cluster's commonest refusals.
+  # Brama 1.1.0 from Hex ignores unknown options, and its examples have some. So they are no
+  # error. Without a cluster, this function refuses the commonest values that a cluster refuses.
   @doc false
   @spec check(Enumerable.t(), t()) :: :ok | {:error, Error.t()}
   def check(opts, policy) do

@@ -85,7 +85,7 @@ defmodule Brama.Status do
         do: {key, condition}
   end
 
-  # For a circuit about which the local breaker decides.
+  # Adds the condition of a circuit about which the offline breaker decides.
   @doc false
   @spec local_condition(t()) :: t()
   def local_condition(%{state: :closed} = status) do
@@ -96,7 +96,7 @@ defmodule Brama.Status do
   def local_condition(status),
     do: Map.merge(status, %{condition: :down, replicated_condition: :down})
 
-  # For a transition of which no node has given the condition.
+  # Adds the condition after a transition for which no node has given one.
   @doc false
   @spec after_transition(map(), state()) :: map()
   def after_transition(%{state: state} = status, previous) do

@@ -3,7 +3,7 @@ defmodule Brama.Admission.Callers do
   # The calls that run in each process: in its dictionary, and in a table that outlasts it.
   #
   # A process asks once to be monitored, so a call sends no message. The circuit itself monitors
-  # probes and timed calls, so these are here only if they have a place.
+  # probes and timed calls, so these are here only if they have a slot.
 
   alias Brama.Permit
 
@@ -65,7 +65,7 @@ defmodule Brama.Admission.Callers do
     ArgumentError -> []
   end
 
-  @doc "Notes the permit of `available?`, or `nil`, so that an exit frees its place."
+  @doc "Notes the permit of `available?`, or `nil`, so that an exit frees its slot."
   @spec hold(Brama.Base.Name.t(), Permit.t() | nil) :: term()
   def hold(name, permit) do
     held = Process.get(:brama_held, %{})

@@ -1,6 +1,8 @@
 defmodule Brama.Admission.Decide do
   @moduledoc false
-  # Decides about the calls that the gate cannot: those that wait, probes, and calls inside a probe.
+  # Decides about the calls for which the gate has no final answer: calls that wait, probes, calls
+  # inside a probe, and calls under shedding or a ramp. See "Decide" and "Waits" in
+  # docs/internals/protocol.md. `Permits`, `Probes` and `Siblings` share the struct of this module.
 
   alias Brama.Permit
   alias Brama.Admission.{Advice, Backlog, Gate, HeardMode, Load, Permits, Probes}
@@ -8,7 +10,7 @@ defmodule Brama.Admission.Decide do
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Settings}
 
-  # `waiting` has the callers by their order. `asking` is the request for a permit that is in
+  # `waiting` has the callers in their order. `asking` is the request for a permit that is in
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
   # `{epoch, until}`.
   #
@@ -21,7 +23,7 @@ defmodule Brama.Admission.Decide do
   #
   # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. In the epoch
   # `siblings_wait_in`, the `cancellations` have shown that rejections cancel probes. Since then,
-  # `siblings` wait until the outcome `ended` of a probe is answered. The local breaker has a mark
+  # `siblings` wait until the outcome `ended` of a probe is answered. The offline breaker has a mark
   # of its own, because each of its pauses begins another epoch.
   defstruct [:waiting, :asking, :granted, :pause, :siblings_wait_in, :ended] ++
               [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}] ++
@@ -44,14 +46,18 @@ defmodule Brama.Admission.Decide do
           optional(atom()) => term()
         }
 
+  # The `retry_after` of a rejection for which the cluster has given no time, in milliseconds.
   @retry_soon 100
+  # The fields of a permit whose call counts in the totals only.
   @beside_probe [epoch: {nil, 0, :none}, nested: true, slow_at: nil]
+  # A sibling is overdue after so many milliseconds, and so many of them pass beside a probe.
   @sibling_wait 30_000
   @max_overdue 8
 
   @spec new() :: t()
   def new, do: %__MODULE__{waiting: :gb_trees.empty(), backlog: Backlog.new()}
 
+  @doc "Takes a caller that asks for admission. Unless it is inside a probe, `serve/1` answers it."
   @spec enqueue(State.t(), GenServer.from(), caller()) :: State.t()
   def enqueue(circuit, from, request) do
     caller = Map.merge(request, %{from: from, since: request.permit.asked_at})
@@ -70,7 +76,7 @@ defmodule Brama.Admission.Decide do
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
 
-  # When a caller stops waiting. Holds and registrations also have deadlines of their own.
+  # The end of a caller's wait. Holds and registrations also have their own deadlines.
   defp deadline(%{permit: permit, since: since} = caller, decision) do
     longest = Settings.get().acquire_timeout
     timeout = permit.options[:timeout]

@@ -11,7 +11,8 @@ defmodule Brama.Admission.Gate do
   # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker. `down`
   # says that the fleet is stopped.
   #
-  # The first rejected call tells the circuit, which tells the log. `@rejecting` follows that.
+  # The first rejected call tells the circuit, which tells the log. `@rejecting` has how far that
+  # message has come.
   #
   # Cleanups read the gate too, so they wake no idle circuit.
 
@@ -163,7 +164,7 @@ defmodule Brama.Admission.Gate do
   @spec last_success(t()) :: integer()
   def last_success(gate), do: :atomics.get(gate.shared, @last_success)
 
-  @doc "Sends `:collect` to the circuit when so many successes wait. `nil`: never."
+  @doc "Sends `:collect` to the circuit when so many successes wait, and never for `nil`."
   @spec wake_at(t(), pos_integer() | nil) :: term()
   def wake_at(gate, count) do
     :atomics.put(gate.shared, @wake_at, count || 0)

@@ -2,11 +2,12 @@ defmodule Brama.Admission.Load do
   @moduledoc false
   # Counts and limits the running calls of a circuit: "Limit" in docs/internals/protocol.md.
   #
-  # `young` and `old` count the calls that began in this span and in the last one. Older ones are
-  # forgotten. Callers change these atomics and `last` themselves, through a place.
+  # Time passes in spans of the view's `max_call_ms`. `young` counts the calls that began in this
+  # span, and `old` those of the span before. Older calls are forgotten. `last` has the figures of
+  # the latest calls. Callers change these atomics themselves, through a slot.
   #
-  # A call with a slot_owner gets a place without a counter, so it is timed, but does not count as
-  # running.
+  # An inner call has a slot owner, and gets a slot without a counter. So it is timed, but does not
+  # count as running.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Base.Clock

@@ -3,9 +3,10 @@ defmodule Brama.Admission.OfflineBreaker do
   # The breaker that decides without a cluster: consecutive failures, one rate and one probe.
   #
   # `rules` are an effective policy. Offline, they also have `rate`, `min_calls`, `window`,
-  # and in `classes` the limits of the classes that have counts of their own. These are in `runs`.
-  # It is `inherited` if a view, a hold or a suspension has opened it, and it has not closed since.
-  # It is `patient` if the siblings of its probes wait, which also lasts until it closes.
+  # and in `classes` the limits of the classes that have counts of their own. `runs` has the counts.
+  #
+  # The breaker is `inherited` if a view, a hold or a suspension has opened it. `siblings_wait` says
+  # that the siblings of its probes wait. Both last until the breaker closes.
 
   alias Brama.Outcome
   alias Brama.Admission.Window

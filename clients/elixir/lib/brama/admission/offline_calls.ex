@@ -1,8 +1,8 @@
 defmodule Brama.Admission.OfflineCalls do
   @moduledoc false
-  # What a circuit has seen offline. By this, the cluster can end an outage without a call.
+  # What a circuit has seen offline. With it, the cluster can end an outage without a call.
   #
-  # It has a `generation` while its item waits for a report.
+  # The struct has a `generation` while its item waits for a report.
 
   alias Brama.Admission.{Outcomes, View}
   alias Brama.Base.Clock

@@ -5,8 +5,9 @@ defmodule Brama.Admission.Outcomes do
   # `period` is an item with the calls of the current generation since the last regular report.
   # Items that began before `cutoff` count in the totals only, so they get no newer outcomes.
   #
-  # The reason of an item can be a `Brama.Outcome.Reason`, which holds an error of any size. Only the newest
-  # items keep theirs. The `facts` of an item are pairs of a key and an entry, newest first.
+  # The reason of an item can be a `Brama.Outcome.Reason`, which holds an error of any size. Only
+  # the newest items keep their errors. The `facts` of an item are pairs of a key and an entry,
+  # newest first.
 
   alias Brama.Outcome
   alias Brama.Admission.View
@@ -65,7 +66,7 @@ defmodule Brama.Admission.Outcomes do
   @spec calls(t()) :: non_neg_integer()
   def calls(outcomes), do: sample(outcomes.period[:summary]).calls
 
-  @doc "The outcomes in these items, whether they wait here or are on their way."
+  @doc "Counts the outcomes in these items, whether they wait here or are on their way."
   @spec count([map()]) :: non_neg_integer()
   def count(items) do
     kinds = [:successes, :failures, :slow, :ignored, :rejected]

@@ -1,8 +1,10 @@
 defmodule Brama.Admission.OwnBreaker do
   @moduledoc false
-  # When a breaker of this VM alone would probe: see "Offline" in docs/internals/protocol.md. It
-  # follows the calls since the last success, as if the rejected ones had failed. `rules` are the
-  # `offline` of a view. A number is smaller than `nil` and `:never`.
+  # When a breaker of this VM alone would probe: "After a failed probe" in
+  # docs/internals/protocol.md.
+  #
+  # The breaker follows the calls since the last success, as if the rejected ones had failed.
+  # `rules` are the `offline` of a view. A number is smaller than `nil` and `:never`.
 
   @long_ago -(2 ** 58)
   # The pause after a failed probe, while a breaker of this VM would admit calls.

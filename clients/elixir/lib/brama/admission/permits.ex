@@ -15,14 +15,14 @@ defmodule Brama.Admission.Permits do
   # The same pause for a circuit that is offline because its requests get no answer.
   @unanswered_pause 1_000
 
-  @doc "Whether the circuit must ask for a permit for which no call waits, to find the cluster again."
+  @doc "Whether a circuit without answers must ask again, although no call waits for the permit."
   @spec asks_alone?(State.t()) :: boolean()
   def asks_alone?(%{local: :unanswered, offline: false, admission: %{asking: nil}} = circuit),
     do: circuit.active_at >= circuit.admission.ask_at
 
   def asks_alone?(_circuit), do: false
 
-  @doc "The request outlasts a caller with a short deadline, so the next caller can take its permit."
+  @doc "Asks for a permit. If the request outlasts its caller, the next caller takes the permit."
   @spec ask(State.t()) :: State.t()
   def ask(%{name: name} = circuit) do
     id = Wire.random_id()

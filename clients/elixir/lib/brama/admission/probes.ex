@@ -1,6 +1,7 @@
 defmodule Brama.Admission.Probes do
   @moduledoc false
-  # The probes that run in this VM, and the calls inside them: "Probes" in docs/internals/protocol.md.
+  # The probes that run in this VM, and the calls inside them: "Probes" in
+  # docs/internals/protocol.md.
 
   alias Brama.Permit
   alias Brama.Admission.State

@@ -1,6 +1,7 @@
 defmodule Brama.Admission.Recorder do
   @moduledoc false
-  # Counts the outcomes of a circuit, and decides when they are reported and when calls wait.
+  # Counts the outcomes of a circuit, and decides when they are reported and when calls wait:
+  # "When to report" and "Hold" in docs/internals/protocol.md.
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
@@ -8,15 +9,16 @@ defmodule Brama.Admission.Recorder do
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
   defstruct [
-    # Calls wait until the outcome with the number `mark` is answered.
+    # During a hold, calls wait until the outcome with the number `mark` is answered.
     :hold,
     # The reporter knows that an early report waits: :can_wait or :urgent.
     :due,
     # Outcomes from before this time count in the totals only.
     :outdated,
-    # Until when a high rate causes no further report.
+    # Until this time, a high rate causes no further report.
     :rate_reported_until,
-    # The `Brama.Outcome.Reason` of the last failure while it has no text. The status has the text before it.
+    # The `Brama.Outcome.Reason` of the last failure while it has no text. Meanwhile, the status has
+    # the text of an earlier failure.
     :unprepared,
     # The failures of `Brama.Admission.Recorder.Repeats`, as one outcome.
     :repeats,
@@ -433,6 +435,7 @@ defmodule Brama.Admission.Recorder do
   defp gap(share) when share >= 1, do: 0
   defp gap(share), do: trunc(:math.log(:rand.uniform_real()) / :math.log(1 - max(share, 1.0e-12)))
 
+  # Counts consecutive failures, and begins the hold or the early report that the view asks for.
   defp follow_run({%{reports: reports} = circuit, %{kind: :successes} = outcome}) do
     circuit = %{circuit | reports: %{reports | runs: %{}, next_success: false}}
     {urgent_if(put_in(circuit.status.failure_count, 0), reports.next_success), outcome}
@@ -501,13 +504,14 @@ defmodule Brama.Admission.Recorder do
   def give_up(%{reports: reports} = circuit),
     do: {Outcomes.count(reports.outcomes.items), put_in(circuit.reports.outcomes, %Outcomes{})}
 
-  @doc "Takes up what a view of the stream asks for."
+  @doc "Applies what a view of the stream asks for: the next success, and the share of samples."
   @spec obey_stream(State.t()) :: State.t()
   def obey_stream(circuit) do
     asked? = circuit.view.report["next_success"] == true
     draw(update_in(circuit.reports.next_success, &(&1 or asked?)))
   end
 
+  @doc "The outcomes so far count in the totals only."
   @spec outdate(State.t()) :: State.t()
   def outdate(circuit), do: put_in(circuit.reports.outdated, Clock.stamp())
 
@@ -518,6 +522,7 @@ defmodule Brama.Admission.Recorder do
     max(circuit.reports.outdated, {Clock.now() - age, 0})
   end
 
+  @doc "Asks the session for an early report."
   @spec request(State.t(), :can_wait | :urgent) :: State.t()
   def request(%{reports: %{due: due}} = circuit, urgency) do
     urgent? = urgency == :urgent

@@ -61,7 +61,7 @@ defmodule Brama.Admission.Running do
   defp count_slow(circuit, permit),
     do: Recorder.record(circuit, %Outcome{kind: :slow, permit_id: permit.id}, permit.epoch)
 
-  @doc "Records the end of a call, with an `ending` if it was cancelled. Returns events for telemetry."
+  @doc "Records the end of a call, and returns its telemetry. A cancelled call has an `ending`."
   @spec release(State.t(), Permit.t(), Outcome.t(), Cancellations.ending() | nil) ::
           {[Telemetry.event()], State.t()}
   def release(circuit, permit, outcome, ending \\ nil)
@@ -101,7 +101,7 @@ defmodule Brama.Admission.Running do
     paused? = Permit.paused?(permit)
     if outcome.kind == :successes, do: Gate.note_success(circuit.gate)
 
-    # A success meanwhile shows that the places of a pool are held by calls that get answers.
+    # A success meanwhile shows that the slots of a pool are held by calls that get answers.
     excused? =
       (outcome.class == "timeout" and Permit.delayed?(permit)) or
         (outcome.pool_timeout and Gate.succeeded_since?(circuit.gate, permit.started))

@@ -1,6 +1,6 @@
 defmodule Brama.Admission.SlotOwner do
   @moduledoc false
-  # The outer call whose place an inner call shares: "Limit" in docs/internals/protocol.md.
+  # The outer call whose slot an inner call shares: "Limit" in docs/internals/protocol.md.
   #
   # The table has a row for each failed inner call, so that successes write nothing. The rows of a
   # call that has ended go with the next failure in its process, or with that process.
@@ -16,7 +16,7 @@ defmodule Brama.Admission.SlotOwner do
   def create_table,
     do: :ets.new(__MODULE__, [:named_table, :public, :duplicate_bag, read_concurrency: true])
 
-  @doc "The innermost call of these processes that lends its place."
+  @doc "The innermost call of these processes that shares its slot."
   @spec find(Gate.t(), [pid()]) :: t() | nil
   def find(_gate, []), do: nil
   def find(gate, [pid | rest]), do: among(Callers.calls_of(pid), pid, gate) || find(gate, rest)
@@ -33,7 +33,7 @@ defmodule Brama.Admission.SlotOwner do
        else: among(outer, pid, gate)
   end
 
-  @doc "An inner call of this slot_owner has failed."
+  @doc "An inner call of this slot owner has failed."
   @spec count_failure(t()) :: term()
   def count_failure({pid, _, _} = slot_owner) do
     if failures(slot_owner) < @max_failures, do: :ets.insert(__MODULE__, slot_owner)

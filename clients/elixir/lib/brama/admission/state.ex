@@ -1,6 +1,6 @@
 defmodule Brama.Admission.State do
   @moduledoc false
-  # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
+  # What a VM knows about a circuit, and who decides: the cluster's view or the offline breaker.
 
   alias Brama.{Log, Outcome, Policy, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
@@ -157,7 +157,7 @@ defmodule Brama.Admission.State do
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
   end
 
-  # Even a view that has not changed settles these.
+  # A heard mode and the calls seen offline need a view, even one that has not changed.
   defp needs_view?(circuit),
     do:
       circuit.admission.heard.revision != nil or not OfflineCalls.empty?(circuit.reports.offline)
@@ -173,7 +173,7 @@ defmodule Brama.Admission.State do
   `Brama.Admission.Decide` takes that step for each caller.
   """
   @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
-  # 2. View: a heard mode takes its place.
+  # 2. View: a heard mode replaces it.
   def decision(%{admission: %{heard: %{awaited_until: until}}}) when until != nil, do: :stale
   def decision(%{admission: %{heard: %{obeyed: true, mode: %{admit: admit}}}}), do: admit
 
@@ -192,7 +192,7 @@ defmodule Brama.Admission.State do
     end
   end
 
-  # 3. Offline breaker. It decides in place of all steps of the clause above.
+  # 3. Offline breaker. Without a breaker, the clause above has the other steps.
   def decision(circuit) do
     setting =
       if circuit.offline or circuit.local in [:missing, :hold, :unanswered],
@@ -336,7 +336,7 @@ defmodule Brama.Admission.State do
   @spec heard_mode(t()) :: map() | nil
   def heard_mode(%{admission: %{heard: heard}}), do: if(heard.obeyed, do: heard.mode)
 
-  @doc "Whether the local breaker decides because the cluster cannot."
+  @doc "Whether the offline breaker decides because the cluster cannot."
   @spec cut_off?(t()) :: boolean()
   def cut_off?(circuit) do
     (circuit.offline or circuit.local == :unanswered) and circuit.local != :suspended and
@@ -583,7 +583,7 @@ defmodule Brama.Admission.State do
     end
   end
 
-  # The local breaker
+  # The offline breaker
 
   @doc "Drops the breaker. Offline, a new one begins in the state of the view."
   @spec follow_view(t()) :: t()

@@ -1,6 +1,6 @@
 defmodule Brama.Admission.WorkQueue do
   @moduledoc false
-  # What the reporter needs for a regular report, so that idle circuits cost it nothing.
+  # The circuits that the next regular report must ask, so that idle circuits cost it nothing.
   #
   # A circuit adds itself while it has something to report. A caller adds it with the first outcome
   # that it counts at the gate. If that caller is killed in between, the next cleanup finds the
@@ -27,7 +27,7 @@ defmodule Brama.Admission.WorkQueue do
   @spec take() :: [pid()]
   def take, do: for({pid} <- :ets.tab2list(__MODULE__), :ets.delete(__MODULE__, pid), do: pid)
 
-  @doc "Sets the limit that a circuit has for the interval of regular reports. `nil`: none."
+  @doc "Sets the limit that a circuit has for the interval of regular reports, or `nil`."
   @spec put_interval(Brama.Base.Name.t(), pos_integer() | nil) :: true
   def put_interval(name, nil), do: :ets.delete(@intervals, name)
   def put_interval(name, ms), do: :ets.insert(@intervals, {name, ms})

@@ -152,7 +152,7 @@ defmodule Brama.API.Call do
   @spec release(Permit.t(), Outcome.verdict()) :: :ok
   def release(permit, verdict), do: finish(permit, outcome(verdict, permit))
 
-  # `Brama.HTTP` does not know the circuit. Only an adaptive one has places.
+  # `Brama.HTTP` does not know the circuit. Only an adaptive circuit has slots.
   defp outcome({:failure, _, [response: :forbidden]}, %{gate: %{slot: nil}}),
     do: Classifier.of_verdict(:success)
 
@@ -231,7 +231,7 @@ defmodule Brama.API.Call do
     end
   end
 
-  # No call has followed `available?/1`, or this is that call.
+  # The process holds a slot from `available?/1`. This call replaces the call that was announced.
   defp admit(permit, %Permit{slot: {_, _}} = held, via) do
     cancel(held)
     admit(%{permit | paid: via != :available}, nil, via)

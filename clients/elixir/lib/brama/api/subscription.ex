@@ -1,6 +1,6 @@
 defmodule Brama.API.Subscription do
   @moduledoc false
-  # One subscription. Its process runs the subscriber's filter, which so cannot delay or fail a call.
+  # One subscription. Its process runs the filter, so a filter cannot delay or fail a call.
   #
   # The registry has it under the circuits and the kinds of events that it wants, so an event costs
   # nothing for the subscribers of others. Without a filter, events go straight to the subscriber.

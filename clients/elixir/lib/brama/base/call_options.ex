@@ -1,6 +1,7 @@
 defmodule Brama.Base.CallOptions do
   @moduledoc false
-  # The options that stay in this VM. Those of a call precede those of its circuit and of the client.
+  # The options that stay in this VM. A call's options precede those of its circuit and of the
+  # client.
 
   alias Brama.Error
 

@@ -21,6 +21,7 @@ defmodule Brama.Base.Mailbox do
     end
   end
 
+  @doc "The process has taken one message."
   @spec done(t()) :: :ok
   def done({_pid, count}), do: :atomics.sub(count, 1, 1)
 end

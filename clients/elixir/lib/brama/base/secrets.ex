@@ -105,7 +105,7 @@ defmodule Brama.Base.Secrets do
     end
   end
 
-  # The addresses of Go's driver for MySQL.
+  # Removes the login from an address of Go's driver for MySQL.
   defp without_login(text) do
     with {at, _} <- List.last(:binary.matches(text, ~w[@tcp( @tcp4( @tcp6( @unix(])),
          {colon, _} when colon < at <- :binary.match(text, ":") do

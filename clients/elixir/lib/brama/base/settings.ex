@@ -172,7 +172,7 @@ defmodule Brama.Base.Settings do
   defp reasons(choice) when choice in [:type, "type"], do: :type
   defp reasons(other), do: invalid!("reasons must be :text or :type, got #{inspect(other)}")
 
-  # Here `timeout` is that of requests.
+  # In the application's configuration, `timeout` limits requests, not calls.
   defp call_options do
     opts =
       Keyword.take(Application.get_all_env(:brama), Brama.Base.CallOptions.names() -- [:timeout])

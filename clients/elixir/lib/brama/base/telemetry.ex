@@ -68,6 +68,6 @@ defmodule Brama.Base.Telemetry do
     {:noreply, mailbox}
   end
 
-  # What a handler has left behind.
+  # A handler can leave messages behind.
   def handle_info(_message, mailbox), do: {:noreply, mailbox}
 end

@@ -1,7 +1,7 @@
 defmodule Brama.Outcome.Classifier do
   @moduledoc false
-  # Makes the outcome of a call from its verdict or its error, by the program's options and the rules
-  # for classes: "Errors that are ignored" in docs/internals/protocol.md.
+  # Makes the outcome of a call from its verdict or its error, by the program's options and the
+  # rules for classes: "Errors that are ignored" in docs/internals/protocol.md.
 
   alias Brama.{Log, Outcome}
   alias Brama.Base.{CallOptions, Settings, Text}
@@ -130,7 +130,7 @@ defmodule Brama.Outcome.Classifier do
     %{outcome | facts: facts, details: Map.put(outcome.details, :retry_after_ms, ms)}
   end
 
-  # Of `Brama.HTTP`. Rejected callers must not get the response to another caller.
+  # `Brama.HTTP` sets this option. Rejected callers must not get another caller's response.
   defp option({:response, kind}, outcome) when kind in [:failed, :forbidden],
     do: %{outcome | hidden: true}
 

@@ -10,7 +10,8 @@ defmodule Brama.Outcome.Failure do
                  UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED)
   @timeouts [:timeout, :etimedout, :connect_timeout, :recv_timeout]
   @network ~w(econnrefused econnreset ehostunreach enetunreach nxdomain closed)a ++ @timeouts
-  # Of Mint, and so of Finch and Req; of `:httpc`; and of other breakers.
+  # The caller's mistakes in Mint (and so Finch and Req) and `:httpc`, and the rejections of
+  # other breakers.
   @mistakes ~w(invalid_header_name invalid_header_value invalid_request_target
                too_many_concurrent_requests headers_error invalid_uri bad_scheme no_scheme
                invalid_method bad_body_generator blown fuse_blown)a
@@ -52,7 +53,7 @@ defmodule Brama.Outcome.Failure do
   @spec blameless?(term()) :: boolean()
   def blameless?(error), do: mistake?(error) or rejected_by(error) != nil
 
-  @doc "Whether the wait for a place in a pool of Finch, poolboy or hackney has timed out."
+  @doc "Whether the wait for a slot in a pool of Finch, poolboy or hackney has timed out."
   @spec pool_timeout?(term()) :: boolean()
   def pool_timeout?(%RuntimeError{message: "Finch was unable to provide a conn" <> _}), do: true
   def pool_timeout?({:timeout, {NimblePool, :checkout, _}}), do: true
@@ -77,7 +78,8 @@ defmodule Brama.Outcome.Failure do
   end
 
   @doc """
-  Why the process `pid` has ended during a call. `starter` is that of `Brama.Admission.Callers.starter/0`.
+  Why the process `pid` has ended during a call. `starter` is the process that waits for `pid`, or
+  that has spawned it.
 
   A crash comes through a link. It is the call's own, such as that of an inner task, unless the
   starter has ended too: then it can have come from there.
@@ -122,7 +124,7 @@ defmodule Brama.Outcome.Failure do
   defp http_status(%{status_code: status} = term) when status in 100..599,
     do: answered(term, status)
 
-  # `Stripe.Error`, whose `extra` also has the body.
+  # This clause is for `Stripe.Error`, whose `extra` also has the body.
   defp http_status(%{extra: %{http_status: status}}) when status in 100..599, do: status
   defp http_status({{_version, status, _phrase}, _, _body}) when status in 100..599, do: status
   defp http_status({:http_error, status, _response}) when status in 100..599, do: status

@@ -1,7 +1,7 @@
 defmodule Brama.Outcome.Unseen do
   @moduledoc false
   # Warns of a guarded call that returns work whose end the client cannot see, once for each type.
-  # It also warns of a server's error in a response that no handler judges.
+  # It also warns of a server's error in a response that no handler classifies.
 
   alias Brama.{Log, Status}
   alias Brama.Base.Settings

@@ -17,7 +17,7 @@ defmodule Brama.Session.Feed do
             connection_unregistered connection_removed)a
   @wrong_requests ~w(wrong_requests_started wrong_requests_ended)a
   @subtypes ~w(condition_updated suspension_started suspension_ended)a ++ @wrong_requests
-  # The names of 0.12.0, of 0.11.0 and of 0.10.0.
+  # The names that came with 0.12.0, with 0.11.0 and with 0.10.0.
   @newer [@wrong_requests, @subtypes -- @wrong_requests, [:condition_change]]
   @by_name Map.new(@types ++ @subtypes, &{Atom.to_string(&1), &1})
   @first_message 2_000

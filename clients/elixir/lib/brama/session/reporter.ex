@@ -41,7 +41,7 @@ defmodule Brama.Session.Reporter do
   @impl true
   def init(nil) do
     Cluster.give_up(0, "the reporter has crashed")
-    # An earlier reporter can have taken circuits from the agenda, and not asked them.
+    # An earlier reporter can have taken circuits from the work queue, and not asked them.
     for {_, pid} <- Gate.circuits(), do: WorkQueue.add(pid)
 
     state = %{

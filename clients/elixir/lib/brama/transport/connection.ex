@@ -27,7 +27,7 @@ defmodule Brama.Transport.Connection do
            transport.connect(address, node.port, [family | @options] ++ tls, Clock.left(until)),
          do: {:ok, {transport, socket}}
   catch
-    # For example a system without certificates.
+    # For example, `TLS.options/1` raises on a system without certificates.
     _kind, cause -> {:error, cause}
   end
 
@@ -50,7 +50,7 @@ defmodule Brama.Transport.Connection do
   def close({:ssl, socket}), do: :ssl.close(socket, 0)
 
   def close({:gen_tcp, socket}) do
-    # Otherwise it waits for a frozen node to take the unsent data.
+    # Without this option, closing waits for a frozen node to take the unsent data.
     _ = :inet.setopts(socket, linger: {true, 0})
     :gen_tcp.close(socket)
   end

@@ -16,7 +16,7 @@ defmodule Brama.Transport.Lanes do
   @spec start_link(term()) :: GenServer.on_start()
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
-  @doc "Runs `fun` in the caller when it is its turn, unless that is after `until`."
+  @doc "Runs `fun` in the caller when the lane has room, unless that is after `until`."
   @spec run(lane(), integer(), (-> result)) :: result | :too_late when result: term()
   def run(lane, until, fun) do
     id = System.unique_integer([:monotonic])

@@ -20,7 +20,7 @@ defmodule Brama.Transport.Requests do
   @spec attempt_timeout() :: pos_integer()
   def attempt_timeout, do: @attempt_timeout + Nodes.get(:extra_wait)
 
-  @doc "Tries the nodes in turn until the deadline. The request must be safe to repeat."
+  @doc "Tries one node after the other until the deadline. The request must be safe to repeat."
   @spec request(String.t(), String.t(), map() | nil, integer(), Lanes.lane()) :: HTTP.result()
   def request(method, path, body, until, lane \\ :commands) do
     attempt = fn -> attempt(method, path, body, min(until, Clock.deadline(attempt_timeout()))) end

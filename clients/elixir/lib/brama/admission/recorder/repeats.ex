@@ -2,7 +2,7 @@ defmodule Brama.Admission.Recorder.Repeats do
   @moduledoc false
   # The fast path for a failure that follows another in the same millisecond, and changes no
   # decision. The gate and the deadlines stay as they are. `Brama.Admission.Recorder.collect/1` puts
-  # these failures into the outcomes before the circuit handles another message.
+  # these failures among the waiting outcomes before the circuit handles another message.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{Events, Gate, OfflineBreaker, Recorder, State}
