@@ -18,10 +18,10 @@ const (
 // A ticket stands for one admitted call.
 type ticket struct {
 	*grant
-	timer  timerID
-	cohort *cohort    // nil unless the call counts as running, or sharedPlace.
-	outer  *outerCall // nil unless the calls inside this one share its place or its permit.
-	lender *outerCall // nil unless this call shares the place of another.
+	timer     timerID
+	cohort    *cohort    // nil unless the call counts as running, or sharedPlace.
+	outer     *outerCall // nil unless the calls inside this one share its place or its permit.
+	slotOwner *outerCall // nil unless this call shares the place of another.
 	// Between these, the call has waited for the client. A rejection takes the place of the admission.
 	askedAt, admittedAt instant
 	// The sum of the stalls of the process at admittedAt.
@@ -58,7 +58,7 @@ func (c *Client) newCaller(ctx context.Context, timeout time.Duration, outer *ou
 	}
 	return caller{
 		waitLimits: c.waitLimits(ctx, timeout, now), askedAt: now, outer: outer,
-		overdueAt: now.add(min(available/permitPart, probePatience)), giveUpAt: now.add(available),
+		overdueAt: now.add(min(available/permitPart, probeWaitLimit)), giveUpAt: now.add(available),
 	}
 }
 
@@ -92,7 +92,7 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 	}
 	if t.grant = g.fast.Load(); t.grant != nil {
 		if g.load.isCounted() {
-			g.takePlace(ctx, t, g.outerOf(ctx), timeout)
+			g.takeSlot(ctx, t, g.outerOf(ctx), timeout)
 		}
 		return nil
 	}
@@ -160,7 +160,7 @@ func (g *gate) countRejection(now instant) *RejectedError {
 // start needs the lock.
 func (g *gate) start(ctx context.Context, t *ticket, granted *grant, outer *outerCall, timeout time.Duration) {
 	t.grant = granted
-	if g.takePlace(ctx, t, outer, timeout); t.outer != nil {
+	if g.takeSlot(ctx, t, outer, timeout); t.outer != nil {
 		t.outer.hasGoroutine = t.outer.isProbe || (g.view.shedding != nil && g.breaker == nil)
 	}
 	if g.view.slow != 0 {
@@ -170,14 +170,14 @@ func (g *gate) start(ctx context.Context, t *ticket, granted *grant, outer *oute
 	}
 }
 
-// takePlace counts an admitted call as running, unless it shares the place of outer. A shared place
+// takeSlot counts an admitted call as running, unless it shares the place of outer. A shared place
 // is not passed on, so that it ends with the call that owns it.
-func (g *gate) takePlace(ctx context.Context, t *ticket, outer *outerCall, timeout time.Duration) {
-	if outer.lends() {
-		t.cohort, t.lender = sharedPlace, outer
+func (g *gate) takeSlot(ctx context.Context, t *ticket, outer *outerCall, timeout time.Duration) {
+	if outer.sharesSlot() {
+		t.cohort, t.slotOwner = sharedSlot, outer
 	}
 	g.load.begin(ctx, t, timeout)
-	if isProbe := t.probing.Load() || t.grant == overdueGrant; isProbe || (t.cohort != nil && t.cohort != sharedPlace) {
+	if isProbe := t.probing.Load() || t.grant == overdueGrant; isProbe || (t.cohort != nil && t.cohort != sharedSlot) {
 		t.outer = &outerCall{Context: ctx, terms: g.terms.Load(), isProbe: isProbe}
 	}
 }

@@ -8,12 +8,12 @@ const (
 	adviceGrace = time.Second
 )
 
-// A probeAdvice is a time to retry that grows while a probe runs: "Advice after the open period" in
+// A advice is a time to retry that grows while a probe runs: "Advice after the open period" in
 // docs/internals/protocol.md. It needs the gate's lock.
-type probeAdvice struct{ since, until instant }
+type advice struct{ since, until instant }
 
 // next returns the advice for one more rejected call.
-func (a *probeAdvice) next(now instant) time.Duration {
+func (a *advice) next(now instant) time.Duration {
 	if now > a.until.add(adviceGrace) {
 		a.since = now
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 func TestTheAdviceGrowsUntilNoCallReturns(t *testing.T) {
-	var advice probeAdvice
+	var advice advice
 	for _, c := range []struct{ at, least millis }{{0, 500}, {1000, 2500}, {4000, 8500}, {13000, 20000}, {45000, 500}} {
 		pause := advice.next(clockOrigin.add(c.at.duration()))
 		equal(t, pause >= c.least.duration() && pause <= c.least.duration()*3/2, true)

@@ -12,7 +12,7 @@ import (
 
 // After this time, a response is a success as soon as its caller does not wait for the body. So a
 // stream, a long download and a body that nobody closes do not keep their calls running.
-const bodyPatience = time.Second
+const bodyWaitLimit = time.Second
 
 // A download is the body of a response. It ends the call, unless the head has done so.
 type download struct {
@@ -34,7 +34,7 @@ func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
 		call.circuit.gate.stopTiming(&call.ticket)
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		call.circuit, d.timer = nil, time.AfterFunc(bodyPatience, func() {
+		call.circuit, d.timer = nil, time.AfterFunc(bodyWaitLimit, func() {
 			d.endIf(nil, func() bool {
 				d.late = true
 				return !d.reading

@@ -151,7 +151,7 @@ func (c *Call) Done(err error) {
 	if circuit := c.circuit; circuit == nil {
 		return
 	} else if err != nil || circuit.isExcluded != nil || circuit.isSuccessful != nil {
-		c.end(c.judge(err, nil))
+		c.end(c.classify(err, nil))
 	} else if c.limit != nil {
 		c.end(outcome{kind: succeeded})
 	} else {
@@ -161,8 +161,8 @@ func (c *Call) Done(err error) {
 	}
 }
 
-// judge also takes the response of a Transport for which err stands, or nil.
-func (c *Call) judge(err error, response *http.Response) outcome {
+// classify also takes the response of a Transport for which err stands, or nil.
+func (c *Call) classify(err error, response *http.Response) outcome {
 	found := findings{ofTransport: response}
 	circuit := c.circuit
 	found.inspect(err)

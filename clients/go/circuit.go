@@ -149,7 +149,7 @@ func (g *gate) declare(settings *Settings) error {
 	}
 	g.listeners = withListener(g.listeners, settings.OnStateChange)
 	if declared.follows && !g.registration.follows && !g.client.alone.Load() {
-		g.client.registrar.add(g)
+		g.client.requester.add(g)
 	}
 	if g.registration = declared; g.view.missing() {
 		g.view.classes, g.view.offline = declared.policy.classRules(), declared.policy.offlineRules(g.view.defaults, g.client.config.Standalone)

@@ -14,11 +14,11 @@ type Client struct {
 	config Config
 	nodes  nodes
 	info   clientInfo
-	stalls stallMeter
+	stalls stalls
 
 	network      *network
 	reporter     *reporter
-	registrar    *registrar
+	requester    *requester
 	timekeeper   *timekeeper
 	callbacks    *mailbox[func()]
 	logs         *mailbox[func()]
@@ -103,7 +103,7 @@ func NewClient(config Config) (*Client, error) {
 	c.network = &network{client: c, idle: map[node][]*connection{}}
 	c.reporter = newReporter(c)
 	c.rejectionLog = &rejectionLog{client: c, waiting: map[*loggedCircuit]bool{}}
-	c.registrar = &registrar{client: c, wake: newSignal(), queued: map[*gate]bool{}}
+	c.requester = &requester{client: c, wake: newSignal(), queued: map[*gate]bool{}}
 	c.ctx, c.stop = context.WithCancelCause(context.Background())
 	c.cluster.Store(new(string))
 	c.pace.Store(&pace{MaxShare: 1})
@@ -115,7 +115,7 @@ func NewClient(config Config) (*Client, error) {
 		}
 		c.spawn(c.writeLogs)
 		c.spawn(c.reporter.run)
-		c.spawn(c.registrar.run)
+		c.spawn(c.requester.run)
 		c.spawn(c.timekeeper.run)
 	}
 	return c, nil
@@ -215,7 +215,7 @@ func (c *Client) connect(g *gate) {
 		c.spawn(w.run)
 		c.spawn(w.search.run)
 	}
-	c.registrar.add(g)
+	c.requester.add(g)
 }
 
 func (c *Client) identity() clientInfo {

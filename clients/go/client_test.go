@@ -109,7 +109,7 @@ func TestAWrongTokenFailsRequestsButNoCall(t *testing.T) {
 	config.Token, config.TokenFile, config.AcquireTimeout, config.Timeout = "wrong", "", time.Millisecond, time.Millisecond
 	circuit := newClient(t, config).MustCircuit(Settings{Name: randomID()})
 	must(t, circuit.Do(background, succeed))
-	ctx, cancel := context.WithTimeout(background, patience)
+	ctx, cancel := context.WithTimeout(background, waitLimit)
 	defer cancel()
 	var refusal *ClusterError
 	equal(t, errors.As(circuit.Register(ctx), &refusal), true)
@@ -234,7 +234,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 			equal(t, errors.Is(err, ErrDropped), title == "unreachable" || title == "mute")
 			equal(t, errors.Is(err, context.DeadlineExceeded) || title != "mute", true)
 			equal(t, err == nil, title == "cluster" || title == "standalone")
-			ctx, cancel := context.WithTimeout(background, patience)
+			ctx, cancel := context.WithTimeout(background, waitLimit)
 			defer cancel()
 			must(t, client.Close(ctx))
 			receive(t, subscription.Done())

@@ -74,7 +74,7 @@ func (g *gate) followAfterRemoval() {
 	if g.view.missing() {
 		g.hasFollowed = false
 	} else if g.wasMissing && g.registration.follows && !g.hasFollowed {
-		g.client.registrar.add(g)
+		g.client.requester.add(g)
 	}
 	g.wasMissing = g.view.missing()
 }

@@ -143,7 +143,7 @@ func factsOf(err error, found *findings, class string, reasons Reasons, reportsL
 
 // searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that text.
 func searchFacts(err error, grpcClass string, reasons Reasons) facts {
-	var s search
+	var s factSearch
 	chains := s.visit(err)
 	if !s.hasGroup {
 		if said := &chains[0]; !said.isAnswer() && grpcClass != "" {

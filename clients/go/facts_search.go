@@ -14,8 +14,8 @@ import (
 // The errors and their parts that one search reads. A tree of errors can have a cycle.
 const maxSearched = 1024
 
-// A search turns a tree of errors into chains. Unlike findings, it decides no class.
-type search struct {
+// A factSearch turns a tree of errors into chains. Unlike findings, it decides no class.
+type factSearch struct {
 	hasGroup bool
 	// A connection or a body has ended. An empty body causes that, too.
 	eof   bool
@@ -24,7 +24,7 @@ type search struct {
 
 // involvesDependency reports whether an error has a status, a timeout or an error of the network.
 func involvesDependency(err error) bool {
-	var s search
+	var s factSearch
 	chains := s.visit(err)
 	return s.eof || slices.ContainsFunc(chains, func(said statement) bool {
 		return said.hasStatus() || said.timeout || said.network
@@ -39,15 +39,15 @@ func withoutWrappers(err error) error {
 	return err
 }
 
-func (s *search) step() bool {
+func (s *factSearch) step() bool {
 	s.steps++
 	return !s.isExhausted()
 }
 
-func (s *search) isExhausted() bool { return s.steps > maxSearched }
+func (s *factSearch) isExhausted() bool { return s.steps > maxSearched }
 
 // visit returns one statement for each chain of err, and at least one.
-func (s *search) visit(err error) []statement {
+func (s *factSearch) visit(err error) []statement {
 	if err = withoutWrappers(err); err == nil || !s.step() {
 		return []statement{{}}
 	} else if reflect.TypeOf(err) != plainType {
@@ -61,7 +61,7 @@ func (s *search) visit(err error) []statement {
 	return []statement{said}
 }
 
-func (s *search) visitForeign(err error) (chains []statement) {
+func (s *factSearch) visitForeign(err error) (chains []statement) {
 	if _, isRejection := err.(*RejectedError); isRejection {
 		return []statement{{isAborted: true}}
 	}
@@ -88,7 +88,7 @@ func (s *search) visitForeign(err error) (chains []statement) {
 	return chains
 }
 
-func (s *search) visitCauses(err error, r *reading) []statement {
+func (s *factSearch) visitCauses(err error, r *reading) []statement {
 	if len(r.writeErrors) > 0 {
 		return s.visitGroup(r.writeErrors)
 	}
@@ -106,7 +106,7 @@ func (s *search) visitCauses(err error, r *reading) []statement {
 	return s.visit(r.cause)
 }
 
-func (s *search) visitGroup(members []error) (chains []statement) {
+func (s *factSearch) visitGroup(members []error) (chains []statement) {
 	for _, member := range members {
 		if member != nil && !s.isExhausted() {
 			chains = append(chains, s.visit(member)...)
@@ -120,7 +120,7 @@ func (s *search) visitGroup(members []error) (chains []statement) {
 
 // visitSentence takes each error of fmt.Errorf for the cause of the one before it. So a label such
 // as ErrPayment is no failure of its own.
-func (s *search) visitSentence(parts []error) []statement {
+func (s *factSearch) visitSentence(parts []error) []statement {
 	chains := []statement{{}}
 	for _, part := range parts {
 		var longer []statement

@@ -31,7 +31,7 @@ var rpcNames = func() map[string]bool {
 // A reading collects the statement of one error from its members and their parts.
 type reading struct {
 	statement
-	search *search
+	search *factSearch
 	// It serves if no header has a time.
 	retryOfField retryTime
 	// The least specific code: Google has INVALID_ARGUMENT there for an invalid key.

@@ -29,7 +29,7 @@ type gate struct {
 	// The last pause of the process that the fast paths have taken into account.
 	lastPause  atomic.Pointer[pause]
 	goroutines markedGoroutines
-	terms      atomic.Pointer[lendingTerms]
+	terms      atomic.Pointer[sharingTerms]
 	results    checkedTypes
 
 	mu sync.Mutex
@@ -56,14 +56,14 @@ type gate struct {
 	// After a pause of the process, calls wait for a new stream until this time.
 	staleUntil   instant
 	settledPause *pause
-	breaker      *breaker
+	breaker      *offlineBreaker
 	own          ownBreaker
 	outcomes     outcomes
 	hurried      urgency // What the reporter was told since it took the outcomes.
 	timed        timedCalls
 	load         load
 	backlog      backlog
-	advice       probeAdvice
+	advice       advice
 	runs         []run
 	// With report.Rates: the calls of this generation, and when their rate causes the next report.
 	recent       window
@@ -72,9 +72,9 @@ type gate struct {
 	recoveredAt       instant
 	reportNextSuccess bool
 
-	search   *nodeSearch // nil without a watcher.
-	heard    heardMode
-	recovery recovery
+	search       *nodeSearch // nil without a watcher.
+	heard        heardMode
+	offlineCalls offlineCalls
 
 	holdUntil  instant // never without a hold.
 	holdReason string
@@ -90,7 +90,7 @@ type gate struct {
 	// When this circuit alone goes offline, because those requests get no answer. Otherwise never.
 	unansweredAt instant
 	// The probes with a permit of the current generation.
-	probes *ownProbes
+	probes *probes
 	// The rounds of probes that were cancelled after a rejection, but not clearly because of it.
 	lateRounds int
 
@@ -124,7 +124,7 @@ type grant struct {
 	// It belongs to a probe that has not ended.
 	probing atomic.Bool
 	// It is set when a probe begins.
-	period       *ownProbes
+	period       *probes
 	cancellation cancellation
 }
 
@@ -138,10 +138,10 @@ func newGate(client *Client, circuit name, declared registration) *gate {
 	g := &gate{
 		client: client, name: circuit, registration: declared, logged: loggedCircuit{name: circuit},
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, client.config.Standalone, 0),
-		probes: &ownProbes{}, holdUntil: never, unansweredAt: never,
+		probes: &probes{}, holdUntil: never, unansweredAt: never,
 		state: StateClosed, settledPause: client.stalls.lastPause.Load(),
 	}
-	g.terms.Store(&lendingTerms{gate: g})
+	g.terms.Store(&sharingTerms{gate: g})
 	return g
 }
 
@@ -182,7 +182,7 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 		return nil, 0
 	case v.admit == admitAsk:
 		return g.decideProbe(now, call)
-	case v.shedding != nil && call.outer.lends():
+	case v.shedding != nil && call.outer.sharesSlot():
 		return g.current, 0
 	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
 		return g.reject(CauseShedding, v.rejection.Reason, retryHint{pause: g.backlog.push(&v.rejection, now)})
@@ -211,7 +211,7 @@ func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
 }
 
 // decideBesideProbe is for a call that cannot be a probe.
-func (g *gate) decideBesideProbe(probes *ownProbes, now instant, call *caller, canWait bool) (*grant, instant) {
+func (g *gate) decideBesideProbe(probes *probes, now instant, call *caller, canWait bool) (*grant, instant) {
 	until := call.overdueAt
 	if !canWait || now >= until {
 		if probes.passesOverdue(call.askedAt) {
@@ -255,7 +255,7 @@ func (g *gate) decideLocally(now instant, call *caller) (*grant, instant) {
 	case b.probes.coversCall(now):
 		return nestedGrant, 0
 	case b.probe == nil:
-		b.probe, b.retryAt = b.probes.begin(newProbe(0, g.current.epoch, ""), now), now.add(probePatience)
+		b.probe, b.retryAt = b.probes.begin(newProbe(0, g.current.epoch, ""), now), now.add(probeWaitLimit)
 		return b.probe, 0
 	default:
 		return g.decideBesideProbe(b.probes, now, call, true)
@@ -355,7 +355,7 @@ func (g *gate) refresh(now instant) {
 	if state != g.state && (!v.missing() || v.modeUntil != 0 || g.decidesWithoutView(now) || b.state != StateClosed) {
 		g.client.announce(g, g.state, state, reason)
 		if g.state = state; state != StateHalfOpen {
-			g.advice = probeAdvice{}
+			g.advice = advice{}
 		}
 		if state == StateClosed {
 			g.lateRounds = 0
@@ -394,7 +394,7 @@ func (g *gate) refreshBreaker(now instant) {
 		return
 	}
 	if g.breaker == nil {
-		g.breaker = &breaker{state: StateClosed}
+		g.breaker = &offlineBreaker{state: StateClosed}
 		switch {
 		case g.holdUntil != never:
 			g.breaker.inherit(g.holdReason, g.own.retryAt(&v.offline, min(now, g.holdUntil)))

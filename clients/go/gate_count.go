@@ -10,10 +10,10 @@ const rateReportGap = 100 * time.Millisecond
 
 // A run is the consecutive failures of this process for one count of the hold.
 type run struct {
-	rule     string // A class or range with a rule, or "" for all other failures.
-	began    instant
-	failures int
-	unpicked uint64
+	rule      string // A class or range with a rule, or "" for all other failures.
+	began     instant
+	failures  int
+	unsampled uint64
 }
 
 // end counts the end of a call, and returns as what.
@@ -57,11 +57,11 @@ func (g *gate) end(t *ticket, o outcome) kind {
 			o.class = o.typeClass
 		}
 	}
-	if t.lender != nil && o.kind == failed && !g.view.ignores(o.class) {
-		t.lender.progress.Add(1)
+	if t.slotOwner != nil && o.kind == failed && !g.view.ignores(o.class) {
+		t.slotOwner.progress.Add(1)
 	}
-	if g.breaker != nil || g.recovery.generation != 0 {
-		g.noteRecovery(t, &o)
+	if g.breaker != nil || g.offlineCalls.generation != 0 {
+		g.noteOfflineCall(t, &o)
 	}
 	draw := 0.0
 	if g.share > 0 {
@@ -109,7 +109,7 @@ func (g *gate) stopTiming(t *ticket) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := clock()
-	if call := &g.timed.slots[t.timer.slot]; call.serial == t.timer.serial && now.add(-g.client.stalls.before(now)) < call.slowAt {
+	if call := &g.timed.entries[t.timer.index]; call.serial == t.timer.serial && now.add(-g.client.stalls.before(now)) < call.slowAt {
 		call.slowAt = never
 	}
 }
@@ -121,9 +121,9 @@ func (g *gate) countSlowCalls() {
 	now, next := clock(), never
 	g.settle(now)
 	stalled := g.client.stalls.before(now)
-	for slot, call := range g.timed.slots {
+	for index, call := range g.timed.entries {
 		if slowAt := call.slowAt.add(stalled); call.serial != 0 && slowAt <= now {
-			g.timed.stop(timerID{slot, call.serial})
+			g.timed.stop(timerID{index, call.serial})
 			g.countSlow(call.grant, now)
 		} else if call.serial != 0 {
 			next = min(next, slowAt)
@@ -162,10 +162,10 @@ func (g *gate) shareOf(k kind) float64 {
 // It returns the item of an ordinary call.
 func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant) *item {
 	report, reporter, isFailure := &g.report, g.client.reporter, o.kind == failed
-	picked := report.Share == nil || draw < g.shareOf(o.kind) || granted.permit != ""
+	sampled := report.Share == nil || draw < g.shareOf(o.kind) || granted.permit != ""
 	i := g.record(granted, o, 1, now)
-	if picked {
-		i.picked.add(o.kind, 1)
+	if sampled {
+		i.sampled.add(o.kind, 1)
 	}
 	if o.retryAfter > 0 && report.RetryAfter {
 		i.complete = true
@@ -187,12 +187,12 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 	}
 	if (isFailure && report.Failures) || (!isFailure && g.reportNextSuccess) {
 		g.hurry(urgent)
-	} else if picked && report.Share != nil {
+	} else if sampled && report.Share != nil {
 		g.hurry(early)
 	}
 	if isFailure {
 		g.reportNextSuccess = g.reportNextSuccess || (report.Failures && report.Share == nil)
-		g.extendRun(i, o, picked, now)
+		g.extendRun(i, o, sampled, now)
 	} else {
 		g.reportNextSuccess, g.runs = false, g.runs[:0]
 	}
@@ -223,7 +223,7 @@ func (g *gate) watchesRate() bool { return g.report.Rates && g.view.offline.rate
 // isFailing reports whether a success can be the call that the rate of this process still needs.
 func (g *gate) isFailing(now instant) (failing bool) {
 	if g.watchesRate() {
-		failing, _ = g.recent.judge(&g.view.offline, now)
+		failing, _ = g.recent.evaluate(&g.view.offline, now)
 	}
 	return failing
 }
@@ -250,7 +250,7 @@ func (g *gate) limitOf(rule string) int {
 	return g.view.holdAfter
 }
 
-func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
+func (g *gate) extendRun(i *item, o *outcome, sampled bool, now instant) {
 	v, b := &g.view, g.breaker
 	rule, index := v.ruleOf(o.class), 0
 	for index < len(g.runs) && g.runs[index].rule != rule {
@@ -260,8 +260,8 @@ func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 		g.runs = append(g.runs, run{rule: rule, began: now})
 	}
 	r := &g.runs[index]
-	if r.failures++; !picked {
-		r.unpicked++
+	if r.failures++; !sampled {
+		r.unsampled++
 	}
 	switch limit := g.limitOf(rule); {
 	case limit == 0 || r.failures < limit:
@@ -269,7 +269,7 @@ func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 		b.open(publicReason(o.text()), now.add(v.offline.open))
 	case b == nil && g.holdUntil == never && v.modeUntil == 0:
 		if now.since(r.began)/time.Duration(limit) <= g.report.Burst.duration() {
-			i.picked.add(failed, r.unpicked)
+			i.sampled.add(failed, r.unsampled)
 		}
 		g.hurry(urgent)
 		if config := &g.client.config; config.OnUnreachable == UnreachableAllow {
@@ -382,7 +382,7 @@ func (g *gate) settleSuccesses() {
 	if count := g.successes; count > 0 {
 		g.successes, g.own = 0, ownBreaker{}
 		if i := g.record(g.current, &outcome{kind: succeeded}, count, g.successesSince); g.report.Share == nil {
-			i.picked.add(succeeded, count)
+			i.sampled.add(succeeded, count)
 		}
 	}
 }

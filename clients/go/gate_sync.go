@@ -70,9 +70,9 @@ func (g *gate) take(isRegular bool) (items []takenItem, every time.Duration) {
 	g.probes.onSent()
 	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
 	if g.refresh(now); g.report.Load {
-		g.load.state(items, g.share, now)
+		g.load.addToItems(items, g.share, now)
 	}
-	return append(items, g.recovery.take(g.name, now)...), g.report.limit(forever)
+	return append(items, g.offlineCalls.take(g.name, now)...), g.report.limit(forever)
 }
 
 // discard removes all outcomes, and returns their number.
@@ -138,7 +138,7 @@ func (g *gate) onNewCluster() {
 		g.beginEpoch(now)
 		g.view.tag, g.view.revision, g.streamed = "", 0, false
 		g.seen, g.unregistered, g.registerAt, g.lastSuspension = 0, false, 0, 0
-		g.hasFollowed, g.heard, g.recovery = false, heardMode{}, recovery{}
+		g.hasFollowed, g.heard, g.offlineCalls = false, heardMode{}, offlineCalls{}
 	})
 }
 
@@ -157,7 +157,7 @@ func (g *gate) onView(message *circuitView, fromStream bool) {
 			g.reviewHeardMode()
 			// A stream that has never ended does not show that permits get answers again.
 			if g.offlineAt != never || now < g.unansweredAt {
-				g.reportRecovery()
+				g.reportOfflineCalls()
 			}
 			g.followAfterRemoval()
 			g.unregistered = g.view.missing() && (g.unregistered || message.Unregistered)
@@ -181,11 +181,11 @@ func (g *gate) replaceView(v view, now instant) {
 	}
 	if isNew {
 		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
-		g.recent, g.probes = window{}, &ownProbes{}
+		g.recent, g.probes = window{}, &probes{}
 		if v.admit == admitAll {
 			g.own = ownBreaker{}
 		} else if v.admit == admitNone {
-			g.advice = probeAdvice{}
+			g.advice = advice{}
 		}
 	}
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
@@ -214,7 +214,7 @@ func (g *gate) obey(s *suspension, now instant) {
 func (g *gate) awaitRegistration(now instant) instant {
 	if !g.unregistered && g.awaitViewUntil == 0 && now >= g.registerAt {
 		g.awaitViewUntil = now.add(g.client.config.AcquireTimeout)
-		g.client.registrar.add(g)
+		g.client.requester.add(g)
 	}
 	return g.awaitViewUntil
 }

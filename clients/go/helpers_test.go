@@ -18,7 +18,7 @@ import (
 )
 
 // The tests wait for so long for what must happen.
-const patience = time.Minute
+const waitLimit = time.Minute
 
 var (
 	background  = context.Background()
@@ -67,7 +67,7 @@ func startNode() (Config, error) {
 		Endpoints: []string{fmt.Sprintf("127.0.0.1:%d", port)},
 		CA:        filepath.Join(folder, "ca.crt"), TokenFile: filepath.Join(folder, "admin.token"),
 		// A busy machine must not make a client decide offline.
-		Timeout: patience, AcquireTimeout: patience, UnreachableAfter: time.Hour, Logger: silent,
+		Timeout: waitLimit, AcquireTimeout: waitLimit, UnreachableAfter: time.Hour, Logger: silent,
 	}
 	client, err := NewClient(config)
 	if err != nil {
@@ -146,7 +146,7 @@ func newClient(t testing.TB, config Config) *Client {
 
 func standalone(t testing.TB, settings Settings) *Circuit {
 	settings.Name = "pay"
-	return newClient(t, Config{Standalone: true, Timeout: patience, Logger: silent}).MustCircuit(settings)
+	return newClient(t, Config{Standalone: true, Timeout: waitLimit, Logger: silent}).MustCircuit(settings)
 }
 
 // connected is a new circuit of a new client, once the stream has brought its view.
@@ -221,7 +221,7 @@ func matches(t testing.TB, err, target error) {
 
 func eventually(t testing.TB, what string, holds func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !holds(); time.Sleep(2 * time.Millisecond) {
+	for deadline := time.Now().Add(waitLimit); !holds(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited in vain for %s", what)
 		}
@@ -233,7 +233,7 @@ func receive[T any](t testing.TB, values <-chan T) T {
 	select {
 	case value := <-values:
 		return value
-	case <-time.After(patience):
+	case <-time.After(waitLimit):
 		t.Fatal("nothing was sent")
 		panic("unreachable")
 	}

@@ -21,16 +21,16 @@ type cohort struct {
 	ended int64
 }
 
-// sharedPlace is the cohort of a call inside another one. It is timed, but does not count.
-var sharedPlace = new(cohort)
+// sharedSlot is the cohort of a call inside another one. It is timed, but does not count.
+var sharedSlot = new(cohort)
 
 // A load counts and limits the running calls of a gate: "Limit" in docs/internals/protocol.md.
 // All but begin and isCounted need the lock of the gate.
 type load struct {
-	young              atomic.Pointer[cohort] // nil without report.load.
-	old                *cohort
-	limit              viewLimit
-	turnedAt, filledAt instant
+	young                   atomic.Pointer[cohort] // nil without report.load.
+	old                     *cohort
+	limit                   viewLimit
+	cohortBeganAt, filledAt instant
 	// rounding decides whether the fraction of limit.Running is a place.
 	rounding, tokens  float64
 	successes         uint64 // Since the last report.
@@ -43,31 +43,33 @@ func (l *load) follow(counts bool, limit *viewLimit, now instant) {
 		l.young.Store(nil)
 	} else if l.young.Load() == nil {
 		l.young.Store(&cohort{})
-		l.old, l.turnedAt, l.rounding = &cohort{}, now, rand.Float64()
+		l.old, l.cohortBeganAt, l.rounding = &cohort{}, now, rand.Float64()
 	}
 	l.running(now)
 	l.fill(now)
 	l.limit = *cmp.Or(limit, &viewLimit{})
 	// A shorter turn must not forget the calls that have just begun.
-	l.turnedAt = max(l.turnedAt, now.add(-l.turn()))
+	l.cohortBeganAt = max(l.cohortBeganAt, now.add(-l.cohortSpan()))
 }
 
 // isCounted reports whether the view has report.load, as that of an adaptive circuit does.
 func (l *load) isCounted() bool { return l.young.Load() != nil }
 
-func (l *load) turn() time.Duration { return cmp.Or(l.limit.MaxCall.duration(), maxCallWithoutLimit) }
+func (l *load) cohortSpan() time.Duration {
+	return cmp.Or(l.limit.MaxCall.duration(), maxCallWithoutLimit)
+}
 
 func (l *load) running(now instant) int64 {
 	young := l.young.Load()
 	if young == nil {
 		return 0
 	}
-	if age := now.since(l.turnedAt); age >= l.turn() {
-		if l.old, young = young, new(cohort); age/2 >= l.turn() {
+	if age := now.since(l.cohortBeganAt); age >= l.cohortSpan() {
+		if l.old, young = young, new(cohort); age/2 >= l.cohortSpan() {
 			l.old = &cohort{}
 		}
 		l.young.Store(young)
-		l.turnedAt = now.add(-age % l.turn())
+		l.cohortBeganAt = now.add(-age % l.cohortSpan())
 	}
 	return max(0, young.began.Load()-young.ended+l.old.began.Load()-l.old.ended)
 }
@@ -82,8 +84,8 @@ func (l *load) fill(now instant) {
 
 // admits takes a token if the call passes.
 func (l *load) admits(now instant) bool {
-	places := max(1, math.Floor(l.limit.Running+l.rounding))
-	if l.fill(now); rand.Float64() >= l.limit.Share || float64(l.running(now)) >= places || l.tokens < 1 {
+	slots := max(1, math.Floor(l.limit.Running+l.rounding))
+	if l.fill(now); rand.Float64() >= l.limit.Share || float64(l.running(now)) >= slots || l.tokens < 1 {
 		return false
 	}
 	l.tokens--
@@ -91,7 +93,7 @@ func (l *load) admits(now instant) bool {
 }
 
 func (l *load) begin(ctx context.Context, t *ticket, timeout time.Duration) {
-	if t.cohort != sharedPlace {
+	if t.cohort != sharedSlot {
 		if t.cohort = l.young.Load(); t.cohort == nil {
 			return
 		}
@@ -106,7 +108,7 @@ func (l *load) begin(ctx context.Context, t *ticket, timeout time.Duration) {
 }
 
 func (l *load) end(t *ticket, o *outcome) {
-	if t.cohort != sharedPlace {
+	if t.cohort != sharedSlot {
 		if t.cohort.ended++; l.limit.Running > 0 {
 			l.rounding = rand.Float64()
 		}
@@ -134,7 +136,7 @@ func (o *outcome) addDuration(admittedAt instant) {
 	}
 }
 
-func (l *load) state(items []takenItem, share float64, now instant) {
+func (l *load) addToItems(items []takenItem, share float64, now instant) {
 	running, timeout := l.running(now), cmp.Or(l.timeoutMs.Load(), l.timedOut.Milliseconds())
 	for _, item := range items {
 		item.Load = &statedLoad{running, min(l.success.Microseconds(), math.MaxUint32), min(timeout, math.MaxUint32), share}

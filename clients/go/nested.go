@@ -23,7 +23,7 @@ const (
 // call of an adaptive circuit allocates one, so it is kept at 32 bytes.
 type outerCall struct {
 	context.Context
-	terms   *lendingTerms
+	terms   *sharingTerms
 	isProbe bool
 	// Whether its goroutine is marked. That takes microseconds, so it needs a probe or shedding.
 	hasGoroutine bool
@@ -31,9 +31,9 @@ type outerCall struct {
 	progress atomic.Int32
 }
 
-// lendingTerms belong to the outer calls of one generation. Such a call can last for hours, and
+// sharingTerms belong to the outer calls of one generation. Such a call can last for hours, and
 // must not turn the guard off.
-type lendingTerms struct {
+type sharingTerms struct {
 	gate        *gate
 	maxFailures atomic.Int32 // 0 after that generation.
 }
@@ -41,7 +41,7 @@ type lendingTerms struct {
 // renewTerms follows each view, and needs the lock.
 func (g *gate) renewTerms(isNewGeneration, isDown bool) {
 	if isNewGeneration {
-		g.terms.Swap(&lendingTerms{gate: g}).maxFailures.Store(0)
+		g.terms.Swap(&sharingTerms{gate: g}).maxFailures.Store(0)
 	}
 	if terms := g.terms.Load(); isDown {
 		terms.maxFailures.Store(1)
@@ -62,8 +62,8 @@ func (o *outerCall) Value(key any) any {
 
 func (o *outerCall) isRunning() bool { return o != nil && o.progress.Load() < outerEnded }
 
-// lends reports whether the calls inside o share its place now. It needs no lock.
-func (o *outerCall) lends() bool {
+// sharesSlot reports whether the calls inside o share its place now. It needs no lock.
+func (o *outerCall) sharesSlot() bool {
 	return o != nil && o.progress.Load() < o.terms.maxFailures.Load()
 }
 
@@ -84,7 +84,7 @@ func (g *gate) outerOf(ctx context.Context) *outerCall {
 	}
 	if g.goroutines.count.Load() > 0 && (outer == nil || !outer.isProbe) {
 		marked, _ := g.goroutines.calls.Load(goroutineID())
-		if own, ok := marked.(*outerCall); ok && (own.isProbe || own.lends()) {
+		if own, ok := marked.(*outerCall); ok && (own.isProbe || own.sharesSlot()) {
 			return own
 		}
 	}

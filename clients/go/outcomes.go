@@ -24,7 +24,7 @@ const (
 	rejected
 )
 
-func (s *summary) add(k kind, count uint64) {
+func (s *callSummary) add(k kind, count uint64) {
 	switch {
 	case count == 0:
 	case k == succeeded:
@@ -50,7 +50,7 @@ func (s *summary) add(k kind, count uint64) {
 }
 
 // addTotals loses the order of the other summary.
-func (s *summary) addTotals(other *summary) {
+func (s *callSummary) addTotals(other *callSummary) {
 	s.add(failed, other.Failures)
 	s.add(succeeded, other.Successes)
 	s.add(slow, other.Slow)
@@ -59,8 +59,8 @@ func (s *summary) addTotals(other *summary) {
 }
 
 // takeTotals removes as many outcomes as fit into an item. It loses their order.
-func (s *summary) takeTotals() (part summary) {
-	var rest summary
+func (s *callSummary) takeTotals() (part callSummary) {
+	var rest callSummary
 	for k, count := range [...]uint64{s.Successes, s.Failures, s.Slow, s.Ignored, s.Rejected} {
 		part.add(kind(k), min(count, maxCount))
 		rest.add(kind(k), count-min(count, maxCount))
@@ -70,13 +70,13 @@ func (s *summary) takeTotals() (part summary) {
 }
 
 // calls are those that count for rates.
-func (s *summary) calls() uint64 { return s.Successes + s.Failures + s.Slow }
+func (s *callSummary) calls() uint64 { return s.Successes + s.Failures + s.Slow }
 
-func (s *summary) total() uint64 { return s.calls() + s.Ignored + s.Rejected }
+func (s *callSummary) total() uint64 { return s.calls() + s.Ignored + s.Rejected }
 
 // A tally describes a sequence of calls.
 type tally struct {
-	summary
+	callSummary
 	classes map[string]uint64
 	order   []uint32
 }
@@ -100,7 +100,7 @@ func (t *tally) count(o *outcome, count uint64, withOrder bool) {
 
 // encode takes the sample from period, which can be nil.
 func (t *tally) encode(period *tally) callResults {
-	results, ordered := callResults{Summary: t.summary, Classes: t.classes}, t
+	results, ordered := callResults{Summary: t.callSummary, Classes: t.classes}, t
 	if period != nil {
 		scale := period.calls()/maxCount + 1
 		results.Sample, ordered = &sample{period.calls() / scale, period.Failures / scale, period.Slow / scale}, period
@@ -133,7 +133,7 @@ type item struct {
 	permit     string
 	// calls has each call once, a slow one at the limit. results has each call at its end.
 	calls, results tally
-	picked         summary
+	sampled        callSummary
 	hasSlow        bool
 	lastFailure    failure
 	facts          factEntries
@@ -178,8 +178,8 @@ func (i *item) encode(circuit name, report *reporting, period *item) *reportItem
 		ended := i.results.encode(results)
 		encoded.Results = &ended
 	}
-	if i.generation != 0 && (report.Share != nil || i.picked.calls() != i.results.calls()) {
-		encoded.Consecutive = &i.picked
+	if i.generation != 0 && (report.Share != nil || i.sampled.calls() != i.results.calls()) {
+		encoded.Consecutive = &i.sampled
 	}
 	return encoded
 }
@@ -223,8 +223,8 @@ func (w *outcomes) expire(before instant) {
 			index++
 			continue
 		}
-		w.old.calls.addTotals(&i.calls.summary)
-		w.old.results.addTotals(&i.results.summary)
+		w.old.calls.addTotals(&i.calls.callSummary)
+		w.old.results.addTotals(&i.results.callSummary)
 		w.old.hasSlow = w.old.hasSlow || i.hasSlow
 		if i.results.Failures > 0 {
 			w.old.lastFailure = i.lastFailure
@@ -278,7 +278,7 @@ func (w *outcomes) take(circuit name, report *reporting, generation int64, regul
 func (w *outcomes) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < maxOldItems; {
 		part := item{hasSlow: old.hasSlow, lastFailure: failure{reason: old.lastFailure.text()}}
-		part.calls, part.results = tally{summary: old.calls.takeTotals()}, tally{summary: old.results.takeTotals()}
+		part.calls, part.results = tally{callSummary: old.calls.takeTotals()}, tally{callSummary: old.results.takeTotals()}
 		if old.calls.total() == 0 {
 			*old = item{}
 		}

@@ -46,7 +46,7 @@ func TestOnlyEightOverdueSiblingsPassBesideAHangingProbe(t *testing.T) {
 }
 
 func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
-	g, probes := standalone(t, Settings{}).gate, ownProbes{siblingsWait: true}
+	g, probes := standalone(t, Settings{}).gate, probes{siblingsWait: true}
 	probes.begin(&grant{}, 0)
 	for passed := range maxOverdue + 1 {
 		granted, until := g.decideBesideProbe(&probes, 1, &caller{overdueAt: never, giveUpAt: never}, false)
@@ -64,7 +64,7 @@ func TestLaterCallsDoNotPassBesideAHangingProbe(t *testing.T) {
 }
 
 func TestTheRuleForSiblingsLastsUntilTheBreakerCloses(t *testing.T) {
-	var b breaker
+	var b offlineBreaker
 	waitAfterPauses := func() bool {
 		b.inherit("a failed probe", 1)
 		b.inherit("the next pause", 1)

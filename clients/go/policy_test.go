@@ -63,7 +63,7 @@ func TestANodeWithoutNotesCausesOneWarningForANewerOption(t *testing.T) {
 	}))
 	defer old.Close()
 	client := newClient(t, Config{
-		Endpoints: []string{old.URL}, Stream: Off, Timeout: patience, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		Endpoints: []string{old.URL}, Stream: Off, Timeout: waitLimit, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
 	for _, adaptive := range []Switch{On, On, Off} {
 		must(t, client.MustCircuit(Settings{Name: fmt.Sprint(adaptive), Policy: Policy{Adaptive: adaptive}}).Register(background))

@@ -14,7 +14,7 @@ const (
 	// no answer.
 	unansweredPause = time.Second
 	// A permit waits so long for a call. Meanwhile no other process can use it.
-	permitPatience = time.Second
+	permitWaitLimit = time.Second
 )
 
 // acquire asks for one permit: "Probes" in docs/internals/protocol.md. It has a goroutine of its
@@ -50,7 +50,7 @@ func (g *gate) acquire(life context.Context) {
 		}
 		if answer != nil {
 			g.unansweredAt = never
-			g.reportRecovery()
+			g.reportOfflineCalls()
 		} else if g.view.admit == admitAsk {
 			g.unansweredAt = min(g.unansweredAt, askedAt.add(c.config.UnreachableAfter))
 		}
@@ -62,7 +62,7 @@ func (g *gate) acquire(life context.Context) {
 
 	// If the caller has left, the next one can take the permit. Otherwise calls with deadlines
 	// that are short beside a round trip would never probe.
-	for until := clock().add(permitPatience); permit != nil; sleep(life, until.since(clock()), taken) {
+	for until := clock().add(permitWaitLimit); permit != nil; sleep(life, until.since(clock()), taken) {
 		g.mu.Lock()
 		if g.permit == permit && (clock() >= until || life.Err() != nil) {
 			g.returnPermit()

@@ -2,9 +2,9 @@ package brama
 
 import "math"
 
-// A recovery is what a circuit has seen of its dependency while it was offline. The cluster can
+// A offlineCalls is what a circuit has seen of its dependency while it was offline. The cluster can
 // count it as a probe. All methods of this file need the gate's lock.
-type recovery struct {
+type offlineCalls struct {
 	// When the last successful probe began, and when the last failure ended. 0: there was none.
 	probeAt, failureAt instant
 	// The successes from the first such probe on, or since a later failure.
@@ -13,12 +13,12 @@ type recovery struct {
 	generation int64
 }
 
-func (r *recovery) isEmpty() bool { return r.probeAt == 0 && r.failureAt == 0 }
+func (r *offlineCalls) isEmpty() bool { return r.probeAt == 0 && r.failureAt == 0 }
 
-// noteRecovery follows the end of a call, before the breaker learns of it.
-func (g *gate) noteRecovery(t *ticket, o *outcome) {
+// noteOfflineCall follows the end of a call, before the breaker learns of it.
+func (g *gate) noteOfflineCall(t *ticket, o *outcome) {
 	isProbe := o.kind == succeeded && !o.wasSlow && g.breaker.owns(t.grant) && !g.isOldProbe(t.grant)
-	if r := &g.recovery; o.kind == succeeded && !o.wasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
+	if r := &g.offlineCalls; o.kind == succeeded && !o.wasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
 		r.successes++
 	}
 	if g.client.alone.Load() || !(isProbe || (o.kind == failed && !g.view.ignores(o.class))) {
@@ -27,24 +27,24 @@ func (g *gate) noteRecovery(t *ticket, o *outcome) {
 	now := clock()
 	isOffline := (now >= min(g.offlineAt, g.unansweredAt) || g.view.missing()) && !g.suspended && now >= g.view.modeUntil
 	if isProbe && isOffline {
-		g.recovery.probeAt, g.recovery.successes = t.admittedAt, max(g.recovery.successes, 1)
-	} else if !isProbe && (isOffline || !g.recovery.isEmpty()) {
-		g.recovery.failureAt, g.recovery.successes = now, 0
+		g.offlineCalls.probeAt, g.offlineCalls.successes = t.admittedAt, max(g.offlineCalls.successes, 1)
+	} else if !isProbe && (isOffline || !g.offlineCalls.isEmpty()) {
+		g.offlineCalls.failureAt, g.offlineCalls.successes = now, 0
 	}
 }
 
-// reportRecovery follows each answer after which the cluster decides again.
-func (g *gate) reportRecovery() {
-	if v := &g.view; g.recovery.isEmpty() || v.modeUntil != 0 || (v.admit != admitNone && v.admit != admitAsk) {
-		g.recovery = recovery{}
-	} else if g.recovery.generation == 0 {
-		g.recovery.generation = v.generation
+// reportOfflineCalls follows each answer after which the cluster decides again.
+func (g *gate) reportOfflineCalls() {
+	if v := &g.view; g.offlineCalls.isEmpty() || v.modeUntil != 0 || (v.admit != admitNone && v.admit != admitAsk) {
+		g.offlineCalls = offlineCalls{}
+	} else if g.offlineCalls.generation == 0 {
+		g.offlineCalls.generation = v.generation
 		g.hurry(urgent)
 	}
 }
 
 // take returns the item if it is due, and does so once.
-func (r *recovery) take(circuit name, now instant) []takenItem {
+func (r *offlineCalls) take(circuit name, now instant) []takenItem {
 	if r.generation == 0 {
 		return nil
 	}
@@ -56,6 +56,6 @@ func (r *recovery) take(circuit name, now instant) []takenItem {
 		return &ms
 	}
 	generation, ages := r.generation, offlineAges{age(r.probeAt), age(r.failureAt), r.successes}
-	*r = recovery{}
+	*r = offlineCalls{}
 	return []takenItem{{&reportItem{Name: circuit, Generation: &generation, Offline: &ages}, now}}
 }

@@ -9,8 +9,8 @@ import (
 // A registration with all its metadata can have 200 KiB in JSON.
 const registrationBytes = 128 << 10
 
-// The registrar registers circuits: "Register" in docs/internals/protocol.md.
-type registrar struct {
+// The requester registers circuits: "Register" in docs/internals/protocol.md.
+type requester struct {
 	client *Client
 	wake   signal
 
@@ -19,7 +19,7 @@ type registrar struct {
 	queued map[*gate]bool
 }
 
-func (r *registrar) add(g *gate) {
+func (r *requester) add(g *gate) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.queued[g] {
@@ -28,7 +28,7 @@ func (r *registrar) add(g *gate) {
 	}
 }
 
-func (r *registrar) run(ctx context.Context) {
+func (r *requester) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if !r.registerSome(ctx) {
 			sleep(ctx, forever, r.wake)
@@ -37,7 +37,7 @@ func (r *registrar) run(ctx context.Context) {
 }
 
 // registerSome reports whether there was a circuit to register.
-func (r *registrar) registerSome(ctx context.Context) bool {
+func (r *requester) registerSome(ctx context.Context) bool {
 	c := r.client
 	for route := c.route(); ctx.Err() == nil; {
 		gates, entries := r.first()
@@ -66,7 +66,7 @@ func (r *registrar) registerSome(ctx context.Context) bool {
 }
 
 // first is the part of the queue that fits into one request. Calls wait for it, so it is small.
-func (r *registrar) first() (gates []*gate, entries []wantedCircuit) {
+func (r *requester) first() (gates []*gate, entries []wantedCircuit) {
 	r.mu.Lock()
 	gates = slices.Clone(r.queue[:min(len(r.queue), 64)])
 	r.mu.Unlock()

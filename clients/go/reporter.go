@@ -45,11 +45,11 @@ type reporter struct {
 	regularAt instant
 	earlyAt   instant
 	// Reports that can wait do so until this time.
-	patientUntil instant
+	delayedUntil instant
 	// The numbers of the last flush that was asked for, and of the last one that is done.
 	flushes, flushed uint64
 	progress         broadcast
-	session          session
+	session          sessionStamp
 	previousSession  string
 }
 
@@ -63,7 +63,7 @@ type batch struct {
 func newReporter(c *Client) *reporter {
 	return &reporter{
 		client: c, wake: newSignal(), retry: newSignal(), due: map[*gate]urgency{}, planned: map[*gate]instant{},
-		session: session{randomID(), 1}, regularAt: clock().add(jitter(c.config.ReportInterval, 0, 1)),
+		session: sessionStamp{randomID(), 1}, regularAt: clock().add(jitter(c.config.ReportInterval, 0, 1)),
 	}
 }
 
@@ -96,10 +96,10 @@ func (r *reporter) reportWithin(limit time.Duration, now instant) {
 	}
 }
 
-func (r *reporter) bePatient(until instant) {
+func (r *reporter) delayUntil(until instant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.patientUntil = until
+	r.delayedUntil = until
 }
 
 func (r *reporter) isOwn(session string) bool {
@@ -166,7 +166,7 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 		next = min(next, r.earlyAt)
 	}
 	if canWait {
-		next = max(next, r.patientUntil)
+		next = max(next, r.delayedUntil)
 	}
 	if now < next && !isFlush {
 		r.mu.Unlock()
@@ -260,7 +260,7 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 		sentAt := clock()
 		response, err := c.sync(ctx, route.node(ctx), b.request)
 		if err == nil {
-			r.setSession(session{stamp.ID, stamp.Sequence + 1})
+			r.setSession(sessionStamp{stamp.ID, stamp.Sequence + 1})
 			for index, result := range response.Results {
 				if result.Error != nil {
 					r.drop(b.request.Items[index:index+1], result.Error.from(route.current))
@@ -272,7 +272,7 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 			giveUpAt = min(giveUpAt, sentAt.add(retryLimit))
 		}
 		if err.Reason == "SESSION_EXPIRED" && giveUpAt == never {
-			stamp = session{randomID(), 1}
+			stamp = sessionStamp{randomID(), 1}
 			r.setSession(stamp)
 		} else if !err.temporary() {
 			break
@@ -280,11 +280,11 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 		route.next(ctx, err)
 	}
 	r.drop(b.request.Items, cause)
-	r.setSession(session{randomID(), 1})
+	r.setSession(sessionStamp{randomID(), 1})
 }
 
 // setSession is for the reporter's own goroutine, which therefore reads the session without a lock.
-func (r *reporter) setSession(next session) {
+func (r *reporter) setSession(next sessionStamp) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if next.ID != r.session.ID {

@@ -86,10 +86,10 @@ func (t *Transport) follow(call *Call, response *http.Response) {
 	}
 	switch {
 	case isFailure:
-		call.end(call.judge(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)}, response))
+		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)}, response))
 	case t.IsFailure == nil && isQuotaRefusal(response) && call.circuit.gate.load.isCounted():
 		// Only the facts have the time, so that HonorRetryAfter does not act on it.
-		call.end(call.judge(&Failure{Err: &StatusError{response.StatusCode}}, response))
+		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}}, response))
 	case !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream"):
 		call.Done(nil)
 	}

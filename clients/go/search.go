@@ -32,7 +32,7 @@ type nodeSearch struct {
 	inUse      node
 	inUseSince instant
 	// The time after which a node is silent. It is 0 until a call needs a view.
-	patience time.Duration
+	silentAfter time.Duration
 	// The last request to each node since the watcher was connected.
 	inquiries map[node]inquiry
 	hasWinner bool
@@ -63,11 +63,11 @@ func (c *Client) lacksQuorum(now instant) bool {
 
 // need says that a call waits for a view for so long.
 func (s *nodeSearch) need(wait time.Duration) {
-	patience := min(max(wait/silencePart, shortestSilence), longestSilence)
+	silentAfter := min(max(wait/silencePart, shortestSilence), longestSilence)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.patience == 0 || patience < s.patience {
-		s.patience = patience
+	if s.silentAfter == 0 || silentAfter < s.silentAfter {
+		s.silentAfter = silentAfter
 	}
 	s.wake.send()
 }
@@ -84,7 +84,7 @@ func (s *nodeSearch) onAttempt(at node) {
 func (s *nodeSearch) onConnected() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.patience, s.inUseSince, s.hasWinner = 0, never, false
+	s.silentAfter, s.inUseSince, s.hasWinner = 0, never, false
 	clear(s.inquiries)
 }
 
@@ -98,29 +98,29 @@ func (s *nodeSearch) run(ctx context.Context) {
 func (s *nodeSearch) step() time.Duration {
 	w, c := s.watcher, s.watcher.client
 	s.mu.Lock()
-	inUse, since, patience := s.inUse, s.inUseSince, s.patience
+	inUse, since, silentAfter := s.inUse, s.inUseSince, s.silentAfter
 	s.mu.Unlock()
 	if since == never || w.connected() {
 		return forever
 	}
 	gates, nodes := w.watched(), c.nodes.roundAfter(inUse)
-	isNeeded := patience != 0 && slices.ContainsFunc(gates, (*gate).lacksView)
+	isNeeded := silentAfter != 0 && slices.ContainsFunc(gates, (*gate).lacksView)
 	switch untilOffline, lacksQuorum := w.untilOffline(), c.lacksQuorum(clock()); {
 	case lacksQuorum && (isNeeded || untilOffline <= 0):
 		return s.askAll(nodes, gates)
 	case lacksQuorum:
 		return untilOffline // An election must not make a whole fleet ask all nodes.
 	case isNeeded:
-		return s.askInTurn(slices.DeleteFunc(nodes, func(at node) bool { return at == inUse }), gates, since, patience)
+		return s.askOneByOne(slices.DeleteFunc(nodes, func(at node) bool { return at == inUse }), gates, since, silentAfter)
 	}
 	return forever
 }
 
-// askInTurn asks each node once, as soon as the one before it is silent or has failed.
-func (s *nodeSearch) askInTurn(nodes []node, gates []*gate, since instant, patience time.Duration) time.Duration {
+// askOneByOne asks each node once, as soon as the one before it is silent or has failed.
+func (s *nodeSearch) askOneByOne(nodes []node, gates []*gate, since instant, silentAfter time.Duration) time.Duration {
 	now := s.watcher.client.runningTime()
 	for _, at := range nodes {
-		if wait := since.add(patience).since(now); wait > 0 {
+		if wait := since.add(silentAfter).since(now); wait > 0 {
 			return wait
 		}
 		if last, _ := s.askIfDue(at, gates, forever); last.hasQuorum {

@@ -10,7 +10,7 @@ const (
 	// A call that begins before a probe is this old is its sibling.
 	siblingAge = 100 * time.Millisecond
 	// For so long, a probe makes its siblings wait, and keeps its place in a local breaker.
-	probePatience = 30 * time.Second
+	probeWaitLimit = 30 * time.Second
 	// So many overdue siblings of one probe pass without a permit.
 	maxOverdue = 8
 	// The others wait for their whole time, or for so long if that is unknown.
@@ -21,9 +21,9 @@ const (
 // probe, because their rejection would cancel the probe, too.
 var overdueGrant = &grant{epoch: math.MaxUint64}
 
-// ownProbes are the probes of this process in one half-open period: "Probes" in
+// probes are the probes of this process in one half-open period: "Probes" in
 // docs/internals/protocol.md. Its methods need the gate's lock.
-type ownProbes struct {
+type probes struct {
 	// The probes that run, or whose report has no answer yet.
 	pending []ownProbe
 	// The rejection of a sibling would cancel the next probe.
@@ -54,22 +54,22 @@ func (p *ownProbe) isRunning() bool { return p.endedAt == never }
 
 func (p *ownProbe) hasSibling(askedAt instant) bool { return askedAt.since(p.began) < siblingAge }
 
-func (p *ownProbes) begin(probe *grant, now instant) *grant {
+func (p *probes) begin(probe *grant, now instant) *grant {
 	// A program can forget to end a probe.
-	p.forget(func(other ownProbe) bool { return now.since(other.began) > siblingAge+probePatience })
+	p.forget(func(other ownProbe) bool { return now.since(other.began) > siblingAge+probeWaitLimit })
 	p.pending, probe.period = append(p.pending, ownProbe{grant: probe, began: now, endedAt: never}), p
 	return probe
 }
 
 // coversCall reports whether a call must be taken for one inside a probe.
-func (p *ownProbes) coversCall(now instant) bool {
+func (p *probes) coversCall(now instant) bool {
 	return p.hidesInnerCalls && slices.ContainsFunc(p.pending, func(probe ownProbe) bool {
-		return probe.isRunning() && now.since(probe.began) < probePatience
+		return probe.isRunning() && now.since(probe.began) < probeWaitLimit
 	})
 }
 
 // detains reports whether a call that cannot be a probe waits for one. If not, it is rejected.
-func (p *ownProbes) detains(askedAt instant, canWait bool) bool {
+func (p *probes) detains(askedAt instant, canWait bool) bool {
 	if canWait && slices.ContainsFunc(p.pending, func(probe ownProbe) bool { return p.isAwaited(&probe, askedAt) }) {
 		return true
 	}
@@ -81,12 +81,12 @@ func (p *ownProbes) detains(askedAt instant, canWait bool) bool {
 	return false
 }
 
-func (p *ownProbes) isAwaited(probe *ownProbe, askedAt instant) bool {
+func (p *probes) isAwaited(probe *ownProbe, askedAt instant) bool {
 	return (p.siblingsWait || probe.isTrial) && probe.hasSibling(askedAt)
 }
 
 // passesOverdue reports whether an overdue call passes as the sibling of a probe, and counts it.
-func (p *ownProbes) passesOverdue(askedAt instant) bool {
+func (p *probes) passesOverdue(askedAt instant) bool {
 	for index := range p.pending {
 		if probe := &p.pending[index]; probe.isRunning() && p.isAwaited(probe, askedAt) && probe.passed < maxOverdue {
 			probe.passed++
@@ -97,7 +97,7 @@ func (p *ownProbes) passesOverdue(askedAt instant) bool {
 }
 
 // awaitedUntil is the end of the probes of a sibling, plus the time for the answer to their report.
-func (p *ownProbes) awaitedUntil(askedAt instant, answer time.Duration) (until instant) {
+func (p *probes) awaitedUntil(askedAt instant, answer time.Duration) (until instant) {
 	for _, probe := range p.pending {
 		if probe.hasSibling(askedAt) {
 			until = max(until, probe.endedAt.add(answer))
@@ -107,14 +107,14 @@ func (p *ownProbes) awaitedUntil(askedAt instant, answer time.Duration) (until i
 }
 
 // find returns nil for a probe that is forgotten.
-func (p *ownProbes) find(granted *grant) *ownProbe {
+func (p *probes) find(granted *grant) *ownProbe {
 	if index := slices.IndexFunc(p.pending, func(probe ownProbe) bool { return probe.grant == granted }); index >= 0 {
 		return &p.pending[index]
 	}
 	return nil
 }
 
-func (p *ownProbes) end(granted *grant, o *outcome) {
+func (p *probes) end(granted *grant, o *outcome) {
 	p.hidesInnerCalls = p.hidesInnerCalls || o.rejectedInside
 	if probe := p.find(granted); probe != nil {
 		probe.endedAt = clock()
@@ -125,18 +125,18 @@ func (p *ownProbes) end(granted *grant, o *outcome) {
 	}
 }
 
-func (p *ownProbes) onSent() {
+func (p *probes) onSent() {
 	for index := range p.pending {
 		p.pending[index].sent = !p.pending[index].isRunning()
 	}
 }
 
 // onReported reports whether the answered batch had a probe.
-func (p *ownProbes) onReported() bool {
+func (p *probes) onReported() bool {
 	return p.forget(func(probe ownProbe) bool { return probe.sent })
 }
 
-func (p *ownProbes) forget(isOver func(ownProbe) bool) bool {
+func (p *probes) forget(isOver func(ownProbe) bool) bool {
 	before := len(p.pending)
 	p.pending = slices.DeleteFunc(p.pending, isOver)
 	return len(p.pending) < before

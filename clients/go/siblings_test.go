@@ -52,7 +52,7 @@ func TestCallsThatCancelEachOtherRecover(t *testing.T) {
 func TestProbesThatRunTogetherAreOneLateRoundUntilAClosing(t *testing.T) {
 	circuit := standalone(t, Settings{})
 	halfOpen(t, circuit)
-	g, probes, rounds := circuit.gate, ownProbes{}, 0
+	g, probes, rounds := circuit.gate, probes{}, 0
 	g.update(func(now instant) {
 		running := []*grant{{}, {}, {}}
 		for _, probe := range running {
@@ -70,7 +70,7 @@ func TestProbesThatRunTogetherAreOneLateRoundUntilAClosing(t *testing.T) {
 }
 
 func TestOnlySiblingsWaitAndOnlyUntilTheAnswer(t *testing.T) {
-	probes := ownProbes{siblingsWait: true}
+	probes := probes{siblingsWait: true}
 	probe := probes.begin(&grant{permit: "a"}, 0)
 	equal(t, probes.detains(instant(siblingAge), true), false)
 	probes.onSent()

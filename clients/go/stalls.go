@@ -14,9 +14,9 @@ const (
 	shortestPause = 3 * time.Second
 )
 
-// A stallMeter measures the time in which the process does not run. It has a timer and no
+// A stalls measures the time in which the process does not run. It has a timer and no
 // goroutine, so a standalone client has none either.
-type stallMeter struct {
+type stalls struct {
 	lastTick  atomic.Int64 // An instant, or 0 while the meter does not run.
 	total     atomic.Int64 // A duration.
 	lastPause atomic.Pointer[pause]
@@ -28,7 +28,7 @@ type stallMeter struct {
 // A pause is a time in which the process did not run. Each has an address of its own.
 type pause struct{ length time.Duration }
 
-func (m *stallMeter) start() {
+func (m *stalls) start() {
 	// Fake time has no stalls, and ticks would hide a deadlock from testing/synctest.
 	if clock() < clockOrigin {
 		return
@@ -46,7 +46,7 @@ func (m *stallMeter) start() {
 	})
 }
 
-func (m *stallMeter) stop() {
+func (m *stalls) stop() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.timer != nil {
@@ -57,7 +57,7 @@ func (m *stallMeter) stop() {
 }
 
 // tick needs the lock.
-func (m *stallMeter) tick(now instant) {
+func (m *stalls) tick(now instant) {
 	if last := instant(m.lastTick.Load()); last != 0 && now > last {
 		gap := now.since(last)
 		if gap >= shortestStall {
@@ -71,7 +71,7 @@ func (m *stallMeter) tick(now instant) {
 }
 
 // before is the sum of all stalls so far. After a stall, a call can run before the next tick.
-func (m *stallMeter) before(now instant) time.Duration {
+func (m *stalls) before(now instant) time.Duration {
 	if last := instant(m.lastTick.Load()); last != 0 && now.since(last) >= shortestStall {
 		m.mu.Lock()
 		m.tick(now)
@@ -81,7 +81,7 @@ func (m *stallMeter) before(now instant) time.Duration {
 }
 
 // pauseBefore is the last pause, or nil.
-func (m *stallMeter) pauseBefore(now instant) *pause {
+func (m *stalls) pauseBefore(now instant) *pause {
 	m.before(now)
 	return m.lastPause.Load()
 }

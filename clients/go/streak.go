@@ -42,7 +42,7 @@ func (g *gate) extendStreak(granted *grant, o *outcome, draw float64) bool {
 	s.room--
 	s.item.count(o, 1, report.Order && s.item != &g.outcomes.old)
 	if report.Share == nil {
-		s.item.picked.add(o.kind, 1)
+		s.item.sampled.add(o.kind, 1)
 	}
 	if g.hasPeriod(granted) {
 		g.outcomes.period.count(o, 1, report.Order)
@@ -64,7 +64,7 @@ func (g *gate) extendStreakRun(o *outcome) bool {
 		return false
 	}
 	if r.failures++; g.report.Share != nil {
-		r.unpicked++
+		r.unsampled++
 	} else if g.report.Failures {
 		g.reportNextSuccess = true
 	}

@@ -21,7 +21,7 @@ func history(t *testing.T, report reporting, withStreaks bool) (seen []string) {
 	c.stalls.stop()
 	g.update(func(instant) {
 		g.offlineAt, g.report, g.current = never, report, &grant{generation: 1}
-		g.view.admit, g.view.generation, g.view.holdAfter, g.view.offline.window = admitAll, 1, 9, patience
+		g.view.admit, g.view.generation, g.view.holdAfter, g.view.offline.window = admitAll, 1, 9, waitLimit
 		g.reportNextSuccess = report.NextSuccess
 	})
 	streaks := 0

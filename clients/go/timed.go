@@ -3,9 +3,9 @@ package brama
 // timedCalls are the running calls that can still become slow. Their slots are used again, so a
 // call allocates nothing. A call that never ends leaves its slot when it becomes slow.
 type timedCalls struct {
-	slots  []timedCall
-	free   []int
-	serial uint64
+	entries []timedCall
+	free    []int
+	serial  uint64
 	// When the timekeeper looks at them next, or 0.
 	checkAt instant
 }
@@ -19,29 +19,29 @@ type timedCall struct {
 
 // A timerID has the serial 0 if the call is not timed.
 type timerID struct {
-	slot   int
+	index  int
 	serial uint64
 }
 
 func (t *timedCalls) start(granted *grant, slowAt instant) timerID {
 	t.serial++
-	id := timerID{len(t.slots), t.serial}
+	id := timerID{len(t.entries), t.serial}
 	if last := len(t.free) - 1; last >= 0 {
-		id.slot, t.free = t.free[last], t.free[:last]
+		id.index, t.free = t.free[last], t.free[:last]
 	} else {
-		t.slots = append(t.slots, timedCall{})
+		t.entries = append(t.entries, timedCall{})
 	}
-	t.slots[id.slot] = timedCall{id.serial, slowAt, granted}
+	t.entries[id.index] = timedCall{id.serial, slowAt, granted}
 	return id
 }
 
 // stop returns the limit of the call, or false if it was already counted as slow.
 func (t *timedCalls) stop(id timerID) (slowAt instant, running bool) {
-	call := &t.slots[id.slot]
+	call := &t.entries[id.index]
 	if call.serial != id.serial {
 		return 0, false
 	}
 	call.serial = 0
-	t.free = append(t.free, id.slot)
+	t.free = append(t.free, id.index)
 	return call.slowAt, true
 }

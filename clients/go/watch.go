@@ -10,8 +10,8 @@ import (
 // A new stream names all circuits again. So a stream lasts at least this long for each one.
 const lifePerCircuit = 2 * time.Millisecond
 
-// A watch is a stream of views whose first message has a quorum.
-type watch struct {
+// A feed is a stream of views whose first message has a quorum.
+type feed struct {
 	*stream
 	first    *syncResponse
 	circuits int
@@ -20,7 +20,7 @@ type watch struct {
 }
 
 // connect opens a stream while there is none. It gives up when another node answers first.
-func (w *watcher) connect(ctx context.Context) (*watch, *ClusterError) {
+func (w *watcher) connect(ctx context.Context) (*feed, *ClusterError) {
 	at := w.nextNode(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	defer w.client.cancelAtMove(at, cancel)()
@@ -34,7 +34,7 @@ func (w *watcher) connect(ctx context.Context) (*watch, *ClusterError) {
 }
 
 // open uses no field that belongs to the watcher's goroutine.
-func (w *watcher) open(ctx context.Context, at node) (s *watch, err *ClusterError) {
+func (w *watcher) open(ctx context.Context, at node) (s *feed, err *ClusterError) {
 	c, gates, began := w.client, w.watched(), clock()
 	defer func() { c.noteAttempt(ctx, at, began, err) }()
 	timeout := c.attemptTimeout()
@@ -42,7 +42,7 @@ func (w *watcher) open(ctx context.Context, at node) (s *watch, err *ClusterErro
 	for _, g := range gates {
 		request.Circuits = append(request.Circuits, g.watched())
 	}
-	s = &watch{circuits: len(gates), cancel: func() {}}
+	s = &feed{circuits: len(gates), cancel: func() {}}
 	if s.stream, err = c.network.openStream(ctx, at, http.MethodPost, "/v1/client/watch", encode(request), timeout); err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (w *watcher) open(ctx context.Context, at node) (s *watch, err *ClusterErro
 	return s, nil
 }
 
-func (s *watch) read(silentAt instant) (*syncResponse, *ClusterError) {
+func (s *feed) read(silentAt instant) (*syncResponse, *ClusterError) {
 	data, err := s.next(silentAt)
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (s *watch) read(silentAt instant) (*syncResponse, *ClusterError) {
 	return &message, nil
 }
 
-func (s *watch) close() {
+func (s *feed) close() {
 	s.stream.close()
 	s.cancel()
 }
@@ -78,12 +78,12 @@ func (s *watch) close() {
 type replacement struct {
 	cancel context.CancelFunc
 	// It is closed after at most one stream.
-	opened chan *watch
+	opened chan *feed
 }
 
-func (w *watcher) replace(ctx context.Context, current *watch) *replacement {
+func (w *watcher) replace(ctx context.Context, current *feed) *replacement {
 	ctx, cancel := context.WithCancel(ctx)
-	r := &replacement{cancel, make(chan *watch, 1)}
+	r := &replacement{cancel, make(chan *feed, 1)}
 	go func() {
 		defer close(r.opened)
 		if next := w.openNext(ctx, current); next != nil {
@@ -95,7 +95,7 @@ func (w *watcher) replace(ctx context.Context, current *watch) *replacement {
 }
 
 // take is the next stream, after the replacement has ended the current one.
-func (r *replacement) take() *watch {
+func (r *replacement) take() *feed {
 	next := <-r.opened
 	next.cancel, r.cancel = r.cancel, func() {}
 	return next
@@ -111,7 +111,7 @@ func (r *replacement) discard() {
 
 // openNext opens a stream with the new circuits, or one to the first node. It returns nil only
 // after the end of ctx.
-func (w *watcher) openNext(ctx context.Context, current *watch) *watch {
+func (w *watcher) openNext(ctx context.Context, current *feed) *feed {
 	c := w.client
 	sleep(ctx, max(time.Duration(current.circuits)*lifePerCircuit, c.pace.Load().Keep.duration()), nil)
 	route, returnAt := route{client: c, current: current.node}, clock().add(returnDelay())

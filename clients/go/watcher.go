@@ -78,7 +78,7 @@ func (w *watcher) nextNode(ctx context.Context) node {
 func (w *watcher) run(ctx context.Context) {
 	defer w.setOfflineAt(0)
 	// A stream that follow returns is followed also after the end of ctx, which closes it.
-	for next := (*watch)(nil); ctx.Err() == nil || next != nil; {
+	for next := (*feed)(nil); ctx.Err() == nil || next != nil; {
 		var err *ClusterError
 		if w.client.config.Stream == Off {
 			err = w.poll(ctx)
@@ -96,7 +96,7 @@ func (w *watcher) run(ctx context.Context) {
 
 // follow reads one stream, and returns the one that replaces it. It returns neither that nor an
 // error if the stream is out of date.
-func (w *watcher) follow(ctx context.Context, s *watch) (*watch, *ClusterError) {
+func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *ClusterError) {
 	c, message := w.client, s.first
 	defer s.close()
 	w.route.current = s.node
@@ -188,7 +188,7 @@ func (w *watcher) leave(ctx context.Context, err *ClusterError) {
 	}
 	wait := jitter(w.spread, 0.5, 2)
 	if w.spread >= crowdedSpread {
-		c.reporter.bePatient(now.add(wait))
+		c.reporter.delayUntil(now.add(wait))
 	}
 	sleep(ctx, wait, nil)
 	w.spread = 0

@@ -26,8 +26,8 @@ func (w *window) add(k kind, count uint64, rules *offlineRules, at instant) {
 	}
 }
 
-// judge reports whether the failures reach the rate, and whether the calls are enough for it.
-func (w *window) judge(rules *offlineRules, now instant) (failing, enough bool) {
+// evaluate reports whether the failures reach the rate, and whether the calls are enough for it.
+func (w *window) evaluate(rules *offlineRules, now instant) (failing, enough bool) {
 	var calls, failures uint64
 	number := w.numberAt(rules.window, now)
 	for i := range w {
@@ -39,6 +39,6 @@ func (w *window) judge(rules *offlineRules, now instant) (failing, enough bool) 
 }
 
 func (w *window) reachesRate(rules *offlineRules, now instant) bool {
-	failing, enough := w.judge(rules, now)
+	failing, enough := w.evaluate(rules, now)
 	return failing && enough
 }

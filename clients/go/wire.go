@@ -56,7 +56,7 @@ type syncRequest struct {
 	ClusterID string           `json:"cluster_id,omitempty"`
 	TimeoutMs int64            `json:"timeout_ms"`
 	Circuits  []wantedCircuit  `json:"circuits,omitempty"`
-	Session   *session         `json:"session,omitempty"`
+	Session   *sessionStamp    `json:"session,omitempty"`
 	Items     []*reportItem    `json:"items,omitempty"`
 	CanWait   bool             `json:"can_wait,omitempty"`
 	Acquire   []acquireRequest `json:"acquire,omitempty"`
@@ -84,7 +84,7 @@ type policyNote struct {
 	Text string `json:"text"`
 }
 
-type session struct {
+type sessionStamp struct {
 	ID       string `json:"id"`
 	Sequence uint64 `json:"sequence"`
 }
@@ -102,7 +102,7 @@ type reportItem struct {
 	Reason       string         `json:"reason,omitempty"`
 	RetryAfterMs int64          `json:"retry_after_ms,omitempty"`
 	Results      *callResults   `json:"results,omitempty"`
-	Consecutive  *summary       `json:"consecutive,omitempty"`
+	Consecutive  *callSummary   `json:"consecutive,omitempty"`
 	Load         *statedLoad    `json:"load,omitempty"`
 	Facts        []failureFacts `json:"facts,omitempty"`
 	Offline      *offlineAges   `json:"offline,omitempty"`
@@ -141,13 +141,13 @@ type statedLoad struct {
 }
 
 type callResults struct {
-	Summary summary           `json:"summary"`
+	Summary callSummary       `json:"summary"`
 	Classes map[string]uint64 `json:"classes,omitempty"`
 	Sample  *sample           `json:"sample,omitempty"`
 	Order   []uint32          `json:"order,omitempty"`
 }
 
-type summary struct {
+type callSummary struct {
 	Successes        uint64 `json:"successes,omitempty"`
 	Failures         uint64 `json:"failures,omitempty"`
 	Slow             uint64 `json:"slow,omitempty"`
