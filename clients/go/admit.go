@@ -3,39 +3,12 @@ package brama
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"time"
 )
 
-const (
-	// A call waits for at most these parts of its time: for a view or a hold, and for a permit.
-	viewPart, permitPart = 10, 4
-	// Less lost time than this excuses no timeout.
-	leastLostTime = 10 * time.Millisecond
-	// The parts of a call that its wait, or its wait and the stalls, must exceed for that.
-	waitPart, stallPart = 10, 2
-)
-
-// A ticket stands for one admitted call.
-type ticket struct {
-	*grant
-	timer     timerID
-	cohort    *cohort    // nil unless the call counts as running, or sharedPlace.
-	outer     *outerCall // nil unless the calls inside this one share its place or its permit.
-	slotOwner *outerCall // nil unless this call shares the place of another.
-	// Between these, the call has waited for the client. A rejection takes the place of the admission.
-	askedAt, admittedAt instant
-	// The sum of the stalls of the process at admittedAt.
-	stalled time.Duration
-	// The successes of the gate at admittedAt.
-	successes uint64
-}
-
-// hasLostTime reports whether the wait and the stalls can be why the call has timed out.
-func (t *ticket) hasLostTime(now instant, stalled time.Duration) bool {
-	waited := t.admittedAt.since(t.askedAt)
-	exceeds := func(lost, part time.Duration) bool { return lost >= leastLostTime && lost > now.since(t.askedAt)/part }
-	return exceeds(waited, waitPart) || exceeds(waited+stalled-t.stalled, stallPart)
-}
+// A call waits for at most these parts of its time: for a view or a hold, and for a permit.
+const viewPart, permitPart = 10, 4
 
 // waitLimits say until when one call waits.
 type waitLimits struct{ view, hold, permit instant }
@@ -51,13 +24,13 @@ type caller struct {
 	outer *outerCall
 }
 
-func (c *Client) newCaller(ctx context.Context, timeout time.Duration, outer *outerCall, now instant) caller {
+func newCaller(ctx context.Context, timeout, longestWait time.Duration, outer *outerCall, now instant) caller {
 	available := availableTime(ctx, timeout)
 	if available == forever {
 		available = longestSiblingWait
 	}
 	return caller{
-		waitLimits: c.waitLimits(ctx, timeout, now), askedAt: now, outer: outer,
+		waitLimits: newWaitLimits(ctx, timeout, longestWait, now), askedAt: now, outer: outer,
 		overdueAt: now.add(min(available/permitPart, probeWaitLimit)), giveUpAt: now.add(available),
 	}
 }
@@ -71,8 +44,8 @@ func availableTime(ctx context.Context, timeout time.Duration) time.Duration {
 	return available
 }
 
-func (c *Client) waitLimits(ctx context.Context, timeout time.Duration, now instant) waitLimits {
-	longest, available := c.config.AcquireTimeout, availableTime(ctx, timeout)
+func newWaitLimits(ctx context.Context, timeout, longest time.Duration, now instant) waitLimits {
+	available := availableTime(ctx, timeout)
 	short := now.add(min(longest, available/viewPart))
 	limits := waitLimits{view: short, hold: short, permit: now.add(min(longest, available/permitPart))}
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline && ctx.Done() != nil {
@@ -85,9 +58,9 @@ func (c *Client) waitLimits(ctx context.Context, timeout time.Duration, now inst
 // admit decides about a call, and fills its empty ticket. Copies of that would slow each call.
 // The error is a *RejectedError, or that of ctx.
 func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) error {
-	now, stalls := clock(), &g.client.stalls
+	now, stalls := clock(), g.env.Stalls
 	t.askedAt, t.admittedAt, t.stalled, t.successes = now, now, stalls.before(now), g.allSuccesses.Load()
-	if stalls.lastPause.Load() != g.lastPause.Load() {
+	if stalls.latestPause() != g.lastPause.Load() {
 		g.update(func(instant) {})
 	}
 	if t.grant = g.fast.Load(); t.grant != nil {
@@ -100,11 +73,11 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 	if outer != nil && outer.isProbe {
 		t.grant = nestedGrant
 		return nil
-	} else if rejection := g.fastRejection.Load(); rejection != nil && now < instant(g.fastRejectionUntil.Load()) {
+	} else if now < instant(g.fastRejectionUntil.Load()) {
 		g.rejections.Add(1)
-		return rejection
+		return g.fastRejection.Load().(error)
 	}
-	call := g.client.newCaller(ctx, timeout, outer, now)
+	call := newCaller(ctx, timeout, g.env.Settings.AcquireTimeout, outer, now)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
@@ -112,7 +85,7 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 		return nil
 	}
 	for hasAwaitedProbe := false; ; {
-		if g.client.nodes.unreachable.Load() {
+		if g.env.Cluster.IsUnreachable() {
 			call.waitLimits = waitLimits{}
 		}
 		granted, waitUntil := g.decide(now, &call)
@@ -134,7 +107,7 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 		sleep(ctx, waitUntil.since(now), changed)
 		err := ctx.Err()
 		g.mu.Lock()
-		if now = clock(); call.awaitsProbe && now >= call.giveUpAt && g.state != StateClosed {
+		if now = clock(); call.awaitsProbe && now >= call.giveUpAt && g.state != stateClosed {
 			// The circuit has used up its time, so it gets its fallback, and no error of ctx.
 			g.rejectBesideProbe(now)
 			return g.countRejection(now)
@@ -142,42 +115,48 @@ func (g *gate) admit(ctx context.Context, t *ticket, timeout time.Duration) erro
 			return err
 		} else if call.awaitsProbe {
 			// It is decided again, and can need a permit of its own.
-			call.awaitsProbe, call.permit = false, min(waitUntil, now.add(g.client.config.AcquireTimeout))
+			call.awaitsProbe, call.permit = false, min(waitUntil, now.add(g.env.Settings.AcquireTimeout))
 		}
 		t.admittedAt, t.stalled, t.successes = now, stalls.before(now), g.allSuccesses.Load()
 	}
 }
 
-// countRejection needs the lock.
-func (g *gate) countRejection(now instant) *RejectedError {
-	g.rejections.Add(1)
-	if cause := g.rejection.Cause; cause != CauseForced && cause != CauseRamp && cause != CauseShedding {
-		g.own.add(1, false, &g.view.offline, now)
+// decide returns a grant, or the time until which the call waits for a change, or neither after
+// it has set g.rejection.
+func (g *gate) decide(now instant, call *caller) (*grant, instant) {
+	v := &g.view
+	if until := g.awaitView(now, call); now < until {
+		return nil, until
 	}
-	return g.rejection
-}
-
-// start needs the lock.
-func (g *gate) start(ctx context.Context, t *ticket, granted *grant, outer *outerCall, timeout time.Duration) {
-	t.grant = granted
-	if g.takeSlot(ctx, t, outer, timeout); t.outer != nil {
-		t.outer.hasGoroutine = t.outer.isProbe || (g.view.shedding != nil && g.breaker == nil)
+	g.refresh(now)
+	switch {
+	case g.breaker != nil:
+		return g.decideLocally(now, call)
+	case g.holdUntil != never && now < call.hold:
+		return nil, min(call.hold, g.holdUntil)
+	case g.holdUntil != never:
+		return g.reject(causeHold, g.holdReason, retryHint{pause: retrySoon})
+	case v.admit == admitNone:
+		cause, fastUntil := causeState, g.own.probeAt
+		if v.modeUntil != 0 {
+			cause, fastUntil = causeForced, never
+		}
+		if now >= v.retryAt {
+			return g.reject(cause, v.reason, retryHint{pause: g.advice.next(now)})
+		}
+		if g.reject(cause, v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
+			g.fastRejection.Store(g.rejectionError)
+			g.fastRejectionUntil.Store(int64(min(fastUntil, v.retryAt)))
+		}
+		return nil, 0
+	case v.admit == admitAsk:
+		return g.decideProbe(now, call)
+	case v.shedding != nil && call.outer.sharesSlot():
+		return g.current, 0
+	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
+		return g.reject(causeShedding, v.rejection.Reason, retryHint{pause: g.backlog.push(&v.rejection, now)})
+	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
+		return g.reject(causeRamp, "the circuit has just closed", retryHint{pause: retrySoon})
 	}
-	if g.view.slow != 0 {
-		slowAt := t.admittedAt.add(g.view.slow)
-		g.checkSlowCallsAt(slowAt)
-		t.timer = g.timed.start(granted, slowAt.add(-t.stalled))
-	}
-}
-
-// takeSlot counts an admitted call as running, unless it shares the place of outer. A shared place
-// is not passed on, so that it ends with the call that owns it.
-func (g *gate) takeSlot(ctx context.Context, t *ticket, outer *outerCall, timeout time.Duration) {
-	if outer.sharesSlot() {
-		t.cohort, t.slotOwner = sharedSlot, outer
-	}
-	g.load.begin(ctx, t, timeout)
-	if isProbe := t.probing.Load() || t.grant == overdueGrant; isProbe || (t.cohort != nil && t.cohort != sharedSlot) {
-		t.outer = &outerCall{Context: ctx, terms: g.terms.Load(), isProbe: isProbe}
-	}
+	return g.current, 0
 }

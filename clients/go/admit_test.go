@@ -14,16 +14,6 @@ func recorded(config Config) (Config, chan Outcome) {
 	return config, outcomes
 }
 
-func TestAWaitTakesAPartOfTheCallsTime(t *testing.T) {
-	client := newClient(t, Config{Standalone: true})
-	cancellable, cancel := context.WithCancel(background)
-	defer cancel()
-	const ms = instant(time.Millisecond)
-	equal(t, client.waitLimits(background, 0, 0), waitLimits{1000 * ms, 1000 * ms, 1000 * ms})
-	equal(t, client.waitLimits(background, 2*time.Second, 0), waitLimits{200 * ms, 200 * ms, 500 * ms})
-	equal(t, client.waitLimits(cancellable, 0, 0), waitLimits{250 * ms, 1000 * ms, 1000 * ms})
-}
-
 func TestATimeoutAfterAWaitForAHangingNodeIsIgnored(t *testing.T) {
 	config, outcomes := recorded(muteConfig(t))
 	config.AcquireTimeout, config.UnreachableAfter = time.Minute, time.Hour
@@ -80,7 +70,7 @@ func TestCloseReturnsAPermitThatNoCallHasTaken(t *testing.T) {
 	first := connected(t, Settings{Policy: Policy{ProbeTimeout: time.Hour}})
 	halfOpen(t, first)
 	matches(t, first.Do(hurried{background}, succeed), ErrTooManyRequests)
-	must(t, first.gate.client.Close(background))
+	must(t, first.client.Close(background))
 	second := connected(t, Settings{Name: first.Name()})
 	equal(t, status(t, second).Totals.Ignored, 1)
 	must(t, second.Do(background, succeed))
@@ -99,16 +89,6 @@ func TestAStallExcusesTimeoutsOnly(t *testing.T) {
 			equal(t, status(t, circuit).Totals, Totals{Failures: 1, Ignored: 1})
 		})
 	}
-}
-
-func TestAWaitMustTakeOverATenthAndAStallOverHalf(t *testing.T) {
-	const ms = time.Millisecond
-	short, long := ticket{admittedAt: instant(6 * ms), stalled: time.Hour}, ticket{admittedAt: instant(10 * ms)}
-	equal(t, short.hasLostTime(instant(7*ms), time.Hour), false)
-	equal(t, short.hasLostTime(instant(19*ms), time.Hour+4*ms), true)
-	equal(t, short.hasLostTime(instant(20*ms), time.Hour+4*ms), false)
-	equal(t, long.hasLostTime(instant(99*ms), 0), true)
-	equal(t, long.hasLostTime(instant(100*ms), 0), false)
 }
 
 func TestCallsInsideAProbeShareIt(t *testing.T) {
@@ -142,14 +122,14 @@ func TestSheddingAdmitsItsShareWhileTheClientIsOnline(t *testing.T) {
 	config := muteConfig(t)
 	config.UnreachableAfter = time.Hour
 	circuit := newClient(t, config).MustCircuit(Settings{Name: "pay"})
-	message := circuitView{Admit: admitAll, State: StateClosed, Generation: 1, Shedding: &shedding{0.25, "overload"}}
+	message := circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Shedding: &shedding{Share: 0.25, Reason: "overload"}}
 	message.Ramp.Total, message.Ramp.Min = 3_600_000, 0.25
 	circuit.gate.onView(&message, true)
 	admitted := func() (count int) {
 		for range 4000 {
 			if rejection, ok := circuit.Do(background, succeed).(*RejectedError); ok {
 				wait, _ := rejection.RetryAfter()
-				equal(t, rejection.Reason == "overload" && wait == retrySoon, true)
+				equal(t, rejection.Reason == "overload" && wait == 100*time.Millisecond, true)
 			} else {
 				count++
 			}

@@ -14,17 +14,17 @@ func TestTheAdviceGrowsUntilNoCallReturns(t *testing.T) {
 }
 
 func TestAViewThatOutlastsItsOpenPeriodAdvisesAPause(t *testing.T) {
-	circuit := connected(t, Settings{})
-	must(t, circuit.Open(background, "test", time.Hour))
+	hour := millis(3_600_000)
+	g := streamedGate(circuitView{Admit: admitNone, State: stateOpen, Generation: 1, RetryAfter: &hour})
 	advised := func() time.Duration {
-		wait, _ := circuit.Do(background, succeed).(*RejectedError).RetryAfter()
+		wait, _ := refused(t, background, g).Retry.remaining()
 		return wait
 	}
 	eventually(t, "the opening of the own breaker", func() bool {
 		advised()
-		return instant(circuit.gate.fastRejectionUntil.Load()) > clock()
+		return instant(g.fastRejectionUntil.Load()) > clock()
 	})
-	circuit.gate.update(func(now instant) { circuit.gate.view.retryAt = now.add(20 * time.Millisecond) })
+	g.update(func(now instant) { g.view.retryAt = now.add(20 * time.Millisecond) })
 	advised()
 	time.Sleep(20 * time.Millisecond)
 	equal(t, advised() >= firstAdvice, true)

@@ -2,8 +2,6 @@ package brama
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net/http"
 	"reflect"
 	"sync"
@@ -32,21 +30,19 @@ func ExecuteWithFallback[T any](
 				result, err = fallback(ctx, rejection)
 			}
 			if err != nil {
-				circuit.gate.noteUnanswered(rejection, &call.ticket)
+				circuit.noteUnanswered(rejection, &call.ticket)
 			}
 		}
 		return result, err
 	}
 	defer call.failIfRunning()
-	if outer := call.ticket.outer; outer != nil && outer.hasGoroutine {
-		defer outer.markGoroutine()()
+	if call.ticket.needsGoroutine() {
+		defer call.ticket.markGoroutine()()
 	}
 	result, err = work(call.ctx)
 	call.Done(err)
-	if t := reflect.TypeOf(result); t != nil && unseenKinds>>t.Kind()&1 != 0 && err == nil {
-		if known := circuit.gate.results.find(t); known == nil || known.canWarn.Load() {
-			circuit.gate.checkResult(known, result)
-		}
+	if t := reflect.TypeOf(result); canHideWork(t) && err == nil && !circuit.results.isHarmless(t) {
+		circuit.client.unseen.check(circuit.gate.Name(), circuit.results, result)
 	}
 	return result, err
 }
@@ -69,9 +65,16 @@ func (c *Circuit) Do(ctx context.Context, work func(context.Context) error) erro
 func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
 	err = call.begin(ctx, c)
 	if rejection, ok := err.(*RejectedError); ok {
-		c.gate.noteUnanswered(rejection, &call.ticket)
+		c.noteUnanswered(rejection, &call.ticket)
 	}
 	return call, err
+}
+
+// noteUnanswered follows a rejection that no fallback has answered with a value.
+func (c *Circuit) noteUnanswered(rejection *RejectedError, t *ticket) {
+	if rejection.State == StateHalfOpen {
+		c.gate.noteUnanswered(t)
+	}
 }
 
 // A Call is an admitted call. Only its first end counts, so it is safe to defer Ignore. A copy does
@@ -102,9 +105,7 @@ func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
 		}
 		return err
 	}
-	if c.circuit, c.ctx = circuit, ctx; c.ticket.outer != nil {
-		c.ctx = c.ticket.outer
-	}
+	c.circuit, c.ctx = circuit, c.ticket.context(ctx)
 	if circuit.timeout > 0 {
 		c.startLimit()
 	}
@@ -118,13 +119,13 @@ func (c *Call) startLimit() {
 	ctx := c.ctx
 	timer := time.AfterFunc(circuit.timeout, func() {
 		if !isCancelled(ctx) {
-			limit.once.Do(func() { limit.counted = circuit.gate.end(&t, circuit.timedOut("no result within", circuit.timeout)) })
+			limit.once.Do(func() {
+				limit.counted = circuit.gate.end(&t, circuit.classifier.timedOut("no result within", circuit.timeout))
+			})
 		}
 	})
 	c.limit, limit.stop = limit, timer.Stop
 }
-
-func (c *Call) isProbe() bool { return c.ticket.grant != nil && c.ticket.probing.Load() }
 
 // Context is the context for the work of the call. It has the deadline of [Settings.Timeout], and
 // then it ends with the call. During a probe, calls of the same circuit that have this context are
@@ -150,7 +151,7 @@ func (c *Call) Context() context.Context { return c.ctx }
 func (c *Call) Done(err error) {
 	if circuit := c.circuit; circuit == nil {
 		return
-	} else if err != nil || circuit.isExcluded != nil || circuit.isSuccessful != nil {
+	} else if err != nil || circuit.classifier.IsExcluded != nil || circuit.classifier.IsSuccessful != nil {
 		c.end(c.classify(err, nil))
 	} else if c.limit != nil {
 		c.end(outcome{kind: succeeded})
@@ -163,37 +164,15 @@ func (c *Call) Done(err error) {
 
 // classify also takes the response of a Transport for which err stands, or nil.
 func (c *Call) classify(err error, response *http.Response) outcome {
-	found := findings{ofTransport: response}
-	circuit := c.circuit
-	found.inspect(err)
-	switch {
-	case err != nil && !found.deadline && (isCancelled(c.ctx) || (found.cancelled && c.ctx.Err() == nil)):
-		if limit := circuit.dropLimit; limit > 0 && clock().since(c.ticket.admittedAt) >= limit {
-			o := circuit.timedOut("cancelled after at least", limit)
-			o.cancelled = true
-			return o
-		}
-		return outcome{kind: ignored, cancelled: true}
-	case found.rejection:
-		return outcome{kind: ignored, rejectedInside: found.rejectedBy == circuit.gate.name}
-	case circuit.isExcluded != nil && circuit.isExcluded(err):
-		return outcome{kind: ignored}
-	case circuit.isSuccessful == nil && err == nil,
-		circuit.isSuccessful != nil && circuit.isSuccessful(err):
-		return outcome{kind: succeeded}
-	case (found.mistake || (found.poolTimeout && c.sawSuccess())) && found.class == "" && found.response == 0:
-		return outcome{kind: ignored}
-	}
-	return outcome{kind: failed, failure: circuit.describe(c.ctx, err, &found)}
+	g := c.circuit.gate
+	return c.circuit.classifier.classify(c.ctx, err, endedCall{
+		AdmittedAt: c.ticket.admittedAt, SawSuccess: g.sawSuccess(&c.ticket), ReportsLoad: g.reportsLoad(), Response: response,
+	})
 }
-
-// sawSuccess reports whether another call has succeeded since the admission of this one. Then the
-// places of a pool are held by calls that get answers.
-func (c *Call) sawSuccess() bool { return c.circuit.gate.allSuccesses.Load() > c.ticket.successes }
 
 // Ignore ends the call as neither a success nor a failure. A probe returns its permit.
 func (c *Call) Ignore() {
-	c.end(outcome{kind: ignored, cancelled: c.isProbe() && isCancelled(c.ctx)})
+	c.end(outcome{kind: ignored, cancelled: c.ticket.isProbe() && isCancelled(c.ctx)})
 }
 
 func (c *Call) failIfRunning() {
@@ -215,25 +194,10 @@ func (c *Call) end(o outcome) {
 	limit.stop()
 	limit.once.Do(func() {
 		if clock() >= limit.expireAt && !isCancelled(c.ctx) {
-			o = circuit.timedOut("no result within", circuit.timeout)
+			o = circuit.classifier.timedOut("no result within", circuit.timeout)
 		}
 		limit.counted = circuit.gate.end(&c.ticket, o)
 	})
 	limit.cancel()
 	circuit.afterCall(limit.counted, c.ticket.admittedAt)
-}
-
-// timedOut is the outcome of a call that has passed a limit of the client.
-func (c *Circuit) timedOut(how string, limit time.Duration) outcome {
-	f := failure{reason: fmt.Sprint(how, " ", limit), class: classTimeout}
-	if c.gate.client.config.Reasons == ReasonsType {
-		f.reason = classTimeout
-	}
-	return outcome{kind: failed, failure: f}
-}
-
-// Libraries such as gRPC have an error of their own for a cancellation, so ctx matters too.
-func isCancelled(ctx context.Context) bool {
-	err := ctx.Err()
-	return err != nil && !errors.Is(err, context.DeadlineExceeded) && !inspect(context.Cause(ctx)).deadline
 }

@@ -132,7 +132,7 @@ func TestALocalBreakerAnnouncesItsChangesInOrder(t *testing.T) {
 			panic("a callback must not end the goroutine")
 		},
 	})
-	_, err := circuit.gate.client.Subscribe(background, Filter{Types: []string{"circuit_closed"}}, func(e Event) { events <- e })
+	_, err := circuit.client.Subscribe(background, Filter{Types: []string{"circuit_closed"}}, func(e Event) { events <- e })
 	must(t, err)
 	late, err := circuit.Allow(background)
 	must(t, err)

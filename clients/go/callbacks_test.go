@@ -26,20 +26,6 @@ func TestEachListenerIsCalledAlsoAfterAGoexit(t *testing.T) {
 	}
 }
 
-func TestCallsObeyAStateBeforeItsListenerIsNotified(t *testing.T) {
-	circuit := standalone(t, Settings{OnStateChange: func(string, State, State) {}})
-	must(t, circuit.Do(background, succeed))
-	// With this lock held, the gate stops at the notification.
-	callbacks, opened := circuit.gate.client.callbacks, make(chan error, 1)
-	func() {
-		callbacks.mu.Lock()
-		defer callbacks.mu.Unlock()
-		go func() { opened <- circuit.Open(background, "", Never) }()
-		eventually(t, "the end of the fast path", func() bool { return circuit.gate.fast.Load() == nil })
-	}()
-	must(t, receive(t, opened))
-}
-
 func TestOnCallFollowsTheOutcomeAndCannotFailACall(t *testing.T) {
 	var log lockedBuffer
 	var seen []string

@@ -2,8 +2,6 @@ package brama
 
 import (
 	"cmp"
-	"maps"
-	"reflect"
 	"strings"
 	"time"
 	"unicode"
@@ -56,11 +54,11 @@ type Settings struct {
 
 // A Circuit guards the calls of one dependency.
 type Circuit struct {
-	gate               *gate
-	isSuccessful       func(error) bool
-	isExcluded         func(error) bool
-	classify, reason   func(error) string
-	timeout, dropLimit time.Duration
+	client     *Client
+	gate       *gate
+	results    *checkedTypes
+	timeout    time.Duration
+	classifier classifier
 }
 
 // Circuit declares a circuit, and registers it in the background. Each error matches [ErrConfig].
@@ -69,51 +67,37 @@ type Circuit struct {
 // in this process. Each OnStateChange is called, but of the closures of one function only the last.
 // The client never forgets a circuit, so do not make names from unbounded input.
 func (c *Client) Circuit(settings Settings) (*Circuit, error) {
-	circuit := name{settings.Scope, settings.Name}
+	circuit := name{Scope: settings.Scope, Identifier: settings.Name}
 	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
 		return nil, configError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit.joined())
 	}
 	if !isLimit(settings.Timeout) || !isLimit(settings.DropLimit) {
 		return nil, configError("Timeout and DropLimit must be at least 1ms, not %v and %v", settings.Timeout, settings.DropLimit)
 	}
-	g := c.findGate(circuit)
-	if g == nil {
-		declared, err := registration{}.with(&settings)
-		if err != nil {
-			return nil, err
-		}
-		g = c.addGate(circuit, declared, withListener(nil, settings.OnStateChange))
+	shared, err := c.findOrAddCircuit(circuit, &settings)
+	if err != nil {
+		return nil, err
 	}
-	if err := g.declare(&settings); err != nil {
+	clusterOnly, err := shared.declare(&settings)
+	if err != nil {
 		return nil, err
 	}
 	if settings.OnStateChange != nil {
 		c.startCallbacks()
 	}
 	if c.config.Standalone {
-		c.warnOfIgnoredOptions(g)
+		c.warnOfIgnoredOptions(circuit, clusterOnly)
 	}
 	return &Circuit{
-		gate: g, isSuccessful: settings.IsSuccessful, isExcluded: settings.IsExcluded,
-		classify: settings.Classify, reason: settings.Reason,
-		timeout: max(settings.Timeout, 0), dropLimit: cmp.Or(settings.DropLimit, c.config.DropLimit),
+		client: c, gate: shared.gate, results: &shared.results, timeout: max(settings.Timeout, 0),
+		classifier: classifier{
+			Settings: c.settings, Log: c.log, Circuit: circuit,
+			IsSuccessful: settings.IsSuccessful, IsExcluded: settings.IsExcluded,
+			Class:     choice{OfCircuit: settings.Classify, OfClient: c.config.Classify},
+			Reason:    choice{OfCircuit: settings.Reason, OfClient: c.config.Reason},
+			DropLimit: cmp.Or(settings.DropLimit, c.config.DropLimit),
+		},
 	}, nil
-}
-
-// warnOfIgnoredOptions keeps a test from passing by a rule that only a cluster has.
-func (c *Client) warnOfIgnoredOptions(g *gate) {
-	g.mu.Lock()
-	options := g.registration.clusterOnly
-	g.mu.Unlock()
-	for _, option := range options {
-		c.mu.Lock()
-		known := c.ignoredOptions[option]
-		c.ignoredOptions[option] = true
-		c.mu.Unlock()
-		if !known {
-			c.logger().Warn("brama: a standalone client ignores an option of the policy", "option", option, "circuit", g.name.String())
-		}
-	}
 }
 
 // A number without a unit is nanoseconds, and so is caught.
@@ -131,63 +115,14 @@ func (c *Client) MustCircuit(settings Settings) *Circuit {
 }
 
 // Name is the name of the circuit, without its scope.
-func (c *Circuit) Name() string { return c.gate.name.Identifier }
+func (c *Circuit) Name() string { return c.gate.Name().Identifier }
 
 // Scope is the scope of the circuit, or "".
-func (c *Circuit) Scope() string { return c.gate.name.Scope }
+func (c *Circuit) Scope() string { return c.gate.Name().Scope }
 
 // State is the state by which this process decides now. It needs no request. It is closed until
 // the cluster has answered, and while an adaptive circuit has stopped its fleet.
-func (c *Circuit) State() State { return c.gate.currentState() }
-
-func (g *gate) declare(settings *Settings) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	declared, err := g.registration.with(settings)
-	if err != nil {
-		return err
-	}
-	g.listeners = withListener(g.listeners, settings.OnStateChange)
-	if declared.follows && !g.registration.follows && !g.client.alone.Load() {
-		g.client.requester.add(g)
-	}
-	if g.registration = declared; g.view.missing() {
-		g.view.classes, g.view.offline = declared.policy.classRules(), declared.policy.offlineRules(g.view.defaults, g.client.config.Standalone)
-		g.refresh(clock())
-	}
-	return nil
-}
-
-// with is the registration after another declaration.
-func (r registration) with(settings *Settings) (registration, error) {
-	samePolicy := reflect.DeepEqual(settings.Policy, Policy{}) || reflect.DeepEqual(settings.Policy, r.policy)
-	sameMetadata := len(settings.Metadata) == 0 || maps.Equal(settings.Metadata, r.metadata)
-	if samePolicy && sameMetadata && (r.follows || !settings.FollowDeployment) {
-		return r, nil
-	}
-	r.follows = r.follows || settings.FollowDeployment
-	if !samePolicy {
-		r.policy = settings.Policy
-		r.policy.Classes = maps.Clone(r.policy.Classes)
-	}
-	if !sameMetadata {
-		r.metadata = maps.Clone(settings.Metadata)
-	}
-	for key, value := range r.metadata {
-		if len(r.metadata) > 32 || key == "" || len(key) > 64 || len(value) > 1024 {
-			return r, configError("Metadata can have 32 entries, with keys of 1 to 64 bytes and values of 1 KiB")
-		}
-	}
-	policy, err := r.policy.encode()
-	if err != nil {
-		return r, err
-	}
-	r.clusterOnly = r.policy.clusterOnly(policy)
-	if len(policy) > 0 || r.follows {
-		r.encodedPolicy = encode(policy)
-	}
-	return r, nil
-}
+func (c *Circuit) State() State { return State(c.gate.currentState()) }
 
 func isName(text string) bool {
 	return text != "" && len(text) <= 255 && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)

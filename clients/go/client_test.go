@@ -64,7 +64,7 @@ func TestTotalsAreExactWithManyGoroutines(t *testing.T) {
 	must(t, json.Unmarshal(found.Data, &more))
 	equal(t, found.Totals.Successes+found.Totals.Failures+more.SlowCalls, admitted.Load())
 	equal(t, found.Totals.Rejected, rejections.Load())
-	equal(t, circuit.gate.client.Health().Dropped, 0)
+	equal(t, circuit.client.Health().Dropped, 0)
 }
 
 func TestTheClusterTakesEachOptionOfThePolicy(t *testing.T) {
@@ -99,7 +99,7 @@ func TestARefusedCircuitIsLoggedAndDecidedLocally(t *testing.T) {
 	equal(t, errors.As(circuit.Register(background), &refusal), true)
 	equal(t, refusal.Reason, "INVALID_ARGUMENT")
 	eventually(t, "the warning", func() bool { return strings.Contains(log.String(), "min_reporters") })
-	equal(t, strings.Contains(circuit.gate.client.Health().LastError.Error(), "min_reporters"), true)
+	equal(t, strings.Contains(circuit.client.Health().LastError.Error(), "min_reporters"), true)
 	matches(t, circuit.Do(background, fail), errBoom)
 	matches(t, circuit.Do(background, succeed), ErrOpenState)
 }
@@ -118,7 +118,7 @@ func TestAWrongTokenFailsRequestsButNoCall(t *testing.T) {
 
 func TestASubscriptionContinuesAfterACursor(t *testing.T) {
 	circuit := connected(t, Settings{Scope: "eu"})
-	client, events := circuit.gate.client, make(chan Event, 10)
+	client, events := circuit.client, make(chan Event, 10)
 	subscribe := func(filter Filter) (*Subscription, error) {
 		filter.Circuits = []*Circuit{circuit}
 		return client.Subscribe(background, filter, func(event Event) { events <- event })
@@ -151,7 +151,7 @@ func TestASubscriptionCanNameAThousandCircuits(t *testing.T) {
 		circuits = append(circuits, alone.MustCircuit(Settings{Name: randomID() + randomID()}))
 	}
 	events := make(chan Event, 10)
-	_, err := chosen.gate.client.Subscribe(background, Filter{Circuits: circuits}, func(event Event) { events <- event })
+	_, err := chosen.client.Subscribe(background, Filter{Circuits: circuits}, func(event Event) { events <- event })
 	must(t, err)
 	must(t, other.Open(background, "", Never))
 	must(t, chosen.Open(background, "", Never))
@@ -270,7 +270,7 @@ func goroutines() map[string]bool {
 
 func TestMoreThanABillionOutcomesAreReported(t *testing.T) {
 	circuit := connected(t, Settings{})
-	circuit.gate.update(func(instant) { circuit.gate.outcomes.old.calls.add(rejected, 2_500_000_000) })
+	private[atomic.Uint64](circuit.gate, "rejections").Add(2_500_000_000)
 	equal(t, status(t, circuit).Totals, Totals{Rejected: 2_500_000_000})
 }
 

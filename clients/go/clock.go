@@ -81,3 +81,11 @@ func (b *broadcast) send() {
 		b.next = nil
 	}
 }
+
+// processAge is the time since the start of the process.
+func processAge() time.Duration { return time.Since(clockStart) }
+
+// until is the time from t to the deadline. It does not read the clock.
+func (t instant) until(deadline time.Time) time.Duration {
+	return deadline.Sub(clockStart) - t.since(clockOrigin)
+}

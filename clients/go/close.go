@@ -11,16 +11,12 @@ import (
 // Flush reports all outcomes so far, and waits until the cluster has acknowledged them. If ctx
 // ends before that, the error matches its error, and the client keeps trying.
 func (c *Client) Flush(ctx context.Context) error {
-	if c.alone.Load() {
+	if c.runtime.IsAlone() {
 		return nil
 	}
-	ctx, cancel := c.limit(ctx)
+	ctx, cancel := c.runtime.limit(ctx)
 	defer cancel()
-	// The process can be frozen or ended next. A permit that it keeps would block the fleet.
-	for _, g := range c.allGates() {
-		g.giveUpPermit(ctx)
-	}
-	return c.reporter.flush(ctx)
+	return c.runtime.flush(ctx)
 }
 
 // Close flushes, ends all subscriptions, and returns when the goroutines and connections of the
@@ -35,25 +31,25 @@ func (c *Client) Close(ctx context.Context) (err error) {
 	if ended != nil {
 		ctx = context.WithoutCancel(ctx)
 	}
-	ctx, cancel := c.withTimeout(ctx)
+	ctx, cancel := c.runtime.withTimeout(ctx)
 	defer cancel()
-	dropped, isFirst := c.reporter.dropped.Load(), c.closing.CompareAndSwap(false, true)
+	dropped, isFirst := c.runtime.dropped(), c.closing.CompareAndSwap(false, true)
 	if isFirst {
 		err = c.flushLast(ctx, cmp.Or(ended, context.DeadlineExceeded))
-		c.shutDown()
+		c.runtime.shutDown()
 	}
-	sleep(ctx, forever, c.done)
+	sleep(ctx, forever, c.runtime.ended())
 	// The flush can have used up the time. The goroutines end at once, unless a callback blocks.
-	sleep(context.Background(), time.Second, c.done)
-	if dropped = c.reporter.dropped.Load() - dropped; isFirst && dropped > 0 {
-		c.logger().Warn("brama: outcomes are dropped at the close", "count", dropped, "error", err)
+	sleep(context.Background(), time.Second, c.runtime.ended())
+	if dropped = c.runtime.dropped() - dropped; isFirst && dropped > 0 {
+		c.log.logger().Warn("brama: outcomes are dropped at the close", "count", dropped, "error", err)
 		if err == nil || err == ErrDropped {
 			return ErrDropped
 		}
 		return fmt.Errorf("%w: %w", ErrDropped, err)
 	}
 	select {
-	case <-c.done:
+	case <-c.runtime.ended():
 		return nil
 	default:
 		return fmt.Errorf("brama: a callback or another Close still runs: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
@@ -62,28 +58,15 @@ func (c *Client) Close(ctx context.Context) (err error) {
 
 // flushLast gives up early. Its error then matches end, as it would after the whole wait.
 func (c *Client) flushLast(ctx context.Context, end error) error {
-	if c.alone.Load() {
+	if c.runtime.IsAlone() {
 		return nil
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	began := clock()
-	c.spawn(func(context.Context) {
-		c.nodes.awaitAllDown(ctx, began)
+	c.runtime.Spawn(func(context.Context) {
+		c.runtime.awaitAllDown(ctx, began)
 		cancel(fmt.Errorf("%w (%w)", cmp.Or(c.Health().LastError, errors.New("no node can be reached")), end))
 	})
 	return c.Flush(ctx)
-}
-
-func (c *Client) shutDown() {
-	c.network.close()
-	c.stalls.stop()
-	c.declaring.Lock()
-	defer c.declaring.Unlock()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.alone.Store(true)
-	if c.stop(ErrClosed); c.goroutines == 0 {
-		close(c.done)
-	}
 }

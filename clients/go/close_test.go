@@ -11,7 +11,7 @@ import (
 
 func TestCloseReportsAfterASignalHasEndedItsContext(t *testing.T) {
 	circuit := connected(t, Settings{})
-	client := circuit.gate.client
+	client := circuit.client
 	ctx, stop := ossignal.NotifyContext(background, syscall.SIGTERM)
 	defer stop()
 	for range 10 {

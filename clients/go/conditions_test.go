@@ -9,7 +9,7 @@ func TestAnEventHasItsSubtypeAndTheReplicatedCondition(t *testing.T) {
 	policy := Policy{RampDuration: time.Hour}
 	circuit, events := connected(t, Settings{Policy: policy}), make(chan Event, 64)
 	filter := Filter{Circuits: []*Circuit{circuit}, Types: []string{"condition_updated"}}
-	_, err := circuit.gate.client.Subscribe(background, filter, func(event Event) { events <- event })
+	_, err := circuit.client.Subscribe(background, filter, func(event Event) { events <- event })
 	must(t, err)
 	circuit.Do(background, fail)
 	equal(t, status(t, circuit).ReplicatedCondition, ConditionHealthy)

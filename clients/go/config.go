@@ -4,13 +4,9 @@ import (
 	"cmp"
 	"log/slog"
 	"math/rand/v2"
-	"net"
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -170,11 +166,6 @@ func (c Config) complete() (Config, error) {
 var shortUnits = strings.NewReplacer(" ", "", "msec", "ms", "millis", "ms",
 	"seconds", "s", "second", "s", "secs", "s", "sec", "s", "minutes", "m", "minute", "m", "mins", "m", "min", "m")
 
-type endpoint struct {
-	host, address string
-	tls           bool
-}
-
 // nodes are the endpoints in a random order, so that clients spread over them.
 func (c Config) nodes() ([]endpoint, error) {
 	var nodes []endpoint
@@ -199,22 +190,11 @@ func (c Config) nodes() ([]endpoint, error) {
 	return nodes, nil
 }
 
-var endpointForm = regexp.MustCompile(`^(?:(https?)://)?([^\s/?#@]+)/?$`)
-
-func parseEndpoint(text string) (endpoint, bool) {
-	parts := endpointForm.FindStringSubmatch(text)
-	if parts == nil {
-		return endpoint{}, false
+// settings are the part of a complete Config that the internal packages need.
+func (c Config) settings() *clientSettings {
+	return &clientSettings{
+		Standalone: c.Standalone, UsesStream: c.Stream != Off, HidesTexts: c.Reasons == ReasonsType,
+		OnUnreachable: unreachableChoice(c.OnUnreachable), Timeout: c.Timeout, AcquireTimeout: c.AcquireTimeout,
+		ReportInterval: c.ReportInterval, UnreachableAfter: c.UnreachableAfter,
 	}
-	parsed, err := url.Parse("//" + parts[2])
-	if err != nil {
-		return endpoint{}, false
-	}
-	host, port := parsed.Hostname(), cmp.Or(parsed.Port(), map[string]string{"http": "80", "https": "443"}[parts[1]])
-	number, err := strconv.ParseUint(port, 10, 16)
-	return endpoint{host, net.JoinHostPort(host, port), parts[1] == "https"}, host != "" && err == nil && number != 0
-}
-
-func (e endpoint) keepsSecrets() bool {
-	return e.tls || e.host == "localhost" || net.ParseIP(e.host).IsLoopback()
 }

@@ -49,8 +49,8 @@ func TestFieldsGoBeforeVariables(t *testing.T) {
 	nodes, err := config.nodes()
 	must(t, err)
 	equal(t, len(nodes), 2)
-	equal(t, slices.Contains(nodes, endpoint{"a", "a:443", true}), true)
-	equal(t, slices.Contains(nodes, endpoint{"::1", "[::1]:7401", false}), true)
+	equal(t, slices.Contains(nodes, endpoint{host: "a", address: "a:443", tls: true}), true)
+	equal(t, slices.Contains(nodes, endpoint{host: "::1", address: "[::1]:7401"}), true)
 }
 
 func TestInvalidCircuitsAreRefused(t *testing.T) {

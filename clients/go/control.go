@@ -60,31 +60,31 @@ type Totals struct {
 // The errors of Register, Status, Open and Reset are a [*ClusterError], or match [ErrClosed] or
 // the error of ctx.
 func (c *Circuit) Register(ctx context.Context) error {
-	g, client := c.gate, c.gate.client
+	g, client := c.gate, c.client
 	if client.config.Standalone {
 		return nil
 	}
-	ctx, cancel := client.limit(ctx)
+	ctx, cancel := client.runtime.limit(ctx)
 	defer cancel()
-	entry := wantedCircuit{Name: g.name}
-	g.update(func(instant) { entry.Register = g.registerMessage() })
-	return c.syncView(ctx, func() wantedCircuit { return entry })
+	entry := g.wantedWithRegistration()
+	return publicError(client.runtime.syncView(ctx, func() wantedCircuit { return entry }))
 }
 
 // Status reads the circuit from the cluster. It includes all outcomes of this client so far.
 func (c *Circuit) Status(ctx context.Context) (Status, error) {
-	g, client := c.gate, c.gate.client
+	g, client := c.gate, c.client
 	if client.config.Standalone {
-		return g.localStatus(), nil
+		return c.localStatus(), nil
 	}
-	ctx, cancel := client.limit(ctx)
+	ctx, cancel := client.runtime.limit(ctx)
 	defer cancel()
-	if err := c.prepare(ctx); err != nil {
-		return Status{}, err
+	if err := client.runtime.prepare(ctx, g); err != nil {
+		return Status{}, publicError(err)
 	}
 	var answer struct{ Circuit json.RawMessage }
-	if err := client.call(ctx, request{http.MethodGet, c.path(""), nil, true}, &answer); err != nil {
-		return Status{}, err
+	get := request{method: http.MethodGet, path: c.path(""), repeatable: true}
+	if err := client.runtime.call(ctx, get, &answer); err != nil {
+		return Status{}, publicError(err)
 	}
 	status := Status{Data: answer.Circuit}
 	return status, json.Unmarshal(answer.Circuit, &status)
@@ -98,73 +98,40 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 	if err != nil {
 		return err
 	}
-	return c.command(ctx, "/open", reason, body, func(g *gate, now instant) {
-		g.breaker.open(reason, now.add(policy.offlineRules(g.view.offline, true).open))
-	})
+	if c.client.config.Standalone {
+		// Without defaults, the period is 0 unless expiry sets it.
+		c.gate.openAlone(reason, policy.offlineRules(offlineRules{}, true).open)
+		return nil
+	}
+	return publicError(c.command(ctx, "/open", reason, body))
 }
 
 // Reset closes the circuit for all clients, and clears its failures. It needs the role operate.
 func (c *Circuit) Reset(ctx context.Context, reason string) error {
-	return c.command(ctx, "/reset", reason, object{}, func(g *gate, now instant) {
-		g.breaker.close()
-		g.beginEpoch(now)
-	})
-}
-
-func (c *Circuit) command(ctx context.Context, path, reason string, body object, local func(*gate, instant)) error {
-	g, client := c.gate, c.gate.client
-	if client.config.Standalone {
-		g.update(func(now instant) {
-			g.refresh(now)
-			local(g, now)
-		})
+	if c.client.config.Standalone {
+		c.gate.resetAlone()
 		return nil
 	}
-	ctx, cancel := client.limit(ctx)
+	return publicError(c.command(ctx, "/reset", reason, object{}))
+}
+
+func (c *Circuit) command(ctx context.Context, path, reason string, body object) error {
+	g, client := c.gate, c.client
+	ctx, cancel := client.runtime.limit(ctx)
 	defer cancel()
-	if err := c.prepare(ctx); err != nil {
+	if err := client.runtime.prepare(ctx, g); err != nil {
 		return err
 	}
 	if reason != "" {
 		body["reason"] = reason
 	}
-	if err := client.call(ctx, request{http.MethodPost, c.path(path), encode(body), false}, &struct{}{}); err != nil {
+	post := request{method: http.MethodPost, path: c.path(path), body: encode(body)}
+	if err := client.runtime.call(ctx, post, &struct{}{}); err != nil {
 		return err
 	}
 	// The next call must see the command. If this fails, the stream brings the view.
-	_ = c.syncView(ctx, g.wanted)
+	_ = client.runtime.syncView(ctx, g.wanted)
 	return nil
-}
-
-// prepare makes sure that the circuit is registered, and that the cluster has the outcomes so far.
-func (c *Circuit) prepare(ctx context.Context) error {
-	g := c.gate
-	if entry := g.wanted(); entry.Tag == "" && entry.Register != nil {
-		if err := c.syncView(ctx, g.wanted); err != nil {
-			return err
-		}
-	}
-	if err := g.client.reporter.flush(ctx); err != ErrDropped {
-		return err
-	}
-	return nil
-}
-
-func (c *Circuit) syncView(ctx context.Context, entry func() wantedCircuit) error {
-	client := c.gate.client
-	var refused error
-	err := client.retry(ctx, true, func(node node) *ClusterError {
-		message := syncRequest{ClusterID: client.clusterID(), Circuits: []wantedCircuit{entry()}}
-		response, err := client.sync(ctx, node, message)
-		if err == nil && len(response.Views) == 1 && response.Views[0].Error != nil {
-			refused = response.Views[0].Error.from(node)
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	return refused
 }
 
 func (c *Circuit) path(suffix string) string {
@@ -175,20 +142,17 @@ func (c *Circuit) path(suffix string) string {
 	return path
 }
 
-func (g *gate) localStatus() (status Status) {
-	g.update(func(now instant) {
-		g.refresh(now)
-		all := &g.outcomes.old.calls
-		status = Status{State: g.state, Totals: Totals{all.Successes, all.Failures, all.Ignored, all.Rejected}}
-		for _, r := range g.runs {
-			status.FailureCount = max(status.FailureCount, uint32(r.failures))
-		}
-		if status.Condition = ConditionHealthy; status.State != StateClosed {
-			status.Condition = ConditionDown
-		}
-		if status.ReplicatedCondition = status.Condition; status.State == StateClosed && status.FailureCount > 0 {
-			status.Condition = ConditionFailing
-		}
-	})
+// localStatus is the Status of a standalone client's circuit.
+func (c *Circuit) localStatus() Status {
+	state, all, failures := c.gate.statusAlone()
+	status := Status{
+		State: State(state), FailureCount: uint32(failures), Totals: Totals{all.Successes, all.Failures, all.Ignored, all.Rejected},
+	}
+	if status.Condition = ConditionHealthy; status.State != StateClosed {
+		status.Condition = ConditionDown
+	}
+	if status.ReplicatedCondition = status.Condition; status.State == StateClosed && status.FailureCount > 0 {
+		status.Condition = ConditionFailing
+	}
 	return status
 }

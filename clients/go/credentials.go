@@ -2,14 +2,19 @@ package brama
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"net"
 	"os"
 	"strings"
 )
 
-// checkCredentials finds at the start what would fail or expose each request.
-func (c *Config) checkCredentials(nodes []endpoint) error {
+// credentials are the files and the token of a client, as brama.Config documents them.
+type credentials struct{ CA, Cert, Key, Token, TokenFile string }
+
+// check finds at the start what would fail or expose each request.
+func (c *credentials) check(nodes []endpoint) error {
 	token, err := c.readToken()
 	if err != nil {
 		return err
@@ -23,7 +28,7 @@ func (c *Config) checkCredentials(nodes []endpoint) error {
 	return err
 }
 
-func (c *Config) readToken() (string, error) {
+func (c *credentials) readToken() (string, error) {
 	token := c.Token
 	if c.TokenFile != "" {
 		content, err := os.ReadFile(c.TokenFile)
@@ -39,7 +44,7 @@ func (c *Config) readToken() (string, error) {
 	return token, nil
 }
 
-func (c *Config) readTLS() (*tls.Config, error) {
+func (c *credentials) readTLS() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CA != "" {
 		content, err := os.ReadFile(c.CA)
@@ -58,4 +63,31 @@ func (c *Config) readTLS() (*tls.Config, error) {
 		config.Certificates = []tls.Certificate{certificate}
 	}
 	return config, nil
+}
+
+func (n *network) handshake(ctx context.Context, socket net.Conn, node node) (net.Conn, error) {
+	config, err := n.Credentials.readTLS()
+	n.mu.Lock()
+	n.lastTLS = cmp.Or(config, n.lastTLS)
+	config = n.lastTLS.Clone()
+	n.mu.Unlock()
+	if config == nil {
+		return nil, err
+	} else if err != nil {
+		n.Log.warn("using the previous certificates", "error", err)
+	}
+	config.ServerName = node.host
+	secured := tls.Client(socket, config)
+	return secured, secured.HandshakeContext(ctx)
+}
+
+func (n *network) token() string {
+	token, err := n.Credentials.readToken()
+	if err != nil {
+		n.Log.warn("using the previous token", "error", err)
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lastToken = cmp.Or(token, n.lastToken)
+	return n.lastToken
 }

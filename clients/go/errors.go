@@ -4,23 +4,23 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/http"
+	"reflect"
 	"time"
 )
 
 var (
 	// ErrRejected matches each [RejectedError].
-	ErrRejected = errors.New("brama: the circuit rejected the call")
+	ErrRejected = errRejected
 	// ErrOpenState matches the rejections of an open circuit.
 	ErrOpenState = errors.New("brama: the circuit is open")
 	// ErrTooManyRequests matches all other rejections: the circuit admits only some calls now.
 	ErrTooManyRequests = errors.New("brama: the circuit admits only some calls")
 	// ErrConfig matches the errors about an invalid setting, name or policy.
-	ErrConfig = errors.New("brama: invalid configuration")
+	ErrConfig = errConfig
 	// ErrClosed matches the errors of requests that [Client.Close] has prevented or ended.
-	ErrClosed = errors.New("brama: the client is closed")
+	ErrClosed = errClosed
 	// ErrDropped says that the client has given up outcomes. Its log has the cause.
-	ErrDropped = errors.New("brama: outcomes were dropped")
+	ErrDropped = errDropped
 )
 
 // A RejectedError says that a circuit did not admit a call, so the call was not made. Several
@@ -38,6 +38,10 @@ type RejectedError struct {
 	shedding string
 }
 
+func newRejectedError(r gateRejection) error {
+	return &RejectedError{r.Circuit.Identifier, r.Circuit.Scope, State(r.State), r.Reason, Cause(r.Cause), r.Retry, r.Shedding}
+}
+
 // A Cause says what has stopped a call: see docs/operate/rejected.md.
 type Cause string
 
@@ -51,42 +55,15 @@ const (
 	CauseRamp      Cause = "ramp"
 	CauseHold      Cause = "hold"
 	CauseOffline   Cause = "offline"
-
-	// The gate replaces it with CauseOpen or CauseHalfOpen.
-	causeState Cause = ""
 )
-
-var explanations = map[Cause]string{
-	CauseOpen:      "its calls have failed, or somebody has opened it",
-	CauseHalfOpen:  "it admits only probes",
-	CauseForced:    "an operator has forced the circuit open",
-	CauseSuspended: "the cluster has suspended this client, because its calls fail",
-	CauseRamp:      "the circuit has just closed, and allows only a part of the calls",
-	CauseHold:      "the calls of this client have failed, and the cluster has not answered yet",
-	CauseOffline:   "this client decides without the cluster",
-}
-
-// A retryHint is a point in time, or a pause from each rejection on.
-type retryHint struct {
-	at    instant
-	pause time.Duration
-}
 
 func (e *RejectedError) Error() string {
 	why := ""
 	if e.Cause != CauseOpen && e.Cause != CauseHalfOpen {
-		why = e.explanation()
+		why = gateRejection{Cause: rejectionCause(e.Cause), Shedding: e.shedding}.explanation()
 	}
 	cause := cmp.Or(e.Cause, Cause(e.State))
-	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call%s", name{e.Scope, e.Circuit}, cause, why)
-}
-
-// explanation begins with a colon, or is empty. It has nothing private.
-func (e *RejectedError) explanation() string {
-	if why := cmp.Or(e.shedding, explanations[e.Cause]); why != "" {
-		return ": " + why
-	}
-	return ""
+	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call%s", name{Scope: e.Scope, Identifier: e.Circuit}, cause, why)
 }
 
 // Is matches [ErrRejected], and either [ErrOpenState] or [ErrTooManyRequests].
@@ -101,10 +78,7 @@ func (e *RejectedError) Is(target error) bool {
 // operator ends the rejections. Under a limit, each rejection has its own time, so that jobs
 // return one after the other. After the open period, the time grows while the probe runs.
 func (e *RejectedError) RetryAfter() (wait time.Duration, ok bool) {
-	if e.retry.at == never {
-		return 0, false
-	}
-	return max(e.retry.at.since(clock()), e.retry.pause), true
+	return e.retry.remaining()
 }
 
 // A ClusterError says that the cluster refused a request or did not answer. A guarded call never
@@ -120,41 +94,61 @@ type ClusterError struct {
 	Err    error
 }
 
-const (
-	reasonNotConnected = "NOT_CONNECTED"
-	reasonNoLeader     = "NO_LEADER"
-	reasonUnknown      = "OUTCOME_UNKNOWN"
-)
-
-func (e *ClusterError) Error() string { return fmt.Sprintf("brama: node %s: %v", e.Node, e.Err) }
+func (e *ClusterError) Error() string { return (*nodeError)(e).Error() }
 
 func (e *ClusterError) Unwrap() error { return e.Err }
 
 // MaybeApplied reports whether the request can have had its effect.
-func (e *ClusterError) MaybeApplied() bool {
-	return !e.busy() && (e.Reason == reasonUnknown || e.Status >= 500)
-}
+func (e *ClusterError) MaybeApplied() bool { return (*nodeError)(e).MaybeApplied() }
 
-func (e *ClusterError) busy() bool {
-	switch e.Reason {
-	case reasonNotConnected, reasonNoLeader, "NO_ROOM", "OVERLOADED", "STOPPING", "TOO_MANY_SESSIONS":
-		return true
+// publicError gives the error of a node its public type, and returns any other error as it is.
+// The internal packages never wrap such an error.
+func publicError(err error) error {
+	if failed, ok := err.(*nodeError); ok {
+		return (*ClusterError)(failed)
 	}
-	return e.Status == http.StatusRequestTimeout || e.Status == http.StatusTooManyRequests
+	return err
 }
 
-// isDown reports whether the connection was refused or reset, or the name has no address. A node
-// that is only silent can still answer.
-func (e *ClusterError) isDown() bool {
-	found := inspect(e.Err)
-	return e.Status == 0 && (e.Reason == reasonNotConnected || e.Reason == reasonUnknown) && !found.timeout && !found.deadline
+// A Failure is an error that says more about a failed call. It can be anywhere in the chain of the
+// call's error.
+type Failure struct {
+	Err error
+	// Class is for [Policy.Classes]. If it is empty, the client derives it from Err.
+	Class string
+	// RetryAfter is when the dependency wants the next call. See [Policy.HonorRetryAfter].
+	RetryAfter time.Duration
 }
 
-// temporary reports whether the same request can succeed later, or on another node.
-func (e *ClusterError) temporary() bool {
-	return e.busy() || e.MaybeApplied() || e.Status == http.StatusUnauthorized
+func (f *Failure) Error() string {
+	if f.Err == nil {
+		return "the call has failed"
+	}
+	return f.Err.Error()
 }
 
-func configError(format string, arguments ...any) error {
-	return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, arguments...))
+func (f *Failure) Unwrap() error { return f.Err }
+
+// A StatusError stands for a response that a [Transport] counts as a failure.
+type StatusError struct {
+	Code int
+}
+
+func (e *StatusError) Error() string { return statusText(e.Code) }
+
+// StatusCode is Code. The class of each error with this method is its result.
+func (e *StatusError) StatusCode() int { return e.Code }
+
+func init() {
+	recognize(ownErrors{
+		Failure: reflect.TypeFor[*Failure](), Rejection: reflect.TypeFor[*RejectedError](),
+		ReadFailure: func(err error) (string, time.Duration) {
+			known := err.(*Failure)
+			return known.Class, known.RetryAfter
+		},
+		ReadRejection: func(err error) name {
+			known := err.(*RejectedError)
+			return name{Scope: known.Scope, Identifier: known.Circuit}
+		},
+	})
 }

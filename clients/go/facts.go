@@ -105,7 +105,7 @@ func (s *statement) around(inner statement) statement {
 }
 
 // reported is the part of a whole chain's statement that the cluster gets.
-func (s *statement) reported(reasons Reasons) chainFacts {
+func (s *statement) reported(hidesCodes bool) chainFacts {
 	f := s.chainFacts
 	if s.hasStatus() {
 		f.types, f.number = "", 0
@@ -114,7 +114,7 @@ func (s *statement) reported(reasons Reasons) chainFacts {
 		f.codes[maxCodes-1] = ""
 		f.codes.add(s.typeName)
 	}
-	if reasons == ReasonsType {
+	if hidesCodes {
 		f.codes = codeList{}
 	}
 	return f
@@ -122,7 +122,7 @@ func (s *statement) reported(reasons Reasons) chainFacts {
 
 // factsOf returns nil if the class, which the client has derived, is enough for the cluster.
 // With report.load, facts that repeat the class still carry the duration of the call.
-func factsOf(err error, found *findings, class string, reasons Reasons, reportsLoad bool) *facts {
+func factsOf(err error, found *findings, class string, hidesCodes bool, reportsLoad bool) *facts {
 	if class == classTimeout || found.frozen != nil {
 		return nil
 	}
@@ -131,7 +131,7 @@ func factsOf(err error, found *findings, class string, reasons Reasons, reportsL
 	}
 	var f facts
 	if response := found.ofTransport; response == nil {
-		f = searchFacts(err, found.grpcClass, reasons)
+		f = searchFacts(err, found.grpcClass, hidesCodes)
 	} else if isStatus(response.StatusCode) {
 		f.status, f.retry = response.StatusCode, retryOfHeader(response.Header)
 	}
@@ -142,16 +142,16 @@ func factsOf(err error, found *findings, class string, reasons Reasons, reportsL
 }
 
 // searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that text.
-func searchFacts(err error, grpcClass string, reasons Reasons) facts {
+func searchFacts(err error, grpcClass string, hidesCodes bool) facts {
 	var s factSearch
 	chains := s.visit(err)
 	if !s.hasGroup {
 		if said := &chains[0]; !said.isAnswer() && grpcClass != "" {
 			said.codes, said.isRPC = codeList{grpcClass}, true
 		}
-		return facts{chainFacts: chains[0].reported(reasons)}
+		return facts{chainFacts: chains[0].reported(hidesCodes)}
 	}
-	members := distinctMembers(chains, s.isExhausted(), reasons)
+	members := distinctMembers(chains, s.isExhausted(), hidesCodes)
 	if len(members) == 1 {
 		return facts{chainFacts: members[0]}
 	}
@@ -159,9 +159,9 @@ func searchFacts(err error, grpcClass string, reasons Reasons) facts {
 }
 
 // distinctMembers ends with an empty member, which means a failure, if any member is missing.
-func distinctMembers(chains []statement, isPartial bool, reasons Reasons) (members []chainFacts) {
+func distinctMembers(chains []statement, isPartial bool, hidesCodes bool) (members []chainFacts) {
 	for _, said := range chains {
-		next := said.reported(reasons)
+		next := said.reported(hidesCodes)
 		switch index := slices.IndexFunc(members, next.equals); {
 		case said.isAborted:
 		case index >= 0:

@@ -62,7 +62,7 @@ func TestTheAnswersOfDatabasesAreFacts(t *testing.T) {
 		{&mysqlError{errBoom, 1040, [5]byte{}}, "{types:[mysqlError],number:1040}"},
 		{mattnError{errBoom, 19, 2067}, "{types:[mattnError],number:2067}"},
 		{&Failure{Err: &moderncError{errBoom, 2067}}, "{types:[moderncError],number:2067}"},
-		{writeException{errBoom, nil, slices.Repeat([]bulkError{duplicate}, 2*maxSearched)}, duplicates},
+		{writeException{errBoom, nil, slices.Repeat([]bulkError{duplicate}, 2048)}, duplicates},
 		{
 			writeException{errBoom, &WriteError{errBoom, 64}, []bulkError{duplicate}},
 			"{members:[{types:[WriteError,writeException],number:64}," + duplicates + "]}",
@@ -82,7 +82,7 @@ func TestTheAnswersOfDatabasesAreFacts(t *testing.T) {
 		{fmt.Errorf("%w: %w", redisError("redis: nil"), mattnError{errBoom, 14, 14}), "{types:[mattnError],number:14}"},
 		{errors.Join(errBoom, sql.ErrNoRows), "{members:[{},{types:[sql.ErrNoRows]}]}"},
 		{fmt.Errorf("%w: %w", errors.Join(errBoom, sql.ErrNoRows), errBoom), "{members:[{},{types:[sql.ErrNoRows]}]}"},
-		{errors.Join(slices.Repeat([]error{sql.ErrNoRows}, 2*maxSearched)...), "{members:[{types:[sql.ErrNoRows]},{}]}"},
+		{errors.Join(slices.Repeat([]error{sql.ErrNoRows}, 2048)...), "{members:[{types:[sql.ErrNoRows]},{}]}"},
 	} {
 		found := ""
 		for _, entry := range reportedFacts(t, Config{}, c.err)[0] {

@@ -2,11 +2,7 @@ package brama
 
 import "slices"
 
-const (
-	maxFactEntries = 16
-	// Later items have no facts, so that all items of a circuit fit into one request.
-	maxItemsWithFacts = maxItems / 2
-)
+const maxFactEntries = 16
 
 // factEntries count the failures of an item by their class and their facts, the newest last.
 type factEntries []factEntry
@@ -69,11 +65,4 @@ func (f chainFacts) encode() errorFacts {
 		encoded.RetryAfterMs = &ms
 	}
 	return encoded
-}
-
-// makeRoomFor ends the last item if it cannot take the facts of this failure.
-func (w *outcomes) makeRoomFor(f *failure) {
-	if count := len(w.items); count > 0 && count < maxItemsWithFacts && !w.items[count-1].facts.hasRoomFor(f) {
-		w.items[count-1].complete = true
-	}
 }

@@ -54,7 +54,7 @@ func (s *factSearch) visit(err error) []statement {
 		return s.visitForeign(err)
 	}
 	s.eof = s.eof || err == io.EOF || err == io.ErrUnexpectedEOF
-	said := statement{isAborted: err == context.Canceled || err == ErrRejected}
+	said := statement{isAborted: err == context.Canceled || err == errRejected}
 	if known := sentinelFacts(err.Error()); known != nil {
 		said.chainFacts = known.chainFacts
 	}
@@ -62,7 +62,7 @@ func (s *factSearch) visit(err error) []statement {
 }
 
 func (s *factSearch) visitForeign(err error) (chains []statement) {
-	if _, isRejection := err.(*RejectedError); isRejection {
+	if reflect.TypeOf(err) == publicErrors.Rejection {
 		return []statement{{isAborted: true}}
 	}
 	r := reading{search: s}

@@ -12,7 +12,6 @@ import (
 	"net/textproto"
 	"net/url"
 	"os"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -62,25 +61,23 @@ func (connectCode) String() string     { return "resource_exhausted" }
 func (connectError) Code() connectCode { return 8 }
 func (panicError) ErrorCode() string   { panic("bang") }
 
-// unreported is a circuit whose items the test takes, because the reporter of a standalone client
-// does not run.
-func unreported(t *testing.T, config Config) (_ *Circuit, restore func()) {
-	config.Standalone, config.Logger = true, silent
-	client := newClient(t, config)
-	circuit := client.MustCircuit(Settings{Name: "pay", Policy: Policy{MaxAttempts: Off, Window: time.Hour}})
-	client.stalls.stop()
-	setAlone := func(alone bool) {
-		client.config.Standalone = alone
-		client.alone.Store(alone)
-	}
-	setAlone(false)
-	return circuit, func() { setAlone(true) }
+// unreported is a circuit whose items the test takes, because its client has not started the
+// reporter. It has a view, so no call waits.
+func unreported(t *testing.T, config Config, report reporting) *Circuit {
+	config.Endpoints, config.Logger = unreachableConfig(t).Endpoints, silent
+	// The interval keeps the outcomes from becoming old.
+	config.UnreachableAfter, config.ReportInterval = time.Hour, time.Minute
+	client, err := assembleClient(config)
+	must(t, err)
+	t.Cleanup(client.runtime.shutDown)
+	circuit := client.MustCircuit(Settings{Name: "pay"})
+	circuit.gate.onView(&circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Report: &report}, true)
+	return circuit
 }
 
 // reportedFacts are those of the items after a call for each error.
 func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]failureFacts) {
-	circuit, restore := unreported(t, config)
-	defer restore()
+	circuit := unreported(t, config, reporting{})
 	for _, err := range errs {
 		circuit.Do(background, func(context.Context) error { return err })
 	}
@@ -167,10 +164,11 @@ func TestFurtherFactsBeginABoundedNumberOfItems(t *testing.T) {
 		errs = append(errs, azureError{ErrorCode: fmt.Sprint("code", number)})
 	}
 	items := reportedFacts(t, Config{}, errs...)
-	equal(t, len(items), maxItemsWithFacts)
+	const itemsWithFacts, entriesPerItem = 64, 16
+	equal(t, len(items), itemsWithFacts)
 	for index, entries := range items {
-		equal(t, len(entries), maxFactEntries)
-		equal(t, entries[0].Codes[0], fmt.Sprint("code", index*maxFactEntries))
+		equal(t, len(entries), entriesPerItem)
+		equal(t, entries[0].Codes[0], fmt.Sprint("code", index*entriesPerItem))
 	}
 }
 
@@ -232,16 +230,13 @@ func TestOnlyAnAllowedGetterWithoutAStoredValueRuns(t *testing.T) {
 }
 
 func TestAnAdaptiveCircuitReportsHowLongItsFailuresRan(t *testing.T) {
-	circuit, restore := unreported(t, Config{Reasons: ReasonsType})
-	defer restore()
-	circuit.gate.update(func(now instant) { circuit.gate.load.follow(true, nil, now) })
+	circuit := unreported(t, Config{Reasons: ReasonsType}, reporting{Load: true})
 	for index, err := range []error{
-		context.DeadlineExceeded, &Failure{Class: classTimeout}, &StatusError{504}, errBoom, &Failure{Class: "own"},
+		context.DeadlineExceeded, &Failure{Class: "timeout"}, &StatusError{504}, errBoom, &Failure{Class: "own"},
 	} {
 		call, rejection := circuit.Allow(background)
 		must(t, rejection)
 		call.ticket.admittedAt = call.ticket.admittedAt.add(-time.Duration(index+1) * time.Hour)
-		call.ticket.askedAt = call.ticket.admittedAt
 		call.Done(err)
 	}
 	items, _ := circuit.gate.take(true)
@@ -250,18 +245,4 @@ func TestAnAdaptiveCircuitReportsHowLongItsFailuresRan(t *testing.T) {
 		found = append(found, fmt.Sprint(f.Failures, f.Timeout, f.Status, millis(f.DurationMs).duration().Round(time.Hour)))
 	}
 	equal(t, strings.Join(found, ", "), "2 true 0 2h0m0s, 1 false 504 3h0m0s")
-}
-
-func TestTheFactsOfLargeGroupsFitIntoARequest(t *testing.T) {
-	circuit, restore := unreported(t, Config{})
-	defer restore()
-	large := chainFacts{types: typeList(strings.Repeat(strings.Repeat("a", maxTypeBytes)+" ", maxTypes))}
-	for large.number = range 100 {
-		call, err := circuit.Allow(background)
-		must(t, err)
-		call.end(outcome{kind: failed, failure: failure{facts: &facts{members: slices.Repeat([]chainFacts{large}, maxMembers)}}})
-	}
-	b, _ := circuit.gate.client.reporter.take([]*gate{circuit.gate}, nil)
-	equal(t, len(encode(b.request)) < 1<<20, true)
-	equal(t, len(b.request.Items[0].Facts), maxFactEntries)
 }

@@ -45,7 +45,7 @@ func typesOf(t reflect.Type) typeList {
 
 func reportedName(t reflect.Type) typeList {
 	t, name := withoutPointer(t), qualifiedName(t)
-	if t.PkgPath() == "" || len(name) > maxTypeBytes || slices.Contains(generalPackages, t.PkgPath()) || t == reflect.TypeFor[Failure]() {
+	if t.PkgPath() == "" || len(name) > maxTypeBytes || slices.Contains(generalPackages, t.PkgPath()) || reflect.PointerTo(t) == publicErrors.Failure {
 		return ""
 	}
 	return typeList(name)

@@ -253,31 +253,3 @@ func headerOf(value reflect.Value) http.Header {
 	}
 	return header
 }
-
-func retryOfHeader(header http.Header) retryTime {
-	return cmp.Or(parseRetry(header.Get("Retry-After-Ms"), time.Millisecond), standardRetry(header))
-}
-
-// standardRetry reads only Retry-After.
-func standardRetry(header http.Header) retryTime {
-	text := header.Get("Retry-After")
-	if seconds := parseRetry(text, time.Second); seconds.isStated || text == "" {
-		return seconds
-	} else if _, err := http.ParseTime(text); err != nil {
-		return retryTime{}
-	}
-	return retryIn(float64(max(retryAfter(header), 0)), time.Nanosecond)
-}
-
-func parseRetry(text string, unit time.Duration) retryTime {
-	if text != "" && text[0] >= '0' && text[0] <= '9' {
-		if count, err := strconv.ParseFloat(text, 64); err == nil {
-			return retryIn(count, unit)
-		}
-	}
-	return retryTime{}
-}
-
-func retryIn(count float64, unit time.Duration) retryTime {
-	return retryTime{time.Duration(min(count*float64(unit), float64(maxRetryAfter))), true}
-}

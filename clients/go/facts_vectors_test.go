@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"reflect"
 	"slices"
 	"syscall"
 	"testing"
@@ -22,12 +23,16 @@ type errorTree struct {
 }
 
 type vectorError struct {
-	anError
 	StatusCode, RetryAfterMs int
 	Code                     any
 	SQLState                 string
 	Cause                    error
 }
+
+func (*vectorError) Error() string { return "an error" }
+
+// A vectorRejection takes the place of brama.RejectedError.
+type vectorRejection struct{ error }
 
 type rpcCode int
 
@@ -53,7 +58,7 @@ func (e *errorTree) build() error {
 	case "cancelled":
 		return context.Canceled
 	case "rejected":
-		return &RejectedError{}
+		return &vectorRejection{}
 	case "group":
 		var members []error
 		for _, member := range e.Members {
@@ -72,6 +77,8 @@ func removeTypes(f *errorFacts) {
 }
 
 func TestFactsFollowTheSharedVectors(t *testing.T) {
+	defer recognize(publicErrors)
+	recognize(ownErrors{Rejection: reflect.TypeFor[*vectorRejection]()})
 	text, err := os.ReadFile("../../tests/conformance/facts.json")
 	must(t, err)
 	var vectors []struct {
@@ -82,7 +89,7 @@ func TestFactsFollowTheSharedVectors(t *testing.T) {
 	must(t, json.Unmarshal(text, &vectors))
 	for _, vector := range vectors {
 		t.Run(vector.Name, func(t *testing.T) {
-			found := searchFacts(vector.Error.build(), "", ReasonsText)
+			found := searchFacts(vector.Error.build(), "", false)
 			encoded := found.encode()
 			removeTypes(&encoded)
 			equal(t, string(encode(encoded)), string(encode(vector.Facts)))

@@ -9,29 +9,12 @@ import (
 	"net/url"
 	"os"
 	"strings"
-	"syscall"
 	"testing"
-	"unicode/utf8"
 )
-
-func TestReasonsFollowTheVectors(t *testing.T) {
-	content, err := os.ReadFile("../../tests/conformance/reasons.json")
-	must(t, err)
-	var vectors []struct{ Text, Reason string }
-	must(t, json.Unmarshal(content, &vectors))
-	equal(t, len(vectors) > 50, true)
-	for _, vector := range vectors {
-		if found := publicReason(described(t, Config{}, Settings{}, errors.New(vector.Text)).reason); found != vector.Reason {
-			t.Errorf("%q became %q, expected %q", vector.Text, found, vector.Reason)
-		}
-	}
-	equal(t, publicReason("bad \xff"), "bad \uFFFD")
-}
 
 func described(t *testing.T, config Config, settings Settings, err error) failure {
 	config.Standalone, config.Logger, settings.Name = true, silent, "pay"
-	found := inspect(err)
-	return newClient(t, config).MustCircuit(settings).describe(background, err, &found)
+	return newClient(t, config).MustCircuit(settings).classifier.classify(background, err, endedCall{}).failure
 }
 
 func TestTheProgramChoosesReasonAndClass(t *testing.T) {
@@ -64,12 +47,6 @@ func TestBrokenErrorsFailNoGuard(t *testing.T) {
 		equal(t, circuit.Do(background, func(context.Context) error { return err }) == err, true)
 	}
 	equal(t, status(t, circuit).Totals, Totals{Failures: 5, Ignored: 1})
-}
-
-func TestALongReasonIsCutBetweenCharactersAndBeforeASecret(t *testing.T) {
-	reason := publicReason(described(t, Config{}, Settings{}, errors.New(strings.Repeat("żółw 🐢 ", 1000))).reason)
-	equal(t, utf8.ValidString(reason) && len(reason) > 1015 && len(reason) <= 1024, true)
-	equal(t, publicReason("to http://me:"+strings.Repeat("1", 3000)+"@bank"), "to")
 }
 
 func TestClasses(t *testing.T) {
@@ -138,7 +115,7 @@ func TestAReportHasTheTextThatAnErrorHadInItsCall(t *testing.T) {
 	err := &changing{&text}
 	circuit.Do(background, func(context.Context) error { return err })
 	err.text = nil
-	must(t, circuit.gate.client.Flush(background))
+	must(t, circuit.client.Flush(background))
 	var found struct {
 		Reason string `json:"last_reason"`
 	}
@@ -146,52 +123,11 @@ func TestAReportHasTheTextThatAnErrorHadInItsCall(t *testing.T) {
 	equal(t, found.Reason, "to http://bank")
 }
 
-func TestAFrozenErrorSaysWhatTheErrorSaid(t *testing.T) {
-	bank := &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 443}
-	for _, inner := range []error{
-		errBoom, context.Canceled, context.DeadlineExceeded, errors.New("unsupported protocol scheme \"\""),
-		&net.OpError{Op: "read", Net: "tcp", Source: bank, Addr: bank, Err: os.ErrDeadlineExceeded},
-		&net.OpError{Op: "dial", Net: "tcp", Addr: bank, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)},
-		os.NewSyscallError("connect", syscall.ETIMEDOUT),
-	} {
-		err := &url.Error{Op: "Get", URL: "https://bank", Err: inner}
-		expected := findings{text: err.Error()}
-		expected.visit(err)
-		found := inspect(err)
-		if err.URL = "changed"; errors.As(inner, new(*net.OpError)) {
-			inner.(*net.OpError).Op = "changed"
-		}
-		found.text, found.frozen, found.inspected = found.frozen.request.Error(), nil, expected.inspected
-		equal(t, found, expected)
-	}
-}
-
 func TestAFailingCallCopiesNoText(t *testing.T) {
 	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off}})
 	err := fmt.Errorf("a: %w", errors.New(strings.Repeat("token=SECRET ", 1000)))
 	work := func(context.Context) error { return err }
 	equal(t, testing.AllocsPerRun(1000, func() { circuit.Do(background, work) }), 0)
-	equal(t, circuit.gate.outcomes.old.lastFailure.reason, "")
-}
-
-func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
-	var waiting outcomes
-	long := strings.Repeat("a ", 10_000)
-	for generation := range int64(3) {
-		i := waiting.itemFor(&grant{generation: generation + 1}, failed, "", 1)
-		i.count(&outcome{kind: failed}, 1, false)
-		i.lastFailure.reason = long
-	}
-	for index, i := range waiting.items {
-		equal(t, len(i.lastFailure.reason) > maxTextBytes, index == 2)
-	}
-	waiting.expire(never)
-	equal(t, len(waiting.old.lastFailure.reason) <= maxTextBytes, true)
-	equal(t, publicReason(waiting.old.lastFailure.reason), publicReason(long))
-}
-
-func TestAStatusOfGRPCIsFoundBehindWrappers(t *testing.T) {
-	unavailable := errors.New("rpc error: code = Unavailable desc = down")
-	equal(t, inspect(fmt.Errorf("%s: %w", strings.Repeat("a", 5000), unavailable)).grpcClass, "UNAVAILABLE")
-	equal(t, inspect(fmt.Errorf("hidden: %v", unavailable)).grpcClass, "UNAVAILABLE")
+	items, _ := circuit.gate.take(true)
+	equal(t, items[0].Reason, "")
 }

@@ -83,10 +83,10 @@ var beginsMistake = func() (first [256]bool) {
 }()
 
 // The types of errors.New and fmt.Errorf have no name, and say nothing but their texts.
-var plainType, wrapperType = reflect.TypeOf(errors.New("")), reflect.TypeOf(fmt.Errorf("%w", ErrRejected))
+var plainType, wrapperType = reflect.TypeOf(errors.New("")), reflect.TypeOf(fmt.Errorf("%w", errRejected))
 
 // A sentence is an error of fmt.Errorf with several %w.
-var sentenceType = reflect.TypeOf(fmt.Errorf("%w: %w", ErrRejected, ErrRejected))
+var sentenceType = reflect.TypeOf(fmt.Errorf("%w: %w", errRejected, errRejected))
 
 // grpcClasses has the class for each name that grpc-go gives a code.
 var grpcClasses = map[string]string{
@@ -141,6 +141,15 @@ func inspect(err error) (found findings) {
 	return found
 }
 
+// isMistake reports whether the request itself or its process has caused the error.
+func isMistake(err error) bool { return inspect(err).mistake }
+
+// isTimeout reports whether the tree of the error has a timeout or a passed deadline.
+func isTimeout(err error) bool {
+	found := inspect(err)
+	return found.timeout || found.deadline
+}
+
 // readStatus takes the text of a status, so it needs no import of grpc-go.
 func (f *findings) readStatus(text string) {
 	code, description, _ := strings.Cut(text[len(grpcPrefix):min(len(text), maxWrapperBytes)], " desc = ")
@@ -167,7 +176,7 @@ func (f *findings) visit(err error) {
 	switch reflect.TypeOf(err) {
 	case plainType:
 		f.cancelled = f.cancelled || err == context.Canceled
-		f.rejection = f.rejection || err == ErrRejected
+		f.rejection = f.rejection || err == errRejected
 		f.readLeaf(err.Error())
 	case wrapperType:
 		f.visit(errors.Unwrap(err))
@@ -178,16 +187,18 @@ func (f *findings) visit(err error) {
 
 func (f *findings) visitForeign(err error) {
 	defer func() { _ = recover() }() // A method of err has panicked. The others still count.
-	switch known := err.(type) {
-	case *Failure:
+	switch reflect.TypeOf(err) {
+	case publicErrors.Failure:
+		class, retryAfter := publicErrors.ReadFailure(err)
 		if f.class == "" {
-			f.class = known.Class
+			f.class = class
 		}
 		if f.retryAfter == 0 {
-			f.retryAfter = known.RetryAfter
+			f.retryAfter = retryAfter
 		}
-	case *RejectedError:
-		f.rejection, f.rejectedBy = true, name{known.Scope, known.Circuit}
+	case publicErrors.Rejection:
+		f.rejectedBy = publicErrors.ReadRejection(err)
+		f.rejection = true
 	default:
 		if f.typeName == "" {
 			f.typeName = exportedName(err)
@@ -197,7 +208,7 @@ func (f *findings) visitForeign(err error) {
 	is := func(target error) bool { return err == target || (canMatch && matcher.Is(target)) }
 	f.deadline = f.deadline || is(context.DeadlineExceeded)
 	f.cancelled = f.cancelled || is(context.Canceled)
-	f.rejection = f.rejection || is(ErrRejected)
+	f.rejection = f.rejection || is(errRejected)
 	if failed, ok := err.(*url.Error); ok && failed.Op == "parse" {
 		f.mistake = true
 	}

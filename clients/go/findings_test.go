@@ -28,7 +28,7 @@ func TestALabelKeepsAMistakeButAFailureOutweighsIt(t *testing.T) {
 		equal(t, counted(label, errBoom), Totals{Failures: 1})
 	}
 	for _, other := range []error{
-		refused, io.ErrUnexpectedEOF, context.DeadlineExceeded, &StatusError{503}, connectError{}, errors.New(redisPoolTimeout),
+		refused, io.ErrUnexpectedEOF, context.DeadlineExceeded, &StatusError{503}, connectError{}, errors.New("redis: connection pool timeout"),
 	} {
 		equal(t, counted(other, mistake), Totals{Failures: 1})
 		equal(t, counted(mistake, other), Totals{Failures: 1})

@@ -8,21 +8,13 @@ import (
 // While the calls of this process reach the failure rate, their reports have this gap.
 const rateReportGap = 100 * time.Millisecond
 
-// A run is the consecutive failures of this process for one count of the hold.
-type run struct {
-	rule      string // A class or range with a rule, or "" for all other failures.
-	began     instant
-	failures  int
-	unsampled uint64
-}
-
 // end counts the end of a call, and returns as what.
 func (g *gate) end(t *ticket, o outcome) kind {
 	var now instant
 	var stalled time.Duration
 	if t.timer.serial != 0 || o.class == classTimeout {
 		now = clock()
-		stalled = g.client.stalls.before(now)
+		stalled = g.env.Stalls.before(now)
 	}
 	if o.class == classTimeout && t.hasLostTime(now, stalled) {
 		o = outcome{kind: ignored, cancelled: o.cancelled}
@@ -101,55 +93,6 @@ func (g *gate) end(t *ticket, o outcome) kind {
 	return o.kind
 }
 
-// stopTiming makes sure that a call which is not slow yet does not become so.
-func (g *gate) stopTiming(t *ticket) {
-	if t.timer.serial == 0 {
-		return
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := clock()
-	if call := &g.timed.entries[t.timer.index]; call.serial == t.timer.serial && now.add(-g.client.stalls.before(now)) < call.slowAt {
-		call.slowAt = never
-	}
-}
-
-// countSlowCalls counts the running calls that have passed their limit.
-func (g *gate) countSlowCalls() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now, next := clock(), never
-	g.settle(now)
-	stalled := g.client.stalls.before(now)
-	for index, call := range g.timed.entries {
-		if slowAt := call.slowAt.add(stalled); call.serial != 0 && slowAt <= now {
-			g.timed.stop(timerID{index, call.serial})
-			g.countSlow(call.grant, now)
-		} else if call.serial != 0 {
-			next = min(next, slowAt)
-		}
-	}
-	if g.timed.checkAt = 0; next != never {
-		// Thousands of calls that hang must not cause a pass each.
-		g.checkSlowCallsAt(max(next, now.add(time.Millisecond)))
-	}
-	g.refresh(now)
-}
-
-func (g *gate) checkSlowCallsAt(at instant) {
-	if g.timed.checkAt == 0 || at < g.timed.checkAt {
-		g.timed.checkAt = at
-		g.client.timekeeper.checkAt(g, at)
-	}
-}
-
-func (g *gate) countSlow(granted *grant, now instant) {
-	g.record(granted, &outcome{kind: slow}, 1, now)
-	if g.report.SlowCalls {
-		g.hurry(urgent)
-	}
-}
-
 // shareOf is the probability that a call which ends so is picked, if the node asks for a share.
 func (g *gate) shareOf(k kind) float64 {
 	if k == failed && g.report.FailureFactor > 1 {
@@ -161,7 +104,7 @@ func (g *gate) shareOf(k kind) float64 {
 // countResult counts a success or a failure, which is picked if the random draw is below its share.
 // It returns the item of an ordinary call.
 func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant) *item {
-	report, reporter, isFailure := &g.report, g.client.reporter, o.kind == failed
+	report, isFailure := &g.report, o.kind == failed
 	sampled := report.Share == nil || draw < g.shareOf(o.kind) || granted.permit != ""
 	i := g.record(granted, o, 1, now)
 	if sampled {
@@ -197,7 +140,7 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 		g.reportNextSuccess, g.runs = false, g.runs[:0]
 	}
 	rules := &g.view.offline
-	if b != nil && b.state == StateClosed && rules.rate > 0 {
+	if b != nil && b.state == stateClosed && rules.rate > 0 {
 		if b.window.add(o.kind, 1, rules, now); b.window.reachesRate(rules, now) {
 			b.open("too many calls fail", now.add(rules.open))
 		}
@@ -205,7 +148,7 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 	// With a later rateReportAt, a report is planned already.
 	if g.watchesRate() && now >= g.rateReportAt && g.recent.reachesRate(rules, now) {
 		g.rateReportAt = max(now, g.rateReportAt.add(rateReportGap))
-		reporter.reportRateAt(g, g.rateReportAt)
+		g.env.Reporter.ReportRateAt(g, g.rateReportAt)
 	}
 	return i
 }
@@ -214,7 +157,7 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 func (g *gate) hurry(why urgency) {
 	if g.hurried&why == 0 {
 		g.hurried |= why
-		g.client.reporter.hurry(g, why)
+		g.env.Reporter.Hurry(g, why)
 	}
 }
 
@@ -240,65 +183,6 @@ func (g *gate) isOldProbe(granted *grant) bool {
 	return isProbe && granted.epoch != g.current.epoch
 }
 
-// limitOf is the consecutive failures that begin a hold or open the breaker, or 0.
-func (g *gate) limitOf(rule string) int {
-	if rule != "" {
-		return toInt(g.view.classes[rule].HoldAfter)
-	} else if g.breaker != nil {
-		return g.view.offline.failures
-	}
-	return g.view.holdAfter
-}
-
-func (g *gate) extendRun(i *item, o *outcome, sampled bool, now instant) {
-	v, b := &g.view, g.breaker
-	rule, index := v.ruleOf(o.class), 0
-	for index < len(g.runs) && g.runs[index].rule != rule {
-		index++
-	}
-	if index == len(g.runs) {
-		g.runs = append(g.runs, run{rule: rule, began: now})
-	}
-	r := &g.runs[index]
-	if r.failures++; !sampled {
-		r.unsampled++
-	}
-	switch limit := g.limitOf(rule); {
-	case limit == 0 || r.failures < limit:
-	case b != nil && b.state == StateClosed:
-		b.open(publicReason(o.text()), now.add(v.offline.open))
-	case b == nil && g.holdUntil == never && v.modeUntil == 0:
-		if now.since(r.began)/time.Duration(limit) <= g.report.Burst.duration() {
-			i.sampled.add(failed, r.unsampled)
-		}
-		g.hurry(urgent)
-		if config := &g.client.config; config.OnUnreachable == UnreachableAllow {
-			g.runs = g.runs[:0]
-		} else {
-			g.holdUntil, g.holdReason = now.add(config.AcquireTimeout), publicReason(o.text())
-			g.own.open(&v.offline, now)
-		}
-	}
-}
-
-func (g *gate) endHold() {
-	g.holdUntil, g.holdSent, g.runs = never, false, g.runs[:0]
-}
-
-func (g *gate) endLocalProbe(o *outcome, now instant) {
-	if o.kind == failed {
-		until := now.add(g.view.offline.open)
-		if g.breaker.inherited {
-			until = g.own.retryAt(&g.view.offline, now)
-		}
-		g.breaker.open(publicReason(o.text()), until)
-		return
-	}
-	g.breaker.close()
-	g.suspended = false
-	g.beginEpoch(now)
-}
-
 // beginEpoch makes all calls so far count in the totals only, also those that still run. Their
 // failures say nothing about the present: the dependency has recovered, or the cluster was
 // replaced.
@@ -319,7 +203,7 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 	// Late calls between current ones would use up the items.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
 	i, rule := &w.old, g.view.ruleOf(o.class)
-	if !g.client.alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.retryAfter > 0) {
+	if !g.env.Cluster.IsAlone() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.retryAfter > 0) {
 		w.makeRoomFor(&o.failure)
 		i = w.itemFor(granted, o.kind, rule, now)
 	}
@@ -347,7 +231,7 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 
 // keepFailure needs a cluster. Without one, no report would ever take the text away.
 func (g *gate) keepFailure(i *item, o *outcome) {
-	if !g.client.config.Standalone {
+	if !g.env.Settings.Standalone {
 		i.lastFailure = o.failure
 	}
 	if w := &g.outcomes; o.facts != nil && i != &w.old && len(w.items) <= maxItemsWithFacts {
@@ -366,11 +250,11 @@ func (g *gate) settle(now instant) {
 	if g.rejections.Load() > 0 {
 		g.outcomes.old.calls.add(rejected, g.rejections.Swap(0))
 	}
-	if p := g.client.stalls.pauseBefore(now); p != g.settledPause {
+	if p := g.env.Stalls.pauseBefore(now); p != g.settledPause {
 		// The calls that run now count in the totals only. Those that have ended stay as they are.
 		g.settledPause, g.current = p, &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
-		if !g.client.alone.Load() {
-			g.staleUntil = now.add(g.client.config.AcquireTimeout)
+		if !g.env.Cluster.IsAlone() {
+			g.staleUntil = now.add(g.env.Settings.AcquireTimeout)
 			g.endHold()
 		}
 		g.refresh(now)
@@ -389,7 +273,7 @@ func (g *gate) settleSuccesses() {
 
 // maxAge is the time after which an outcome must not open the circuit.
 func (g *gate) maxAge() time.Duration {
-	return max(g.view.offline.window, 2*g.report.limit(g.client.reportInterval()))
+	return max(g.view.offline.window, 2*g.report.limit(g.env.Cluster.ReportInterval()))
 }
 
 func (g *gate) oldBefore(now instant) instant { return max(g.recoveredAt, now.add(-g.maxAge())) }

@@ -1,53 +1,6 @@
 package brama
 
-import (
-	"encoding/json"
-	"slices"
-	"time"
-)
-
-// The pause after the cluster has refused a registration.
-const registerPause = 10 * time.Second
-
-// A registration is what the program has declared about a circuit.
-type registration struct {
-	policy   Policy
-	metadata map[string]string
-	follows  bool
-	// It is nil if the program has declared no policy.
-	encodedPolicy json.RawMessage
-	// The options that the local breaker lacks.
-	clusterOnly []string
-}
-
-// update runs change with the lock held and the outcomes settled. Then calls decide again.
-func (g *gate) update(change func(now instant)) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := clock()
-	g.settle(now)
-	change(now)
-	g.changed(now)
-}
-
-// wanted is the entry of the circuit in a Sync.
-func (g *gate) wanted() wantedCircuit {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	entry := wantedCircuit{Name: g.name, Tag: g.view.tag, Seen: g.seen}
-	if !g.unregistered && clock() >= g.registerAt {
-		entry.Register = g.registerMessage()
-	}
-	return entry
-}
-
-// registerMessage needs the lock held. Client.sync adds the age of the process.
-func (g *gate) registerMessage() *circuitRegistration {
-	r := &g.registration
-	return &circuitRegistration{
-		Policy: r.encodedPolicy, Metadata: r.metadata, Follow: r.follows && !g.hasFollowed, adaptive: r.policy.Adaptive == On,
-	}
-}
+import "time"
 
 // watched is the entry of the circuit in a Watch.
 func (g *gate) watched() wantedCircuit {
@@ -116,20 +69,22 @@ func (g *gate) onReported() {
 	}
 }
 
-// onRegistered follows the answer to a registration, and its views.
-func (g *gate) onRegistered() {
-	g.update(func(now instant) {
-		if g.view.missing() && !g.unregistered {
-			g.registerAt, g.awaitViewUntil = now.add(registerPause), 0
-		}
-	})
-}
-
 func (g *gate) setOfflineAt(at instant) {
 	g.update(func(instant) {
 		g.offlineAt, g.streamed = at, g.streamed && at == never
 	})
 }
+
+// attach gives the gate to a watcher, which goes offline at that time.
+func (g *gate) attach(search viewSearch, offlineAt instant) {
+	g.update(func(instant) { g.offlineAt, g.search = offlineAt, search })
+}
+
+// onPolled follows a poll that has brought the current view, also after a pause of the process.
+func (g *gate) onPolled() { g.update(func(instant) { g.staleUntil = 0 }) }
+
+// onUnreachable lets waiting calls decide again, because no node can be reached.
+func (g *gate) onUnreachable() { g.update(func(instant) {}) }
 
 func (g *gate) onNewCluster() {
 	g.update(func(now instant) {
@@ -150,10 +105,10 @@ func (g *gate) onView(message *circuitView, fromStream bool) {
 		if message.Report != nil && (fromStream || !g.streamed) {
 			g.report, g.streamed = *message.Report, fromStream
 			g.reportNextSuccess = g.reportNextSuccess || g.report.NextSuccess
-			g.client.reporter.reportWithin(g.report.limit(forever), now)
+			g.env.Reporter.ReportWithin(g.report.limit(forever), now)
 		}
 		if message.Revision >= g.view.revision {
-			g.replaceView(newView(message, &g.registration.policy, g.client.config.Standalone, now), now)
+			g.replaceView(newView(message, &g.registration, now), now)
 			g.reviewHeardMode()
 			// A stream that has never ended does not show that permits get answers again.
 			if g.offlineAt != never || now < g.unansweredAt {
@@ -189,7 +144,7 @@ func (g *gate) replaceView(v view, now instant) {
 		}
 	}
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
-		g.askAt = now.add(jitter(g.client.crowdDelay(), 0, 1))
+		g.askAt = now.add(jitter(g.env.Cluster.CrowdDelay(), 0, 1))
 	}
 	g.renewTerms(isNew, v.rejection.Down)
 	if g.view = v; !v.missing() {
@@ -198,23 +153,4 @@ func (g *gate) replaceView(v view, now instant) {
 	if g.permit != nil && g.permit.generation != v.generation {
 		g.returnPermit()
 	}
-}
-
-func (g *gate) obey(s *suspension, now instant) {
-	if s == nil || s.Revision == g.lastSuspension || !slices.ContainsFunc(s.Sessions, g.client.reporter.isOwn) {
-		return
-	}
-	g.suspended, g.lastSuspension = true, s.Revision
-	g.refreshBreaker(now)
-	g.own.open(&g.view.offline, now)
-	g.breaker.inherit(s.Reason, now.add(s.Remaining.orForever()))
-}
-
-// awaitRegistration registers a missing circuit. It returns until when calls wait for its view.
-func (g *gate) awaitRegistration(now instant) instant {
-	if !g.unregistered && g.awaitViewUntil == 0 && now >= g.registerAt {
-		g.awaitViewUntil = now.add(g.client.config.AcquireTimeout)
-		g.client.requester.add(g)
-	}
-	return g.awaitViewUntil
 }

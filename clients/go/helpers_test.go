@@ -11,8 +11,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -163,20 +165,34 @@ func connectedWith(t testing.TB, config Config, settings Settings) *Circuit {
 	}
 	circuit := client.MustCircuit(settings)
 	must(t, circuit.Register(background))
-	eventually(t, "the stream", func() bool {
-		circuit.gate.mu.Lock()
-		defer circuit.gate.mu.Unlock()
-		return circuit.gate.streamed && circuit.gate.offlineAt == never
-	})
+	eventually(t, "the stream", func() bool { return client.Health().Connected })
 	return circuit
+}
+
+// private points to a field of an internal package. It is for the few tests that need a real node
+// or the public API, and also a state that no call can cause or show.
+func private[T any](owner any, path ...string) *T {
+	value := reflect.ValueOf(owner).Elem()
+	for _, name := range path {
+		value = value.FieldByName(name)
+	}
+	return reflect.NewAt(value.Type(), value.Addr().UnsafePointer()).Interface().(*T)
+}
+
+// ofGate reads a private field of the circuit's gate, with its lock held.
+func ofGate[T any](circuit *Circuit, path ...string) T {
+	lock := private[sync.Mutex](circuit.gate, "mu")
+	lock.Lock()
+	defer lock.Unlock()
+	return *private[T](circuit.gate, path...)
 }
 
 // stall lets the client find its clock as after SIGSTOP and SIGCONT.
 func stall(circuit *Circuit, length time.Duration) {
-	meter := &circuit.gate.client.stalls
-	meter.mu.Lock()
-	defer meter.mu.Unlock()
-	meter.lastTick.Add(-int64(length))
+	lock := private[sync.Mutex](circuit.client.runtime, "stalls", "mu")
+	lock.Lock()
+	defer lock.Unlock()
+	private[atomic.Int64](circuit.client.runtime, "stalls", "lastTick").Add(-int64(length))
 }
 
 // muteConfig names a node that accepts connections and never answers.

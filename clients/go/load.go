@@ -100,7 +100,7 @@ func (l *load) begin(ctx context.Context, t *ticket, timeout time.Duration) {
 		t.cohort.began.Add(1)
 	}
 	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
-		timeout = min(cmp.Or(timeout, forever), deadline.Sub(clockStart)-t.askedAt.since(clockOrigin))
+		timeout = min(cmp.Or(timeout, forever), t.askedAt.until(deadline))
 	}
 	if ms := int64((timeout-1)/time.Millisecond + 1); timeout > 0 && ms != l.timeoutMs.Load() {
 		l.timeoutMs.Store(ms)
@@ -123,16 +123,6 @@ func (l *load) end(t *ticket, o *outcome) {
 		}
 	} else if o.class == classTimeout {
 		l.timedOut = clock().since(t.admittedAt)
-	}
-}
-
-// addDuration lets the cluster find the timeout at which calls really fail.
-func (o *outcome) addDuration(admittedAt instant) {
-	if o.class == classTimeout {
-		o.facts = timeoutFacts
-	}
-	if o.facts != nil {
-		o.durationMs = uint32(min(max(clock().since(admittedAt).Milliseconds(), 1), math.MaxUint32))
 	}
 }
 

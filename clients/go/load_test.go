@@ -2,6 +2,7 @@ package brama
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -10,9 +11,9 @@ func limited(t testing.TB, limit *viewLimit, counts bool) *Circuit {
 	config := muteConfig(t)
 	config.UnreachableAfter = time.Hour
 	circuit := newClient(t, config).MustCircuit(Settings{Name: "pay"})
-	message := circuitView{Admit: admitAll, State: StateClosed, Generation: 1, Limit: limit, Report: &reporting{Load: counts}}
+	message := circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Limit: limit, Report: &reporting{Load: counts}}
 	if limit != nil {
-		message.Shedding = &shedding{0, "overload"}
+		message.Shedding = &shedding{Share: 0, Reason: "overload"}
 	}
 	circuit.gate.onView(&message, true)
 	circuit.gate.setOfflineAt(never)
@@ -26,7 +27,7 @@ func TestALimitReplacesTheShareWhileTheClientIsOnline(t *testing.T) {
 	call, err := circuit.Allow(ctx)
 	must(t, err)
 	equal(t, circuit.Do(background, succeed) != nil, true)
-	equal(t, (circuit.gate.load.timeoutMs.Load()+30_000)/60_000, 60)
+	equal(t, (private[atomic.Int64](circuit.gate, "load", "timeoutMs").Load()+30_000)/60_000, 60)
 	call.Ignore()
 	_, err = circuit.Allow(background)
 	must(t, err)
@@ -34,7 +35,7 @@ func TestALimitReplacesTheShareWhileTheClientIsOnline(t *testing.T) {
 	must(t, circuit.Do(background, succeed))
 }
 
-func TestOnlyCallsInsideARunningCallShareItsPlace(t *testing.T) {
+func TestOnlyCallsInsideARunningCallShareItsSlot(t *testing.T) {
 	circuit := limited(t, &viewLimit{Running: 1, Share: 1}, true)
 	other := limited(t, nil, true)
 	elsewhere := func(ctx context.Context) error {
@@ -61,27 +62,12 @@ func TestAnInnerCallPassesALaterLimitButNoOpening(t *testing.T) {
 	circuit := limited(t, nil, true)
 	outer, err := circuit.Allow(background)
 	must(t, err)
-	view := circuitView{Admit: admitAll, State: StateClosed, Generation: 1, Report: &reporting{Load: true}}
-	view.Limit, view.Shedding = &viewLimit{Running: 1}, &shedding{0, "overload"}
+	view := circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Report: &reporting{Load: true}}
+	view.Limit, view.Shedding = &viewLimit{Running: 1}, &shedding{Share: 0, Reason: "overload"}
 	circuit.gate.onView(&view, true)
 	must(t, circuit.Do(outer.Context(), succeed))
-	circuit.gate.onView(&circuitView{Admit: admitNone, State: StateOpen, Generation: 2}, true)
+	circuit.gate.onView(&circuitView{Admit: admitNone, State: stateOpen, Generation: 2}, true)
 	equal(t, circuit.Do(outer.Context(), succeed) != nil, true)
-}
-
-func TestACallThatNeverEndsCountsForOneToTwoTurns(t *testing.T) {
-	const second = instant(time.Second)
-	var l load
-	var lost ticket
-	l.follow(true, nil, second)
-	l.begin(background, &lost, 0)
-	l.follow(true, &viewLimit{Running: 1, Share: 1, MaxCall: 2000}, 100*second)
-	equal(t, l.admits(101*second), false)
-	equal(t, l.admits(104*second), true)
-	l.begin(background, &ticket{}, 0)
-	l.end(&lost, &outcome{kind: ignored})
-	equal(t, l.running(105*second), 1)
-	equal(t, l.running(108*second), 0)
 }
 
 func BenchmarkLoad(b *testing.B) {

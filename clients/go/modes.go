@@ -16,23 +16,6 @@ type heardMode struct {
 	isFinal bool
 }
 
-// hearModes passes the views of a message without a quorum to their gates.
-func (c *Client) hearModes(message *syncResponse) {
-	c.applying.Lock()
-	defer c.applying.Unlock()
-	cluster := message.Header.ClusterID
-	if known := c.clusterID(); known != "" && known != cluster {
-		return
-	}
-	c.noQuorumAt.Store(int64(clock()))
-	for index := range message.Views {
-		sent := &message.Views[index]
-		if g := c.findGate(sent.Name); g != nil && sent.Error == nil {
-			g.hearMode(sent, cluster)
-		}
-	}
-}
-
 func (g *gate) hearMode(message *circuitView, cluster string) {
 	g.update(func(now instant) {
 		h := &g.heard
@@ -40,7 +23,7 @@ func (g *gate) hearMode(message *circuitView, cluster string) {
 			return
 		}
 		if h.cluster = cluster; message.Revision > max(h.revision, g.view.revision) {
-			h.revision, h.view, h.isPending = message.Revision, newView(message, &g.registration.policy, false, now), true
+			h.revision, h.view, h.isPending = message.Revision, newView(message, &g.registration, now), true
 			if h.view.modeUntil != 0 || g.view.modeUntil != 0 {
 				g.view.tag = "" // A node with a quorum must answer this with a view.
 			}
@@ -80,7 +63,7 @@ func (g *gate) awaitView(now instant, call *caller) instant {
 	if until = min(until, call.view); now >= until {
 		h.isDue = true
 	} else if g.search != nil && g.offlineAt != never {
-		g.search.need(until.since(call.askedAt))
+		g.search.Need(until.since(call.askedAt))
 	}
 	return until
 }
@@ -88,7 +71,7 @@ func (g *gate) awaitView(now instant, call *caller) instant {
 // awaitsMode reports whether the circuit is new, and a node without a quorum can tell its mode.
 // Its first calls then wait even while the client is offline.
 func (g *gate) awaitsMode(now instant) bool {
-	return g.heard.cluster == "" && g.view.revision == 0 && !g.client.alone.Load() && g.client.lacksQuorum(now)
+	return g.heard.cluster == "" && g.view.revision == 0 && !g.env.Cluster.IsAlone() && g.env.Cluster.LacksQuorum(now)
 }
 
 // obeyHeardMode puts the heard mode, or its absence, into the view once no quorum is in reach.
@@ -101,13 +84,13 @@ func (g *gate) obeyHeardMode(now instant) {
 	if now < h.view.modeUntil {
 		g.replaceView(g.view.withModeOf(&h.view), now)
 	} else if now < g.view.modeUntil {
-		g.replaceView(g.view.withModeOf(&view{admit: admitAll, state: StateClosed, modeUntil: now}), now)
+		g.replaceView(g.view.withModeOf(&view{admit: admitAll, state: stateClosed, modeUntil: now}), now)
 	}
 }
 
 // reviewHeardMode follows a view with a quorum. That ends the heard mode, unless it is older.
 func (g *gate) reviewHeardMode() {
-	if h := &g.heard; h.revision > g.view.revision && h.cluster == g.client.clusterID() {
+	if h := &g.heard; h.revision > g.view.revision && h.cluster == g.env.Cluster.ClusterID() {
 		h.isPending, g.view.tag = true, ""
 	} else {
 		*h = heardMode{}

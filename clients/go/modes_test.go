@@ -8,11 +8,7 @@ import (
 )
 
 func TestTheModeOfTheHighestRevisionOfOneClusterHolds(t *testing.T) {
-	config := unreachableConfig(t)
-	config.UnreachableAfter = time.Millisecond
-	client := newClient(t, config)
-	circuit := client.MustCircuit(Settings{Name: "pay"})
-	eventually(t, "the offline state", func() bool { return client.watchers[0].untilOffline() <= 0 })
+	rt, g := unwatched()
 	const forced, ending = `"admit": "none", "mode": {}`, `"admit": "none", "mode": {"remaining_ms": 1}`
 	for _, step := range []struct {
 		why, cluster string
@@ -39,12 +35,12 @@ func TestTheModeOfTheHighestRevisionOfOneClusterHolds(t *testing.T) {
 			`{"header": {"cluster_id": %q}, "views": [{"name": {"identifier": "pay"}, "generation": 1, "revision": %d, %s}]}`,
 			step.cluster, step.revision, step.view), &message))
 		if step.hasQuorum {
-			client.apply(node{}, &message, false)
+			rt.apply(node{}, &message, false)
 		} else {
-			client.hearModes(&message)
+			rt.hearModes(&message)
 		}
 		time.Sleep(2 * time.Millisecond)
-		if err := circuit.Do(background, succeed); (err == nil) != step.admits {
+		if err := g.admit(background, &ticket{}, 0); (err == nil) != step.admits {
 			t.Fatal(step.why, err)
 		}
 	}

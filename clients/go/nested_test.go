@@ -8,12 +8,12 @@ import (
 // shedAll gives the circuit a view that admits only inner calls.
 func shedAll(circuit *Circuit, generation int64, rejection viewRejection) {
 	circuit.gate.onView(&circuitView{
-		Admit: admitAll, State: StateClosed, Generation: generation, Report: &reporting{Load: true},
-		Shedding: &shedding{0, "overload"}, Rejection: rejection,
+		Admit: admitAll, State: stateClosed, Generation: generation, Report: &reporting{Load: true},
+		Shedding: &shedding{Share: 0, Reason: "overload"}, Rejection: rejection,
 	}, true)
 }
 
-func TestAnOuterCallLendsItsPlaceOnlyInItsGenerationAndForFewFailures(t *testing.T) {
+func TestAnOuterCallSharesItsSlotOnlyInItsGenerationAndForFewFailures(t *testing.T) {
 	for _, c := range []struct {
 		generation int64
 		down       bool
@@ -35,10 +35,10 @@ func TestAnOuterCallLendsItsPlaceOnlyInItsGenerationAndForFewFailures(t *testing
 	}
 }
 
-func TestACallInsideOneThatLendsNothingLendsItsOwnPlace(t *testing.T) {
+func TestACallInsideOneThatSharesNothingSharesItsOwnSlot(t *testing.T) {
 	circuit := limited(t, &viewLimit{Running: 2, Share: 1}, true)
 	must(t, circuit.Do(background, func(ctx context.Context) error {
-		for range maxInnerFailures {
+		for range 3 { // So many failures end the sharing.
 			matches(t, circuit.Do(ctx, fail), errBoom)
 		}
 		middle, err := circuit.Allow(ctx)

@@ -28,7 +28,6 @@ type node struct {
 
 // nodes are the addresses of all endpoints, and what the latest attempts have shown about them.
 type nodes struct {
-	// The latest attempt on each node was refused or reset, or has found no address.
 	unreachable atomic.Bool
 
 	mu      sync.Mutex
@@ -47,6 +46,19 @@ type nodeEntry struct {
 	lookedUpAt    instant
 	lookupError   error
 }
+
+// newNodes takes the endpoints in the order of a round.
+func newNodes(endpoints []endpoint) *nodes {
+	n := &nodes{}
+	for _, e := range endpoints {
+		n.add(e)
+	}
+	return n
+}
+
+// areUnreachable reports whether the latest attempt on each node was refused or reset, or has found
+// no address.
+func (n *nodes) areUnreachable() bool { return n.unreachable.Load() }
 
 func (n *nodes) add(e endpoint) {
 	entry := &nodeEntry{endpoint: e, sockets: []string{e.address}, downAt: map[string]instant{}}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 )
 
 // resolveTo answers each DNS query for IPv4 with the addresses 127.0.0.N.
@@ -41,8 +42,12 @@ func resolveTo(t *testing.T, hosts *atomic.Pointer[[]byte]) {
 func TestARoundReachesEachCurrentAddressOfAName(t *testing.T) {
 	var hosts atomic.Pointer[[]byte]
 	resolveTo(t, &hosts)
-	// A client without circuits connects to nothing.
-	route := newClient(t, Config{Endpoints: []string{"brama.test.:1", "127.0.0.9:2"}, Logger: silent}).route()
+	// A route alone connects to nothing.
+	network := newNetwork(networkOptions{
+		Nodes: newNodes([]endpoint{{host: "brama.test.", address: "brama.test.:1"}, {host: "127.0.0.9", address: "127.0.0.9:2"}}),
+		Log:   newLog(silent, func(err error) error { return err }),
+	})
+	route := newRouter(network, func() time.Duration { return 0 }).forRequest()
 	reaches := func(expected ...string) func() bool {
 		return func() bool {
 			var round []string

@@ -2,7 +2,6 @@ package brama
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -14,21 +13,12 @@ func loggingTo(log *lockedBuffer, config Config) Config {
 	return config
 }
 
-// endPeriod lets the log of rejections find that its period has passed.
-func endPeriod(circuit *Circuit) {
-	l := circuit.gate.client.rejectionLog
-	l.mu.Lock()
-	l.periodUntil, circuit.gate.logged.quietUntil = 0, 0
-	l.timer.Reset(0)
-	l.mu.Unlock()
-}
-
 func TestAStatusASubscriptionAndTheLogTellTheStopOfAnAdaptiveCircuit(t *testing.T) {
 	var log lockedBuffer
 	circuit := connectedWith(t, loggingTo(&log, clusterConfig(t)), Settings{Policy: Policy{Adaptive: On, MaxAttempts: Off}})
 	conditions := make(chan Condition, 100)
 	filter := Filter{Circuits: []*Circuit{circuit}, Types: []string{"condition_change"}}
-	_, err := circuit.gate.client.Subscribe(background, filter, func(event Event) { conditions <- event.Condition })
+	_, err := circuit.client.Subscribe(background, filter, func(event Event) { conditions <- event.Condition })
 	must(t, err)
 	callUntil := func(work func(context.Context) error, condition Condition) {
 		eventually(t, string(condition), func() bool {
@@ -51,7 +41,7 @@ func TestAStatusASubscriptionAndTheLogTellTheStopOfAnAdaptiveCircuit(t *testing.
 
 func TestAStandaloneClientHasConditionsAndCauses(t *testing.T) {
 	circuit, conditions := standalone(t, Settings{}), make(chan Condition, 10)
-	_, err := circuit.gate.client.Subscribe(background, Filter{Types: []string{"condition_change"}}, func(event Event) {
+	_, err := circuit.client.Subscribe(background, Filter{Types: []string{"condition_change"}}, func(event Event) {
 		conditions <- event.Condition
 	})
 	must(t, err)
@@ -68,41 +58,10 @@ func TestAStandaloneClientHasConditionsAndCauses(t *testing.T) {
 func TestTheLogLearnsTheEndOfARampWithoutACall(t *testing.T) {
 	var log lockedBuffer
 	circuit := connectedWith(t, loggingTo(&log, clusterConfig(t)), Settings{})
-	view := circuitView{Admit: admitNone, State: StateOpen, Revision: 1 << 40}
+	view := circuitView{Admit: admitNone, State: stateOpen, Revision: 1 << 40}
 	circuit.gate.onView(&view, true)
 	matches(t, circuit.Do(background, succeed), ErrOpenState)
-	view.Admit, view.State, view.Ramp.Total = admitAll, StateClosed, 50
+	view.Admit, view.State, view.Ramp.Total = admitAll, stateClosed, 50
 	circuit.gate.onView(&view, true)
 	eventually(t, "the end", func() bool { return strings.Contains(log.String(), "admits calls again") })
-}
-
-func TestTheLogOfRejectionsIsBoundedAndComesToBeTrue(t *testing.T) {
-	var log lockedBuffer
-	client := newClient(t, loggingTo(&log, Config{Standalone: true}))
-	awaitLines := func(part string, count int) {
-		t.Helper()
-		eventually(t, part, func() bool { return strings.Count(log.String(), part) >= count })
-		equal(t, strings.Count(log.String(), part), count)
-	}
-	reject := func(circuit *Circuit) {
-		must(t, circuit.Open(background, "private", Never))
-		matches(t, circuit.Do(background, succeed), ErrRejected)
-	}
-	flapping := client.MustCircuit(Settings{Name: "flapping"})
-	for range 5 {
-		reject(flapping)
-		must(t, flapping.Reset(background, ""))
-	}
-	reject(flapping)
-	for index := range 100 {
-		reject(client.MustCircuit(Settings{Name: fmt.Sprint(index)}))
-	}
-	must(t, client.MustCircuit(Settings{Name: "0"}).Reset(background, ""))
-	awaitLines("\n", maxRejectionLines)
-
-	endPeriod(flapping)
-	awaitLines("82 more circuits reject calls", 1)
-	awaitLines("the circuit 0 admits calls again", 1)
-	awaitLines("the circuit flapping rejects calls (open): ", 2)
-	awaitLines("private", 0)
 }

@@ -11,20 +11,14 @@ const (
 	maxCount = 1_000_000_000
 	// The most items into which one report splits the old outcomes.
 	maxOldItems = 32
+	// Later items have no facts, so that all items of a circuit fit into one request.
+	maxItemsWithFacts = maxItems / 2
 )
 
-// A kind is that of an outcome. The first three are the codes of ReportItem.order.
-type kind uint8
+// counts build the summary of a sequence of calls.
+type counts struct{ callSummary }
 
-const (
-	succeeded kind = iota
-	failed
-	slow
-	ignored
-	rejected
-)
-
-func (s *callSummary) add(k kind, count uint64) {
+func (s *counts) add(k kind, count uint64) {
 	switch {
 	case count == 0:
 	case k == succeeded:
@@ -50,7 +44,7 @@ func (s *callSummary) add(k kind, count uint64) {
 }
 
 // addTotals loses the order of the other summary.
-func (s *callSummary) addTotals(other *callSummary) {
+func (s *counts) addTotals(other *counts) {
 	s.add(failed, other.Failures)
 	s.add(succeeded, other.Successes)
 	s.add(slow, other.Slow)
@@ -59,8 +53,8 @@ func (s *callSummary) addTotals(other *callSummary) {
 }
 
 // takeTotals removes as many outcomes as fit into an item. It loses their order.
-func (s *callSummary) takeTotals() (part callSummary) {
-	var rest callSummary
+func (s *counts) takeTotals() (part counts) {
+	var rest counts
 	for k, count := range [...]uint64{s.Successes, s.Failures, s.Slow, s.Ignored, s.Rejected} {
 		part.add(kind(k), min(count, maxCount))
 		rest.add(kind(k), count-min(count, maxCount))
@@ -69,14 +63,9 @@ func (s *callSummary) takeTotals() (part callSummary) {
 	return part
 }
 
-// calls are those that count for rates.
-func (s *callSummary) calls() uint64 { return s.Successes + s.Failures + s.Slow }
-
-func (s *callSummary) total() uint64 { return s.calls() + s.Ignored + s.Rejected }
-
 // A tally describes a sequence of calls.
 type tally struct {
-	callSummary
+	counts
 	classes map[string]uint64
 	order   []uint32
 }
@@ -100,7 +89,7 @@ func (t *tally) count(o *outcome, count uint64, withOrder bool) {
 
 // encode takes the sample from period, which can be nil.
 func (t *tally) encode(period *tally) callResults {
-	results, ordered := callResults{Summary: t.callSummary, Classes: t.classes}, t
+	results, ordered := callResults{Summary: t.counts.callSummary, Classes: t.classes}, t
 	if period != nil {
 		scale := period.calls()/maxCount + 1
 		results.Sample, ordered = &sample{period.calls() / scale, period.Failures / scale, period.Slow / scale}, period
@@ -115,17 +104,6 @@ func (t *tally) encode(period *tally) callResults {
 	return results
 }
 
-// An outcome is the end of a call, or the moment at which it becomes slow.
-type outcome struct {
-	failure
-	kind    kind
-	wasSlow bool
-	// Its caller has cancelled the call, or its error is a rejection by its own circuit.
-	cancelled, rejectedInside bool
-	// How long a failure with facts has run. It is 0 without report.load.
-	durationMs uint32
-}
-
 // An item has outcomes that wait for their report: "Items" in docs/internals/protocol.md.
 type item struct {
 	generation int64
@@ -133,7 +111,7 @@ type item struct {
 	permit     string
 	// calls has each call once, a slow one at the limit. results has each call at its end.
 	calls, results tally
-	sampled        callSummary
+	sampled        counts
 	hasSlow        bool
 	lastFailure    failure
 	facts          factEntries
@@ -154,9 +132,7 @@ func (i *item) count(o *outcome, count uint64, withOrder bool) {
 }
 
 // shorten lets go of a long text. Only the items that still get outcomes keep theirs.
-func (i *item) shorten() {
-	i.lastFailure.reason, i.lastFailure.frozen = firstLine(i.lastFailure.text()), nil
-}
+func (i *item) shorten() { i.lastFailure.shorten() }
 
 func (i *item) isEmpty() bool { return i.calls.total() == 0 && !i.hasSlow }
 
@@ -179,7 +155,7 @@ func (i *item) encode(circuit name, report *reporting, period *item) *reportItem
 		encoded.Results = &ended
 	}
 	if i.generation != 0 && (report.Share != nil || i.sampled.calls() != i.results.calls()) {
-		encoded.Consecutive = &i.sampled
+		encoded.Consecutive = &i.sampled.callSummary
 	}
 	return encoded
 }
@@ -223,8 +199,8 @@ func (w *outcomes) expire(before instant) {
 			index++
 			continue
 		}
-		w.old.calls.addTotals(&i.calls.callSummary)
-		w.old.results.addTotals(&i.results.callSummary)
+		w.old.calls.addTotals(&i.calls.counts)
+		w.old.results.addTotals(&i.results.counts)
 		w.old.hasSlow = w.old.hasSlow || i.hasSlow
 		if i.results.Failures > 0 {
 			w.old.lastFailure = i.lastFailure
@@ -278,11 +254,18 @@ func (w *outcomes) take(circuit name, report *reporting, generation int64, regul
 func (w *outcomes) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < maxOldItems; {
 		part := item{hasSlow: old.hasSlow, lastFailure: failure{reason: old.lastFailure.text()}}
-		part.calls, part.results = tally{callSummary: old.calls.takeTotals()}, tally{callSummary: old.results.takeTotals()}
+		part.calls, part.results = tally{counts: old.calls.takeTotals()}, tally{counts: old.results.takeTotals()}
 		if old.calls.total() == 0 {
 			*old = item{}
 		}
 		items = append(items, part)
 	}
 	return items
+}
+
+// makeRoomFor ends the last item if it cannot take the facts of this failure.
+func (w *outcomes) makeRoomFor(f *failure) {
+	if count := len(w.items); count > 0 && count < maxItemsWithFacts && !w.items[count-1].facts.hasRoomFor(f) {
+		w.items[count-1].complete = true
+	}
 }

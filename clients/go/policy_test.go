@@ -19,7 +19,7 @@ func TestThePolicyHasTheOptionsOfTheNodesSchema(t *testing.T) {
 		}
 	}
 	client := newClient(t, clusterConfig(t))
-	must(t, client.call(background, request{http.MethodGet, "/openapi.json", nil, true}, &document))
+	must(t, client.runtime.call(background, request{method: http.MethodGet, path: "/openapi.json", repeatable: true}, &document))
 	schema, own := document.Components.Schemas["Policy"].Properties, map[string]bool{}
 	examples := map[string]any{
 		"int": 1, "float64": 1.0, "Duration": time.Second, "Switch": On, "State": StateOpen, "": map[string]int{"503": 1},
@@ -76,10 +76,7 @@ func TestASuccessThatCompletesTheRateIsReportedAtOnce(t *testing.T) {
 	config := clusterConfig(t)
 	config.ReportInterval = time.Minute
 	circuit := connectedWith(t, config, Settings{Policy: Policy{MaxAttempts: Off, FailureRateThreshold: 0.5, MinimumCalls: 4, Window: time.Hour}})
-	planned := func() (at instant) {
-		circuit.gate.update(func(instant) { at = circuit.gate.rateReportAt })
-		return at
-	}
+	planned := func() instant { return ofGate[instant](circuit, "rateReportAt") }
 	circuit.Do(background, fail)
 	circuit.Do(background, fail)
 	circuit.Do(background, succeed)
@@ -89,13 +86,12 @@ func TestASuccessThatCompletesTheRateIsReportedAtOnce(t *testing.T) {
 }
 
 func TestTheDeclaredPolicyGivesTheOfflineRulesThatANodeSends(t *testing.T) {
+	defaults := ofGate[offlineRules](standalone(t, Settings{}), "view", "offline")
 	for _, policy := range []Policy{
 		{Adaptive: On, FailureCountThreshold: 3}, {Adaptive: On, Expiry: time.Second}, {Adaptive: On, Expiry: Never, MaxAttempts: Off},
 		{ProgressiveExpiry: On, InitialExpiry: 2 * time.Second}, {ProgressiveExpiry: On, MaxExpiry: 9 * time.Second},
 	} {
-		var sent offlineRules
-		g := connected(t, Settings{Policy: policy}).gate
-		g.update(func(instant) { sent = g.view.offline })
-		equal(t, policy.offlineRules(builtInRules, false), sent)
+		sent := ofGate[offlineRules](connected(t, Settings{Policy: policy}), "view", "offline")
+		equal(t, policy.offlineRules(defaults, false), sent)
 	}
 }

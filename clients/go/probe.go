@@ -6,8 +6,6 @@ import (
 )
 
 const (
-	// Further circuits wait for their turn, so that a client has few connections.
-	maxAcquiring = 16
 	// The shortest pause after a request that has brought no permit.
 	minAskPause = 20 * time.Millisecond
 	// The pause between requests for a permit while the circuit is offline, because these requests get
@@ -17,25 +15,48 @@ const (
 	permitWaitLimit = time.Second
 )
 
-// acquire asks for one permit: "Probes" in docs/internals/protocol.md. It has a goroutine of its
-// own, since the answer is needed also if the caller has left.
-func (g *gate) acquire(life context.Context) {
-	c, id, askedAt := g.client, randomID(), clock()
-	ctx, cancel := context.WithTimeout(life, c.config.AcquireTimeout)
-	defer cancel()
-	var result permitResult
-	unsure := false
-	select {
-	case c.acquiring <- struct{}{}:
-		result, unsure = c.requestPermit(ctx, g, id)
-		<-c.acquiring
-	case <-ctx.Done():
+func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
+	if g.probes.coversCall(now) {
+		return nestedGrant, 0
 	}
+	if permit := g.permit; permit != nil {
+		if g.permit = nil; permit.permit != "" {
+			g.probes.begin(permit, now)
+		}
+		g.changes.send()
+		return permit, 0
+	}
+	// A call without time to wait asks, too: the next one takes the permit.
+	if g.ask(now); now >= g.askAt && now < call.permit {
+		return nil, call.permit
+	}
+	return g.decideBesideProbe(g.probes, now, call, !g.env.Cluster.IsUnreachable())
+}
 
+// ask begins a request for a permit, unless one runs or a pause lasts.
+func (g *gate) ask(now instant) {
+	if now >= g.askAt && !g.acquiring {
+		g.acquiring = g.env.Requester.AskForPermit(g)
+	}
+}
+
+// A permitAnswer is the end of one request for a permit: "Probes" in docs/internals/protocol.md.
+type permitAnswer struct {
+	ID      string
+	AskedAt instant
+	// Result is empty if no node has answered.
+	Result permitResult
+	// IsUnsure says that an attempt without an answer can have taken the permit.
+	IsUnsure bool
+}
+
+// onPermitAnswer ends the request of AskForPermit. It blocks while a permit waits for a call: for
+// at most permitWaitLimit, or until life ends.
+func (g *gate) onPermitAnswer(life context.Context, asked permitAnswer) {
 	var permit *grant
 	var taken <-chan struct{}
 	g.update(func(now instant) {
-		answer, askAt := result.Answer, now.add(minAskPause)
+		answer, askAt := asked.Result.Answer, now.add(minAskPause)
 		switch {
 		case answer != nil && answer.Admitted:
 			permit, askAt = newProbe(answer.Generation, g.current.epoch, answer.PermitID), 0
@@ -44,15 +65,15 @@ func (g *gate) acquire(life context.Context) {
 				g.returnPermit()
 			}
 		case answer != nil && answer.Generation == g.current.generation:
-			askAt = max(askAt, now.add(result.Pause.duration()))
-		case answer == nil && unsure:
-			g.record(&grant{generation: noGeneration, epoch: g.current.epoch, permit: id}, &outcome{kind: ignored}, 1, now)
+			askAt = max(askAt, now.add(asked.Result.Pause.duration()))
+		case answer == nil && asked.IsUnsure:
+			g.record(&grant{generation: noGeneration, epoch: g.current.epoch, permit: asked.ID}, &outcome{kind: ignored}, 1, now)
 		}
 		if answer != nil {
 			g.unansweredAt = never
 			g.reportOfflineCalls()
 		} else if g.view.admit == admitAsk {
-			g.unansweredAt = min(g.unansweredAt, askedAt.add(c.config.UnreachableAfter))
+			g.unansweredAt = min(g.unansweredAt, asked.AskedAt.add(g.env.Settings.UnreachableAfter))
 		}
 		if now >= g.unansweredAt {
 			askAt = now.add(unansweredPause)
@@ -73,26 +94,6 @@ func (g *gate) acquire(life context.Context) {
 		}
 		g.mu.Unlock()
 	}
-}
-
-// requestPermit also reports whether an attempt without an answer can have taken a permit.
-func (c *Client) requestPermit(ctx context.Context, g *gate, id string) (result permitResult, unsure bool) {
-	request := syncRequest{
-		ClusterID: c.clusterID(), Circuits: []wantedCircuit{g.wanted()}, Acquire: []acquireRequest{{g.name, id}},
-	}
-	for route := c.route(); ctx.Err() == nil; {
-		response, err := c.sync(ctx, route.node(ctx), request)
-		if err == nil {
-			result = response.Permits[0]
-			return result, unsure || (result.Error != nil && result.Error.Reason == reasonUnknown)
-		} else if !err.temporary() {
-			c.warn("cannot get the permit for a probe", "circuit", g.name.String(), "error", err)
-			break
-		}
-		unsure = unsure || err.MaybeApplied()
-		route.next(ctx, err)
-	}
-	return result, unsure
 }
 
 // giveUpPermit waits for the answer to a request for a permit, and returns an unused one.

@@ -21,7 +21,7 @@ func (g *gate) noteOfflineCall(t *ticket, o *outcome) {
 	if r := &g.offlineCalls; o.kind == succeeded && !o.wasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
 		r.successes++
 	}
-	if g.client.alone.Load() || !(isProbe || (o.kind == failed && !g.view.ignores(o.class))) {
+	if g.env.Cluster.IsAlone() || !(isProbe || (o.kind == failed && !g.view.ignores(o.class))) {
 		return
 	}
 	now := clock()

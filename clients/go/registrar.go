@@ -6,20 +6,32 @@ import (
 	"sync"
 )
 
-// A registration with all its metadata can have 200 KiB in JSON.
-const registrationBytes = 128 << 10
+const (
+	// A registration with all its metadata can have 200 KiB in JSON.
+	registrationBytes = 128 << 10
+	// Further requests for permits wait, so that a client has few connections.
+	maxAcquiring = 16
+)
 
-// The requester registers circuits: "Register" in docs/internals/protocol.md.
+// The requester registers circuits and asks for permits: "Register" and "Probes" in
+// docs/internals/protocol.md.
 type requester struct {
-	client *Client
-	wake   signal
+	runtime *clientRuntime
+	wake    signal
+	// It limits the concurrent requests for permits.
+	acquiring chan struct{}
 
 	mu     sync.Mutex
 	queue  []*gate
 	queued map[*gate]bool
 }
 
-func (r *requester) add(g *gate) {
+func newRequester(rt *clientRuntime) *requester {
+	return &requester{runtime: rt, wake: newSignal(), acquiring: make(chan struct{}, maxAcquiring), queued: map[*gate]bool{}}
+}
+
+// Register puts the circuit into the queue, unless it is there.
+func (r *requester) Register(g *gate) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.queued[g] {
@@ -38,18 +50,18 @@ func (r *requester) run(ctx context.Context) {
 
 // registerSome reports whether there was a circuit to register.
 func (r *requester) registerSome(ctx context.Context) bool {
-	c := r.client
-	for route := c.route(); ctx.Err() == nil; {
+	rt := r.runtime
+	for route := rt.router.forRequest(); ctx.Err() == nil; {
 		gates, entries := r.first()
 		if len(gates) == 0 {
 			return false
 		}
-		_, err := c.sync(ctx, route.node(ctx), syncRequest{ClusterID: c.clusterID(), Circuits: entries})
+		_, err := rt.sync(ctx, route.node(ctx), syncRequest{ClusterID: rt.ClusterID(), Circuits: entries})
 		if err != nil && err.temporary() {
 			route.next(ctx, err)
 			continue
 		} else if err != nil {
-			c.warn("cannot register circuits", "error", err)
+			rt.log.warn("cannot register circuits", "error", err)
 		}
 		r.mu.Lock()
 		r.queue = r.queue[len(gates):]
@@ -75,4 +87,42 @@ func (r *requester) first() (gates []*gate, entries []wantedCircuit) {
 		entries, size = append(entries, entry), size+len(encode(entry))
 	}
 	return gates[:len(entries)], entries
+}
+
+// AskForPermit starts a goroutine, since the answer is needed also if the caller has left. It
+// returns false after ShutDown.
+func (r *requester) AskForPermit(g *gate) bool {
+	return r.runtime.Spawn(func(life context.Context) {
+		answer := permitAnswer{ID: randomID(), AskedAt: clock()}
+		ctx, cancel := context.WithTimeout(life, r.runtime.settings.AcquireTimeout)
+		defer cancel()
+		select {
+		case r.acquiring <- struct{}{}:
+			answer.Result, answer.IsUnsure = r.requestPermit(ctx, g, answer.ID)
+			<-r.acquiring
+		case <-ctx.Done():
+		}
+		g.onPermitAnswer(life, answer)
+	})
+}
+
+// requestPermit also reports whether an attempt without an answer can have taken a permit.
+func (r *requester) requestPermit(ctx context.Context, g *gate, id string) (result permitResult, unsure bool) {
+	rt := r.runtime
+	request := syncRequest{
+		ClusterID: rt.ClusterID(), Circuits: []wantedCircuit{g.wanted()}, Acquire: []acquireRequest{{Name: g.Name(), PermitID: id}},
+	}
+	for route := rt.router.forRequest(); ctx.Err() == nil; {
+		response, err := rt.sync(ctx, route.node(ctx), request)
+		if err == nil {
+			result = response.Permits[0]
+			return result, unsure || (result.Error != nil && result.Error.Reason == reasonUnknown)
+		} else if !err.temporary() {
+			rt.log.warn("cannot get the permit for a probe", "circuit", g.Name().String(), "error", err)
+			break
+		}
+		unsure = unsure || err.MaybeApplied()
+		route.next(ctx, err)
+	}
+	return result, unsure
 }

@@ -16,7 +16,8 @@ const (
 
 // A rejectionLog says when this process starts and stops rejecting the calls of a circuit.
 type rejectionLog struct {
-	client *Client
+	log        *clientLog
+	background spawner
 
 	mu          sync.Mutex
 	room        int
@@ -30,6 +31,18 @@ type rejectionLog struct {
 	lines []logLine
 }
 
+// A spawner runs work in the background until the client is closed.
+type spawner interface {
+	// Spawn returns false, and runs nothing, once IsStopped returns true.
+	Spawn(work func(context.Context)) bool
+	IsStopped() bool
+}
+
+// newRejectionLog returns a log that writes its lines in the background.
+func newRejectionLog(log *clientLog, background spawner) *rejectionLog {
+	return &rejectionLog{log: log, background: background, waiting: map[*loggedCircuit]bool{}}
+}
+
 type logLine struct {
 	level slog.Level
 	text  string
@@ -38,18 +51,22 @@ type logLine struct {
 // A loggedCircuit needs the lock of the rejectionLog.
 type loggedCircuit struct {
 	name name
-	// The first of the current rejections, or nil while all calls are admitted.
-	rejection *RejectedError
+	// Whether calls are rejected now, and the first of those rejections.
+	rejects   bool
+	rejection gateRejection
 	// Whether the log says that calls are rejected, and whether it names the circuit or counts it.
 	logged, named bool
 	quietUntil    instant
 }
 
-// note runs no code of the program, so the lock of a gate may be held.
-func (l *rejectionLog) note(circuit *loggedCircuit, rejection *RejectedError, now instant) {
+// note takes nil when the circuit admits all calls again. It runs no code of the program, so the
+// lock of a gate may be held.
+func (l *rejectionLog) note(circuit *loggedCircuit, rejection *gateRejection, now instant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	circuit.rejection = rejection
+	if circuit.rejects = rejection != nil; circuit.rejects {
+		circuit.rejection = *rejection
+	}
 	l.update(circuit, now)
 	l.plan(now)
 }
@@ -68,7 +85,7 @@ func (l *rejectionLog) check() {
 
 func (l *rejectionLog) update(c *loggedCircuit, now instant) {
 	l.beginPeriod(now)
-	rejects := c.rejection != nil
+	rejects := c.rejects
 	// The end of a named circuit is never only counted, so its last line comes to be true.
 	if rejects != c.logged && ((rejects && now < c.quietUntil) || (!rejects && c.named && l.room == 0)) {
 		l.waiting[c] = true
@@ -108,13 +125,13 @@ func (l *rejectionLog) beginPeriod(now instant) {
 }
 
 func (l *rejectionLog) plan(now instant) {
-	if l.timer == nil && len(l.waiting)+l.begun+l.ended > 0 && l.client.ctx.Err() == nil {
+	if l.timer == nil && len(l.waiting)+l.begun+l.ended > 0 && !l.background.IsStopped() {
 		l.timer = time.AfterFunc(l.periodUntil.since(now), l.check)
 	}
 }
 
 func (l *rejectionLog) add(level slog.Level, format string, arguments ...any) {
-	if len(l.lines) < mailboxSize && (len(l.lines) > 0 || l.client.spawn(l.write)) {
+	if len(l.lines) < mailboxSize && (len(l.lines) > 0 || l.background.Spawn(l.write)) {
 		l.lines = append(l.lines, logLine{level, "brama: " + fmt.Sprintf(format, arguments...)})
 	}
 }
@@ -126,7 +143,7 @@ func (l *rejectionLog) write(context.Context) {
 	for ; len(l.lines) > 0; l.lines = l.lines[1:] {
 		line := l.lines[0]
 		l.mu.Unlock()
-		l.client.protect(func() { l.client.logger().Log(context.Background(), line.level, line.text) })
+		l.log.protect(func() { l.log.logger().Log(context.Background(), line.level, line.text) })
 		l.mu.Lock()
 	}
 }

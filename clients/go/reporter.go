@@ -20,19 +20,10 @@ const (
 	batchBytesWithFacts = 512 << 10
 )
 
-// An urgency says why a circuit is reported before its time.
-type urgency uint8
-
-const (
-	early   urgency = 1 << iota // The node can delay the report for a moment.
-	urgent                      // A decision depends on the report.
-	regular                     // The report ends a period of the rates.
-)
-
 // The reporter sends outcomes exactly once: "Report" in docs/internals/protocol.md.
 type reporter struct {
-	client *Client
-	wake   signal
+	runtime *clientRuntime
+	wake    signal
 	// A flush ends the pause between two rounds of attempts.
 	retry   signal
 	dropped atomic.Uint64
@@ -60,14 +51,14 @@ type batch struct {
 	request syncRequest
 }
 
-func newReporter(c *Client) *reporter {
+func newReporter(rt *clientRuntime) *reporter {
 	return &reporter{
-		client: c, wake: newSignal(), retry: newSignal(), due: map[*gate]urgency{}, planned: map[*gate]instant{},
-		session: sessionStamp{randomID(), 1}, regularAt: clock().add(jitter(c.config.ReportInterval, 0, 1)),
+		runtime: rt, wake: newSignal(), retry: newSignal(), due: map[*gate]urgency{}, planned: map[*gate]instant{},
+		session: sessionStamp{ID: randomID(), Sequence: 1}, regularAt: clock().add(jitter(rt.settings.ReportInterval, 0, 1)),
 	}
 }
 
-func (r *reporter) hurry(g *gate, why urgency) {
+func (r *reporter) Hurry(g *gate, why urgency) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if before := r.due[g]; before&why == 0 {
@@ -76,8 +67,8 @@ func (r *reporter) hurry(g *gate, why urgency) {
 	}
 }
 
-// reportRateAt sends a regular report of g at that time.
-func (r *reporter) reportRateAt(g *gate, at instant) {
+// ReportRateAt sends a regular report of g at that time.
+func (r *reporter) ReportRateAt(g *gate, at instant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, isPlanned := r.planned[g]; !isPlanned {
@@ -86,8 +77,8 @@ func (r *reporter) reportRateAt(g *gate, at instant) {
 	}
 }
 
-// reportWithin moves the next regular report into this time.
-func (r *reporter) reportWithin(limit time.Duration, now instant) {
+// ReportWithin moves the next regular report into this time.
+func (r *reporter) ReportWithin(limit time.Duration, now instant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now.add(limit) < r.regularAt {
@@ -102,7 +93,7 @@ func (r *reporter) delayUntil(until instant) {
 	r.delayedUntil = until
 }
 
-func (r *reporter) isOwn(session string) bool {
+func (r *reporter) IsOwn(session string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return session == r.session.ID || session == r.previousSession
@@ -125,7 +116,7 @@ func (r *reporter) flush(ctx context.Context) error {
 		r.mu.Lock()
 	}
 	if r.dropped.Load() != dropped {
-		return ErrDropped
+		return errDropped
 	}
 	return nil
 }
@@ -136,7 +127,17 @@ func (r *reporter) run(ctx context.Context) {
 			sleep(ctx, wait, r.wake)
 		}
 	}
-	r.dropWaiting(r.client.allGates()...)
+	r.dropWaiting(r.runtime.allGates()...)
+}
+
+// dropped is the number of outcomes that the client has given up.
+func (rt *clientRuntime) dropped() uint64 { return rt.reporter.dropped.Load() }
+
+// dropAfterClose gives up the outcomes of calls that have ended after ShutDown.
+func (rt *clientRuntime) dropAfterClose(g *gate) {
+	if rt.reporter.dropWaiting(g) > 0 {
+		rt.log.warn("outcomes are dropped, since their calls end after Close", "circuit", g.Name().String())
+	}
 }
 
 // dropWaiting gives up the outcomes that a closed client has of these gates.
@@ -175,7 +176,7 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 	isRegular, due := isFlush || now >= r.regularAt, r.due
 	r.due, r.isUrgent = map[*gate]urgency{}, false
 	if isRegular {
-		r.regularAt = now.add(jitter(r.client.reportInterval(), 0.75, 1))
+		r.regularAt = now.add(jitter(r.runtime.ReportInterval(), 0.75, 1))
 	} else {
 		r.earlyAt = max(r.earlyAt, now.add(-(earlyBurst-1)*earlyGap)).add(earlyGap)
 	}
@@ -187,7 +188,7 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 		gates = append(gates, g)
 	}
 	if isRegular {
-		for _, g := range r.client.allGates() {
+		for _, g := range r.runtime.allGates() {
 			if due[g] == 0 {
 				gates = append(gates, g)
 			}
@@ -220,7 +221,7 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 
 // take makes a batch of the first gates. It also returns the longest interval that they allow.
 func (r *reporter) take(gates []*gate, due map[*gate]urgency) (b batch, every time.Duration) {
-	b.request.ClusterID, every = r.client.clusterID(), forever
+	b.request.ClusterID, every = r.runtime.ClusterID(), forever
 	for size := 0; len(b.gates) < len(gates) && len(b.request.Items) < batchItems && size < batchBytes; {
 		g := gates[len(b.gates)]
 		items, limit := g.take(due[g]&regular != 0)
@@ -245,10 +246,10 @@ func (r *reporter) take(gates []*gate, due map[*gate]urgency) (b batch, every ti
 // deliver repeats the batch until it is answered or given up: "Sessions" in
 // docs/internals/protocol.md.
 func (r *reporter) deliver(ctx context.Context, b *batch) {
-	c, giveUpAt, stamp := r.client, never, r.session
+	rt, giveUpAt, stamp := r.runtime, never, r.session
 	b.request.Session = &stamp
-	var cause error = ErrClosed
-	route := c.route()
+	var cause error = errClosed
+	route := rt.router.forRequest()
 	for route.wake = r.retry; ctx.Err() == nil && clock() < giveUpAt; {
 		b.request.Circuits = b.request.Circuits[:0]
 		for index, g := range b.gates {
@@ -258,12 +259,12 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 			}
 		}
 		sentAt := clock()
-		response, err := c.sync(ctx, route.node(ctx), b.request)
+		response, err := rt.sync(ctx, route.node(ctx), b.request)
 		if err == nil {
-			r.setSession(sessionStamp{stamp.ID, stamp.Sequence + 1})
+			r.setSession(sessionStamp{ID: stamp.ID, Sequence: stamp.Sequence + 1})
 			for index, result := range response.Results {
 				if result.Error != nil {
-					r.drop(b.request.Items[index:index+1], result.Error.from(route.current))
+					r.drop(b.request.Items[index:index+1], entryRefusal(route.current, result.Error))
 				}
 			}
 			return
@@ -272,7 +273,7 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 			giveUpAt = min(giveUpAt, sentAt.add(retryLimit))
 		}
 		if err.Reason == "SESSION_EXPIRED" && giveUpAt == never {
-			stamp = sessionStamp{randomID(), 1}
+			stamp = sessionStamp{ID: randomID(), Sequence: 1}
 			r.setSession(stamp)
 		} else if !err.temporary() {
 			break
@@ -280,7 +281,7 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 		route.next(ctx, err)
 	}
 	r.drop(b.request.Items, cause)
-	r.setSession(sessionStamp{randomID(), 1})
+	r.setSession(sessionStamp{ID: randomID(), Sequence: 1})
 }
 
 // setSession is for the reporter's own goroutine, which therefore reads the session without a lock.
@@ -300,7 +301,7 @@ func (r *reporter) drop(items []*reportItem, cause error) {
 	}
 	r.dropped.Add(count)
 	// Close logs its sum.
-	if r.client.ctx.Err() == nil {
-		r.client.warn("outcomes are dropped", "count", count, "error", cause)
+	if r.runtime.ctx.Err() == nil {
+		r.runtime.log.warn("outcomes are dropped", "count", count, "error", cause)
 	}
 }

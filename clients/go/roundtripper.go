@@ -1,11 +1,8 @@
 package brama
 
 import (
-	"errors"
 	"net/http"
-	"strconv"
 	"strings"
-	"time"
 )
 
 // Transport is an [http.RoundTripper] that guards each request. The caller gets each response,
@@ -32,18 +29,6 @@ type Transport struct {
 	IsFailure func(*http.Response) bool
 }
 
-// A StatusError stands for a response that a [Transport] counts as a failure.
-type StatusError struct {
-	Code int
-}
-
-func (e *StatusError) Error() string {
-	return "HTTP " + strconv.Itoa(e.Code) + " " + http.StatusText(e.Code)
-}
-
-// StatusCode is Code. The class of each error with this method is its result.
-func (e *StatusError) StatusCode() int { return e.Code }
-
 // RoundTrip returns a [*RejectedError] if the circuit does not admit the request.
 func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	call, err := t.allow(request)
@@ -57,14 +42,14 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		return t.base().RoundTrip(request)
 	}
 	defer call.failIfRunning()
-	if outer := call.ticket.outer; outer != nil && outer.hasGoroutine {
-		defer outer.markGoroutine()()
+	if call.ticket.needsGoroutine() {
+		defer call.ticket.markGoroutine()()
 	}
 	traced := traceRequest(call.ctx, request, t.base())
 	sent := &traced.request
 	response, err := t.base().RoundTrip(sent)
 	if err != nil {
-		if traced.isOwnFault(call.ctx, err, call.sawSuccess()) {
+		if traced.isOwnFault(call.ctx, err, call.circuit.gate.sawSuccess(&call.ticket)) {
 			call.Ignore()
 		}
 		call.Done(err)
@@ -87,7 +72,7 @@ func (t *Transport) follow(call *Call, response *http.Response) {
 	switch {
 	case isFailure:
 		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)}, response))
-	case t.IsFailure == nil && isQuotaRefusal(response) && call.circuit.gate.load.isCounted():
+	case t.IsFailure == nil && isQuotaRefusal(response) && call.circuit.gate.reportsLoad():
 		// Only the facts have the time, so that HonorRetryAfter does not act on it.
 		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}}, response))
 	case !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream"):
@@ -130,24 +115,4 @@ func (t *Transport) isFailure(response *http.Response) bool {
 		return t.IsFailure(response)
 	}
 	return response.StatusCode == http.StatusTooManyRequests || response.StatusCode >= 500
-}
-
-func isQuotaRefusal(response *http.Response) bool {
-	return response.StatusCode == http.StatusForbidden && standardRetry(response.Header).isStated
-}
-
-// retryAfter reads seconds, or a date that counts from Date. It is 0 without a valid header.
-func retryAfter(header http.Header) time.Duration {
-	text := header.Get("Retry-After")
-	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil || errors.Is(err, strconv.ErrRange) {
-		return time.Duration(seconds) * time.Second
-	}
-	until, err := http.ParseTime(text)
-	if err != nil {
-		return 0
-	}
-	if sent, err := http.ParseTime(header.Get("Date")); err == nil {
-		return until.Sub(sent)
-	}
-	return time.Until(until)
 }

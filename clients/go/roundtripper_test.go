@@ -181,15 +181,6 @@ func TestAMalformedResponseIsAFailure(t *testing.T) {
 	}
 }
 
-func TestADateInRetryAfterCountsFromTheDateOfTheResponse(t *testing.T) {
-	sent := time.Now().Add(time.Hour)
-	header := http.Header{"Retry-After": {sent.Add(3 * time.Second).UTC().Format(http.TimeFormat)}}
-	header.Set("Date", sent.UTC().Format(http.TimeFormat))
-	equal(t, retryAfter(header), 3*time.Second)
-	header.Set("Date", "today")
-	equal(t, retryAfter(header) > 50*time.Minute, true)
-}
-
 func TestABodyThatHangsIsATimeout(t *testing.T) {
 	url := dependency(t, func() {})
 	for title, limits := range map[string][2]time.Duration{"client": {100 * time.Millisecond, 0}, "circuit": {0, 100 * time.Millisecond}} {
@@ -243,7 +234,7 @@ func TestRetryAfterOpensTheCircuitOfAHost(t *testing.T) {
 		if request.URL.Path == "/204" {
 			return nil, nil
 		}
-		return circuit.gate.client.Circuit(Settings{Name: circuit.Name()})
+		return circuit.client.Circuit(Settings{Name: circuit.Name()})
 	}}
 	get(t, transport, url+"/429?retry=500")
 	equal(t, status(t, circuit).State, StateOpen)

@@ -50,19 +50,8 @@ func newSearch(w *watcher) *nodeSearch {
 	return &nodeSearch{watcher: w, wake: newSignal(), inUseSince: never, inquiries: map[node]inquiry{}}
 }
 
-// runningTime is a clock that stands still during the stalls of the process.
-func (c *Client) runningTime() instant {
-	now := clock()
-	return now.add(-c.stalls.before(now))
-}
-
-// lacksQuorum reports whether a node has lately answered without a quorum.
-func (c *Client) lacksQuorum(now instant) bool {
-	return now < instant(c.noQuorumAt.Load()).add(noQuorumMemory+c.crowdDelay())
-}
-
-// need says that a call waits for a view for so long.
-func (s *nodeSearch) need(wait time.Duration) {
+// Need says that a call waits for a view for so long.
+func (s *nodeSearch) Need(wait time.Duration) {
 	silentAfter := min(max(wait/silencePart, shortestSilence), longestSilence)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,7 +63,7 @@ func (s *nodeSearch) need(wait time.Duration) {
 
 // onAttempt precedes each attempt of the watcher.
 func (s *nodeSearch) onAttempt(at node) {
-	now := s.watcher.client.runningTime()
+	now := s.watcher.runtime.stalls.runningTime()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.inUse, s.inUseSince = at, now
@@ -96,16 +85,16 @@ func (s *nodeSearch) run(ctx context.Context) {
 
 // step begins the requests that are due, and returns the time until the next one is.
 func (s *nodeSearch) step() time.Duration {
-	w, c := s.watcher, s.watcher.client
+	w, rt := s.watcher, s.watcher.runtime
 	s.mu.Lock()
 	inUse, since, silentAfter := s.inUse, s.inUseSince, s.silentAfter
 	s.mu.Unlock()
 	if since == never || w.connected() {
 		return forever
 	}
-	gates, nodes := w.watched(), c.nodes.roundAfter(inUse)
+	gates, nodes := w.watched(), rt.nodes.roundAfter(inUse)
 	isNeeded := silentAfter != 0 && slices.ContainsFunc(gates, (*gate).lacksView)
-	switch untilOffline, lacksQuorum := w.untilOffline(), c.lacksQuorum(clock()); {
+	switch untilOffline, lacksQuorum := w.untilOffline(), rt.LacksQuorum(clock()); {
 	case lacksQuorum && (isNeeded || untilOffline <= 0):
 		return s.askAll(nodes, gates)
 	case lacksQuorum:
@@ -118,7 +107,7 @@ func (s *nodeSearch) step() time.Duration {
 
 // askOneByOne asks each node once, as soon as the one before it is silent or has failed.
 func (s *nodeSearch) askOneByOne(nodes []node, gates []*gate, since instant, silentAfter time.Duration) time.Duration {
-	now := s.watcher.client.runningTime()
+	now := s.watcher.runtime.stalls.runningTime()
 	for _, at := range nodes {
 		if wait := since.add(silentAfter).since(now); wait > 0 {
 			return wait
@@ -136,7 +125,7 @@ func (s *nodeSearch) askOneByOne(nodes []node, gates []*gate, since instant, sil
 func (s *nodeSearch) askAll(nodes []node, gates []*gate) time.Duration {
 	next, answered := forever, len(gates)
 	for _, at := range nodes {
-		last, wait := s.askIfDue(at, gates, searchInterval+s.watcher.client.crowdDelay())
+		last, wait := s.askIfDue(at, gates, searchInterval+s.watcher.runtime.CrowdDelay())
 		if next, answered = min(next, wait), min(answered, last.gates); last.running || last.hasQuorum {
 			answered = 0
 		}
@@ -152,8 +141,8 @@ func (s *nodeSearch) askAll(nodes []node, gates []*gate) time.Duration {
 
 // askIfDue returns the last request to the node, and the time until the next one.
 func (s *nodeSearch) askIfDue(at node, gates []*gate, interval time.Duration) (inquiry, time.Duration) {
-	c := s.watcher.client
-	now := c.runningTime()
+	rt := s.watcher.runtime
+	now := rt.stalls.runningTime()
 	s.mu.Lock()
 	last := s.inquiries[at]
 	if last.gates < len(gates) {
@@ -167,7 +156,7 @@ func (s *nodeSearch) askIfDue(at node, gates []*gate, interval time.Duration) (i
 	}
 	s.mu.Unlock()
 	if isDue {
-		c.spawn(func(ctx context.Context) { s.ask(ctx, at, gates, last) })
+		rt.Spawn(func(ctx context.Context) { s.ask(ctx, at, gates, last) })
 	}
 	if last.running {
 		return last, forever
@@ -176,8 +165,8 @@ func (s *nodeSearch) askIfDue(at node, gates []*gate, interval time.Duration) (i
 }
 
 func (s *nodeSearch) ask(ctx context.Context, at node, gates []*gate, sent inquiry) {
-	c := s.watcher.client
-	address := c.nodes.confirm(ctx, at)
+	rt := s.watcher.runtime
+	address := rt.nodes.confirm(ctx, at)
 	hasQuorum, wins := s.watcher.readViews(ctx, address, gates, false) == nil, false
 	s.mu.Lock()
 	if s.inquiries[at] == sent {
@@ -186,7 +175,7 @@ func (s *nodeSearch) ask(ctx context.Context, at node, gates []*gate, sent inqui
 	}
 	s.mu.Unlock()
 	if wins {
-		c.moveTo(address)
+		rt.router.moveTo(address)
 	}
 	s.wake.send()
 }

@@ -23,12 +23,9 @@ type cancellation struct {
 	stop func() bool
 }
 
-// noteUnanswered follows a rejection that no fallback has answered with a value. Only such a one
-// can make its caller cancel a probe. It takes the lock.
-func (g *gate) noteUnanswered(rejection *RejectedError, t *ticket) {
-	if rejection.State != StateHalfOpen {
-		return
-	}
+// noteUnanswered follows a rejection in the half-open state that no fallback has answered with a
+// value. Only such a one can make its caller cancel a probe. It takes the lock.
+func (g *gate) noteUnanswered(t *ticket) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	probes := g.probes
@@ -67,7 +64,7 @@ func (g *gate) endProbe(granted *grant, o *outcome) {
 	case !o.cancelled || !probe.hasRejectedSibling || probe.hasAwaitedProbe:
 	case cancelledAt.since(probe.rejectedAt) <= blameWindow:
 		probes.siblingsWait = true
-	case !probe.isRoundCounted && g.state != StateClosed:
+	case !probe.isRoundCounted && g.state != stateClosed:
 		g.lateRounds++
 		for index := range probes.pending {
 			probes.pending[index].isRoundCounted = true
@@ -75,4 +72,27 @@ func (g *gate) endProbe(granted *grant, o *outcome) {
 	}
 	probes.end(granted, o)
 	g.changes.send()
+}
+
+// decideBesideProbe is for a call that cannot be a probe.
+func (g *gate) decideBesideProbe(probes *probes, now instant, call *caller, canWait bool) (*grant, instant) {
+	until := call.overdueAt
+	if !canWait || now >= until {
+		if probes.passesOverdue(call.askedAt) {
+			return overdueGrant, 0
+		}
+		until = min(call.giveUpAt, probes.awaitedUntil(call.askedAt, g.env.Settings.AcquireTimeout))
+	}
+	if call.awaitsProbe = probes.detains(call.askedAt, canWait && now < until); call.awaitsProbe {
+		return nil, until
+	}
+	return g.rejectBesideProbe(now)
+}
+
+func (g *gate) rejectBesideProbe(now instant) (*grant, instant) {
+	pause := g.advice.next(now)
+	if b := g.breaker; b != nil {
+		return g.reject(g.localCause(), b.reason, retryHint{pause: pause})
+	}
+	return g.reject(causeState, g.view.reason, retryHint{g.askAt, pause})
 }

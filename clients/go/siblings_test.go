@@ -49,37 +49,6 @@ func TestCallsThatCancelEachOtherRecover(t *testing.T) {
 	})
 }
 
-func TestProbesThatRunTogetherAreOneLateRoundUntilAClosing(t *testing.T) {
-	circuit := standalone(t, Settings{})
-	halfOpen(t, circuit)
-	g, probes, rounds := circuit.gate, probes{}, 0
-	g.update(func(now instant) {
-		running := []*grant{{}, {}, {}}
-		for _, probe := range running {
-			g.startProbe(background, probes.begin(probe, now), false)
-		}
-		probes.detains(now, true)
-		for _, probe := range running {
-			g.endProbe(probe, &outcome{kind: ignored, cancelled: true})
-		}
-		rounds = g.lateRounds
-	})
-	equal(t, rounds, 1)
-	must(t, circuit.Reset(background, "test"))
-	equal(t, g.lateRounds, 0)
-}
-
-func TestOnlySiblingsWaitAndOnlyUntilTheAnswer(t *testing.T) {
-	probes := probes{siblingsWait: true}
-	probe := probes.begin(&grant{permit: "a"}, 0)
-	equal(t, probes.detains(instant(siblingAge), true), false)
-	probes.onSent()
-	probes.end(probe, &outcome{kind: succeeded})
-	equal(t, !probes.onReported() && probes.detains(instant(siblingAge)-1, true), true)
-	probes.onSent()
-	equal(t, probes.onReported() && !probes.detains(0, true), true)
-}
-
 func TestParallelCallsGetAllPermits(t *testing.T) {
 	circuit := connected(t, Settings{Policy: Policy{HalfOpenMaxProbes: 8, ProbeTimeout: time.Hour}})
 	halfOpen(t, circuit)
@@ -100,23 +69,4 @@ func TestCallsInsideAProbeRecoverWithoutItsContext(t *testing.T) {
 			return status(t, circuit).State == StateClosed
 		})
 	})
-}
-
-func TestTheLateSuccessOfALocalProbeCountsOnlyInItsHalfOpenPeriod(t *testing.T) {
-	circuit := standalone(t, Settings{})
-	allow := func() Call {
-		call, err := circuit.Allow(background)
-		must(t, err)
-		return call
-	}
-	halfOpen(t, circuit)
-	earlier := allow()
-	halfOpen(t, circuit)
-	late := allow()
-	circuit.gate.update(func(now instant) { circuit.gate.breaker.retryAt = now })
-	allow()
-	earlier.Done(nil)
-	equal(t, circuit.State(), StateHalfOpen)
-	late.Done(nil)
-	equal(t, circuit.State(), StateClosed)
 }

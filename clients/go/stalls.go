@@ -80,8 +80,17 @@ func (m *stalls) before(now instant) time.Duration {
 	return time.Duration(m.total.Load())
 }
 
+// latestPause is the last pause that a tick or a call of Before has found, or nil.
+func (m *stalls) latestPause() *pause { return m.lastPause.Load() }
+
 // pauseBefore is the last pause, or nil.
 func (m *stalls) pauseBefore(now instant) *pause {
 	m.before(now)
 	return m.lastPause.Load()
+}
+
+// runningTime is a clock that stands still during the stalls of the process.
+func (m *stalls) runningTime() instant {
+	now := clock()
+	return now.add(-m.before(now))
 }

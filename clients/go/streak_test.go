@@ -2,6 +2,7 @@ package brama
 
 import (
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -9,16 +10,7 @@ import (
 
 // history is all that random calls make a gate report and ask for.
 func history(t *testing.T, report reporting, withStreaks bool) (seen []string) {
-	// The reporter of a standalone client does not run, so the test takes the items.
-	g := standalone(t, Settings{}).gate
-	c, random := g.client, rand.New(rand.NewPCG(1, 2))
-	c.config.Standalone = false
-	c.alone.Store(false)
-	defer func() {
-		c.config.Standalone = true
-		c.alone.Store(true)
-	}()
-	c.stalls.stop()
+	g, random := gateIn(newEnvironment(false, io.Discard), "pay"), rand.New(rand.NewPCG(1, 2))
 	g.update(func(instant) {
 		g.offlineAt, g.report, g.current = never, report, &grant{generation: 1}
 		g.view.admit, g.view.generation, g.view.holdAfter, g.view.offline.window = admitAll, 1, 9, waitLimit

@@ -13,6 +13,7 @@ import (
 
 // A stream reads server-sent events from a connection of its own.
 type stream struct {
+	network *network
 	node    node
 	conn    *connection
 	release func() bool
@@ -25,14 +26,14 @@ type stream struct {
 // openStream waits for the head of the response for at most timeout. The stream ends with ctx.
 func (n *network) openStream(
 	ctx context.Context, node node, method, path string, body []byte, timeout time.Duration,
-) (*stream, *ClusterError) {
+) (*stream, *nodeError) {
 	dialing, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, refused := n.dial(dialing, node)
 	if refused != nil {
 		return nil, refused
 	}
-	s := &stream{node: node, conn: conn, release: conn.closeWith(ctx), endsAt: never}
+	s := &stream{network: n, node: node, conn: conn, release: conn.closeWith(ctx), endsAt: never}
 	s.setDeadline(&s.silentAt, clock().add(timeout))
 	response, err := n.send(conn, node, request{method: method, path: path, body: body})
 	if err != nil {
@@ -42,7 +43,7 @@ func (n *network) openStream(
 	if response.StatusCode != http.StatusOK {
 		defer s.close()
 		problem, _ := io.ReadAll(io.LimitReader(response.Body, 1<<16)) // The status is enough.
-		return nil, refusal(node, response.StatusCode, problem)
+		return nil, n.refusal(node, response.StatusCode, problem)
 	}
 	s.lines = bufio.NewScanner(response.Body)
 	s.lines.Buffer(nil, maxResponse)
@@ -50,7 +51,7 @@ func (n *network) openStream(
 }
 
 // next is the data of the next event. It fails if none has come at silentAt.
-func (s *stream) next(silentAt instant) ([]byte, *ClusterError) {
+func (s *stream) next(silentAt instant) ([]byte, *nodeError) {
 	s.setDeadline(&s.silentAt, silentAt)
 	var data []byte
 	isProblem := false
@@ -62,7 +63,7 @@ func (s *stream) next(silentAt instant) ([]byte, *ClusterError) {
 		case string(field) == "data":
 			data = bytes.Clone(value)
 		case len(line) == 0 && isProblem:
-			return nil, refusal(s.node, 0, data)
+			return nil, s.network.refusal(s.node, 0, data)
 		case len(line) == 0 && data != nil:
 			return data, nil
 		}

@@ -4,15 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"sync"
-	"time"
 )
-
-// A node sends its progress every three seconds.
-const eventSilence = 7 * time.Second
 
 // Nodes and proxies limit the length of a URL. The client itself applies a longer filter.
 const maxFilterBytes = 4 << 10
@@ -84,17 +79,17 @@ func (c *Client) Subscribe(ctx context.Context, filter Filter, callback func(Eve
 		return nil, configError("a subscription needs a callback")
 	}
 	s := newSubscription(c, filter, callback)
-	life, stop := context.WithCancel(c.ctx)
+	life, stop := context.WithCancel(c.runtime.life())
 	s.stop = stop
 	c.mu.Lock()
 	c.subscriptions = append(slices.Clip(c.subscriptions), s)
 	c.mu.Unlock()
-	if !c.spawn(func(context.Context) { s.run(life) }) {
+	if !c.runtime.Spawn(func(context.Context) { s.run(life) }) {
 		s.end()
 		return nil, ErrClosed
 	}
 
-	wait, cancel := c.limit(ctx)
+	wait, cancel := c.runtime.limit(ctx)
 	defer cancel()
 	select {
 	case <-s.started:
@@ -107,7 +102,7 @@ func (c *Client) Subscribe(ctx context.Context, filter Filter, callback func(Eve
 			s.Close()
 			return nil, ctx.Err()
 		}
-		c.warn("the subscription begins when the cluster answers")
+		c.log.warn("the subscription begins when the cluster answers")
 	}
 	return s, nil
 }
@@ -136,7 +131,7 @@ func newSubscription(c *Client, filter Filter, callback func(Event)) *Subscripti
 	s.markStarted = sync.OnceFunc(func() { close(s.started) })
 	ofNames := map[string]bool{}
 	for _, circuit := range filter.Circuits {
-		s.names[circuit.gate.name], ofNames[circuit.Scope()] = true, true
+		s.names[circuit.gate.Name()], ofNames[circuit.Scope()] = true, true
 	}
 	for _, scope := range filter.Scopes {
 		s.scopes[scope] = true
@@ -168,21 +163,22 @@ func (s *Subscription) run(ctx context.Context) {
 		s.local.drain(ctx, s.deliver, func() { s.deliver(Event{Type: EventGap}) })
 		return
 	}
-	for route := c.route(); ; {
-		switch err := s.follow(ctx, &route); {
-		case ctx.Err() != nil:
-			return
-		case err.Reason == "EVENTS_COMPACTED" || err.Reason == "CURSOR_FOREIGN":
-			s.query.Set("from", "oldest")
-			s.markStarted()
-			s.deliver(Event{Type: EventGap, Reason: err.Err.Error()})
-		case err.temporary():
-			route.next(ctx, err)
-		default:
-			c.logger().Error("brama: the subscription has ended", "error", err)
-			s.err = err
-			return
-		}
+	refused := c.runtime.readEvents(ctx, &eventReader{
+		Query: s.query, OnStarted: s.markStarted, OnEvent: s.onEvent,
+		OnGap: func(reason string) { s.deliver(Event{Type: EventGap, Reason: reason}) },
+	})
+	if refused != nil {
+		s.err = publicError(refused)
+		c.log.logger().Error("brama: the subscription has ended", "error", s.err)
+	}
+}
+
+func (s *Subscription) onEvent(event eventFields, cursor string, data json.RawMessage) {
+	if !s.filtersItself || s.chooses(event.Name) {
+		s.deliver(Event{
+			event.Type, event.Name.Identifier, event.Name.Scope, State(event.PreviousState), State(event.NewState),
+			event.Reason, cursor, data, Condition(event.Condition), event.Subtype,
+		})
 	}
 }
 
@@ -193,55 +189,6 @@ func (s *Subscription) end() {
 	c.subscriptions = slices.DeleteFunc(slices.Clone(c.subscriptions), func(other *Subscription) bool { return other == s })
 	c.mu.Unlock()
 	close(s.done)
-}
-
-// follow reads one stream. It returns nil only after the end of ctx.
-func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
-	c, node := s.client, route.node(ctx)
-	events, err := c.network.openStream(ctx, node, http.MethodGet, "/v1/events?"+s.query.Encode(), nil, c.attemptTimeout())
-	if err != nil {
-		return err
-	}
-	defer events.close()
-	for ctx.Err() == nil {
-		data, err := events.next(clock().add(eventSilence))
-		if err != nil {
-			return err
-		}
-		var message struct {
-			Cursor   string
-			Event    json.RawMessage
-			Progress *struct {
-				HasQuorum bool `json:"has_quorum"`
-			}
-		}
-		var fields struct {
-			Type, Subtype, Reason string
-			Name                  name
-			Condition             Condition
-			PreviousState         State `json:"previous_state"`
-			NewState              State `json:"new_state"`
-		}
-		if err := json.Unmarshal(data, &message); err != nil {
-			return broken(node, err)
-		} else if message.Progress != nil && !message.Progress.HasQuorum {
-			return noQuorum(node)
-		} else if message.Event != nil {
-			if err := json.Unmarshal(message.Event, &fields); err != nil {
-				return broken(node, err)
-			}
-		}
-		s.query.Set("from", "after:"+message.Cursor)
-		route.failures = 0
-		s.markStarted()
-		if fields.Type != "" && (!s.filtersItself || s.chooses(fields.Name)) {
-			s.deliver(Event{
-				fields.Type, fields.Name.Identifier, fields.Name.Scope, fields.PreviousState, fields.NewState,
-				fields.Reason, message.Cursor, message.Event, fields.Condition, fields.Subtype,
-			})
-		}
-	}
-	return nil
 }
 
 func (s *Subscription) chooses(circuit name) bool {
@@ -271,4 +218,4 @@ func (s *Subscription) offer(circuit name, from, to State, reason string) {
 	}
 }
 
-func (s *Subscription) deliver(event Event) { s.client.protect(func() { s.callback(event) }) }
+func (s *Subscription) deliver(event Event) { s.client.log.protect(func() { s.callback(event) }) }

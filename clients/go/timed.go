@@ -1,5 +1,7 @@
 package brama
 
+import "time"
+
 // timedCalls are the running calls that can still become slow. Their slots are used again, so a
 // call allocates nothing. A call that never ends leaves its slot when it becomes slow.
 type timedCalls struct {
@@ -44,4 +46,53 @@ func (t *timedCalls) stop(id timerID) (slowAt instant, running bool) {
 	call.serial = 0
 	t.free = append(t.free, id.index)
 	return call.slowAt, true
+}
+
+// stopTiming makes sure that a call which is not slow yet does not become so.
+func (g *gate) stopTiming(t *ticket) {
+	if t.timer.serial == 0 {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := clock()
+	if call := &g.timed.entries[t.timer.index]; call.serial == t.timer.serial && now.add(-g.env.Stalls.before(now)) < call.slowAt {
+		call.slowAt = never
+	}
+}
+
+// countSlowCalls counts the running calls that have passed their limit.
+func (g *gate) countSlowCalls() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now, next := clock(), never
+	g.settle(now)
+	stalled := g.env.Stalls.before(now)
+	for index, call := range g.timed.entries {
+		if slowAt := call.slowAt.add(stalled); call.serial != 0 && slowAt <= now {
+			g.timed.stop(timerID{index, call.serial})
+			g.countSlow(call.grant, now)
+		} else if call.serial != 0 {
+			next = min(next, slowAt)
+		}
+	}
+	if g.timed.checkAt = 0; next != never {
+		// Thousands of calls that hang must not cause a pass each.
+		g.checkSlowCallsAt(max(next, now.add(time.Millisecond)))
+	}
+	g.refresh(now)
+}
+
+func (g *gate) checkSlowCallsAt(at instant) {
+	if g.timed.checkAt == 0 || at < g.timed.checkAt {
+		g.timed.checkAt = at
+		g.env.Timekeeper.CheckAt(g, at)
+	}
+}
+
+func (g *gate) countSlow(granted *grant, now instant) {
+	g.record(granted, &outcome{kind: slow}, 1, now)
+	if g.report.SlowCalls {
+		g.hurry(urgent)
+	}
 }

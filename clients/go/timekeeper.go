@@ -35,8 +35,8 @@ func (k *timekeeper) run(ctx context.Context) {
 	}
 }
 
-// checkAt calls countSlowCalls of g at that time.
-func (k *timekeeper) checkAt(g *gate, at instant) {
+// CheckAt calls countSlowCalls of g at that time.
+func (k *timekeeper) CheckAt(g *gate, at instant) {
 	k.mu.Lock()
 	k.checks[g] = at
 	k.mu.Unlock()

@@ -21,7 +21,7 @@ type tracedRequest struct {
 func traceRequest(ctx context.Context, request *http.Request, base http.RoundTripper) *tracedRequest {
 	r := new(tracedRequest)
 	r.trace.WroteRequest = func(wrote httptrace.WroteRequestInfo) {
-		r.invalid.Store(wrote.Err != nil && inspect(wrote.Err).mistake)
+		r.invalid.Store(wrote.Err != nil && isMistake(wrote.Err))
 	}
 	if base, ok := base.(*http.Transport); ok && base.MaxConnsPerHost > 0 {
 		r.trace.GetConn = func(string) { r.queued.Store(true) }

@@ -13,11 +13,20 @@ const (
 	unseenKinds = 1<<reflect.Pointer | 1<<reflect.Func | 1<<reflect.Chan
 )
 
-// resultTypes are the types that guarded calls have returned, and so at most those of the program.
-type resultTypes struct {
-	all      sync.Map
+// unseen warns of results that can hide a failure from the client. It knows the types that guarded
+// calls have returned, and so at most those of the program.
+type unseen struct {
+	log      *clientLog
+	warns    bool
+	types    sync.Map
 	warnings atomic.Int64
 }
+
+// newUnseen returns a value that writes nothing unless warns is set.
+func newUnseen(log *clientLog, warns bool) *unseen { return &unseen{log: log, warns: warns} }
+
+// canHideWork reports whether a stream, a query or a response can have the kind of t.
+func canHideWork(t reflect.Type) bool { return t != nil && unseenKinds>>t.Kind()&1 != 0 }
 
 // A resultType says whether its values can hide a failure from the client.
 type resultType struct {
@@ -28,13 +37,13 @@ type resultType struct {
 	canWarn atomic.Bool
 }
 
-func (r *resultTypes) get(t reflect.Type, warns bool) *resultType {
-	known, ok := r.all.Load(t)
+func (u *unseen) get(t reflect.Type) *resultType {
+	known, ok := u.types.Load(t)
 	if !ok {
 		added := &resultType{of: t}
 		added.warning, added.applies = unseenWorkOf(t)
-		added.canWarn.Store(warns && added.applies != nil)
-		known, _ = r.all.LoadOrStore(t, added)
+		added.canWarn.Store(u.warns && added.applies != nil)
+		known, _ = u.types.LoadOrStore(t, added)
 	}
 	return known.(*resultType)
 }
@@ -51,6 +60,12 @@ func (c *checkedTypes) find(t reflect.Type) *resultType {
 	return nil
 }
 
+// isHarmless reports whether the circuit knows that no result of this type causes a warning.
+func (c *checkedTypes) isHarmless(t reflect.Type) bool {
+	known := c.find(t)
+	return known != nil && !known.canWarn.Load()
+}
+
 func (c *checkedTypes) add(t *resultType) {
 	for index := range c {
 		if c[index].Load() == nil {
@@ -60,15 +75,15 @@ func (c *checkedTypes) add(t *resultType) {
 	}
 }
 
-// checkResult warns once for each type that hides work. t is nil if the circuit does not know it.
-func (g *gate) checkResult(t *resultType, result any) {
-	c := g.client
+// check warns once for each type that hides work. checked belongs to the circuit.
+func (u *unseen) check(circuit name, checked *checkedTypes, result any) {
+	t := checked.find(reflect.TypeOf(result))
 	if t == nil {
-		t = c.results.get(reflect.TypeOf(result), c.config.WarnUnseen != Off)
-		g.results.add(t)
+		t = u.get(reflect.TypeOf(result))
+		checked.add(t)
 	}
-	if t.canWarn.Load() && t.applies(result) && t.canWarn.Swap(false) && c.results.warnings.Add(1) <= maxUnseenWarnings {
-		c.log(slog.LevelWarn, t.warning+" BRAMA_WARN_UNSEEN=false turns this warning off",
-			"circuit", g.name.String(), "type", t.of.String())
+	if t.canWarn.Load() && t.applies(result) && t.canWarn.Swap(false) && u.warnings.Add(1) <= maxUnseenWarnings {
+		u.log.write(slog.LevelWarn, t.warning+" BRAMA_WARN_UNSEEN=false turns this warning off",
+			"circuit", circuit.String(), "type", t.of.String())
 	}
 }

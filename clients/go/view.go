@@ -7,22 +7,15 @@ import (
 	"time"
 )
 
-const (
-	admitAll     = "all"
-	admitNone    = "none"
-	admitAsk     = "ask"
-	admitMissing = "missing"
-
-	// The generation of calls without a view. The node counts them for its current one.
-	noGeneration = -1
-)
+// The generation of calls without a view. The node counts them for its current one.
+const noGeneration = -1
 
 // A view is what a node has said about a circuit, with points in time in place of durations.
 type view struct {
 	tag        string
 	revision   uint64
 	admit      string
-	state      State
+	state      circuitState
 	generation int64
 	reason     string
 	retryAt    instant
@@ -51,7 +44,7 @@ type offlineRules struct {
 var builtInRules = offlineRules{failures: 5, minCalls: 20, window: 10 * time.Second, open: time.Minute}
 
 // newView uses own only if the cluster does not have the circuit.
-func newView(message *circuitView, own *Policy, standalone bool, now instant) view {
+func newView(message *circuitView, own *registration, now instant) view {
 	rules := builtInRules
 	if sent := message.Offline; sent != nil {
 		rules = offlineRules{
@@ -63,8 +56,8 @@ func newView(message *circuitView, own *Policy, standalone bool, now instant) vi
 	case admitAll, admitNone, admitAsk:
 	default:
 		return view{
-			revision: message.Revision, admit: admitMissing, state: StateClosed, generation: noGeneration,
-			classes: own.classRules(), offline: own.offlineRules(rules, standalone), defaults: rules,
+			revision: message.Revision, admit: admitMissing, state: stateClosed, generation: noGeneration,
+			classes: own.Classes, offline: own.OfflineRules(rules), defaults: rules,
 		}
 	}
 	ramp := message.Ramp

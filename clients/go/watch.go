@@ -20,10 +20,10 @@ type feed struct {
 }
 
 // connect opens a stream while there is none. It gives up when another node answers first.
-func (w *watcher) connect(ctx context.Context) (*feed, *ClusterError) {
+func (w *watcher) connect(ctx context.Context) (*feed, *nodeError) {
 	at := w.nextNode(ctx)
 	ctx, cancel := context.WithCancel(ctx)
-	defer w.client.cancelAtMove(at, cancel)()
+	defer w.runtime.router.cancelAtMove(at, cancel)()
 	s, err := w.open(ctx, at)
 	if err != nil {
 		cancel()
@@ -34,20 +34,20 @@ func (w *watcher) connect(ctx context.Context) (*feed, *ClusterError) {
 }
 
 // open uses no field that belongs to the watcher's goroutine.
-func (w *watcher) open(ctx context.Context, at node) (s *feed, err *ClusterError) {
-	c, gates, began := w.client, w.watched(), clock()
-	defer func() { c.noteAttempt(ctx, at, began, err) }()
-	timeout := c.attemptTimeout()
-	request := syncRequest{Client: c.identity(), ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
+func (w *watcher) open(ctx context.Context, at node) (s *feed, err *nodeError) {
+	rt, gates, began := w.runtime, w.watched(), clock()
+	defer func() { rt.noteAttempt(ctx, at, began, err) }()
+	timeout := rt.attemptTimeout()
+	request := syncRequest{Client: rt.identity(), ClusterID: rt.ClusterID(), TimeoutMs: nodeTimeout(timeout)}
 	for _, g := range gates {
 		request.Circuits = append(request.Circuits, g.watched())
 	}
 	s = &feed{circuits: len(gates), cancel: func() {}}
-	if s.stream, err = c.network.openStream(ctx, at, http.MethodPost, "/v1/client/watch", encode(request), timeout); err != nil {
+	if s.stream, err = rt.network.openStream(ctx, at, http.MethodPost, "/v1/client/watch", encode(request), timeout); err != nil {
 		return nil, err
 	}
 	if s.first, err = s.read(clock().add(timeout)); err == nil && !s.first.HasQuorum {
-		c.hearModes(s.first)
+		rt.hearModes(s.first)
 		err = noQuorum(at)
 	}
 	if err != nil {
@@ -57,7 +57,7 @@ func (w *watcher) open(ctx context.Context, at node) (s *feed, err *ClusterError
 	return s, nil
 }
 
-func (s *feed) read(silentAt instant) (*syncResponse, *ClusterError) {
+func (s *feed) read(silentAt instant) (*syncResponse, *nodeError) {
 	data, err := s.next(silentAt)
 	if err != nil {
 		return nil, err
@@ -112,9 +112,9 @@ func (r *replacement) discard() {
 // openNext opens a stream with the new circuits, or one to the first node. It returns nil only
 // after the end of ctx.
 func (w *watcher) openNext(ctx context.Context, current *feed) *feed {
-	c := w.client
-	sleep(ctx, max(time.Duration(current.circuits)*lifePerCircuit, c.pace.Load().Keep.duration()), nil)
-	route, returnAt := route{client: c, current: current.node}, clock().add(returnDelay())
+	rt := w.runtime
+	sleep(ctx, max(time.Duration(current.circuits)*lifePerCircuit, rt.pace.Load().Keep.duration()), nil)
+	route, returnAt := rt.router.from(current.node), clock().add(returnDelay())
 	for polledAt := clock(); ctx.Err() == nil; {
 		if added := w.watched()[current.circuits:]; len(added) > 0 {
 			next, err := w.open(ctx, route.node(ctx))
@@ -130,8 +130,8 @@ func (w *watcher) openNext(ctx context.Context, current *feed) *feed {
 		} else if now := clock(); now < returnAt {
 			sleep(ctx, returnAt.since(now), w.added)
 		} else {
-			if home := c.nodes.first(); home != current.node && c.pace.Load().Spread > 0 {
-				if next, err := w.open(ctx, c.nodes.confirm(ctx, home)); err == nil {
+			if home := rt.nodes.first(); home != current.node && rt.pace.Load().Spread > 0 {
+				if next, err := w.open(ctx, rt.nodes.confirm(ctx, home)); err == nil {
 					return next
 				}
 			}

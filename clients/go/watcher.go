@@ -3,7 +3,6 @@ package brama
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -19,9 +18,9 @@ const (
 // A watcher keeps the views of some circuits current: "Watch" in docs/internals/protocol.md.
 // watch.go opens its streams, and poll.go works without them.
 type watcher struct {
-	client *Client
-	added  signal
-	search *nodeSearch
+	runtime *clientRuntime
+	added   signal
+	search  *nodeSearch
 	// These belong to the watcher's goroutine.
 	route      route
 	spread     time.Duration
@@ -42,8 +41,8 @@ func (w *watcher) add(g *gate) bool {
 	if len(w.gates) >= watchedCircuits || w.size >= watchedBytes {
 		return false
 	}
-	w.gates, w.size = append(w.gates, g), w.size+len(encode(g.name))
-	g.update(func(instant) { g.offlineAt, g.search = w.offlineAt, w.search })
+	w.gates, w.size = append(w.gates, g), w.size+len(encode(g.Name()))
+	g.attach(w.search, w.offlineAt)
 	w.added.send()
 	w.search.wake.send()
 	return true
@@ -79,8 +78,8 @@ func (w *watcher) run(ctx context.Context) {
 	defer w.setOfflineAt(0)
 	// A stream that follow returns is followed also after the end of ctx, which closes it.
 	for next := (*feed)(nil); ctx.Err() == nil || next != nil; {
-		var err *ClusterError
-		if w.client.config.Stream == Off {
+		var err *nodeError
+		if !w.runtime.settings.UsesStream {
 			err = w.poll(ctx)
 		} else if next == nil {
 			w.notePause(clock())
@@ -96,27 +95,27 @@ func (w *watcher) run(ctx context.Context) {
 
 // follow reads one stream, and returns the one that replaces it. It returns neither that nor an
 // error if the stream is out of date.
-func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *ClusterError) {
-	c, message := w.client, s.first
+func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *nodeError) {
+	rt, message := w.runtime, s.first
 	defer s.close()
 	w.route.current = s.node
 	var cluster *string
 	var replacing *replacement
-	var err *ClusterError
+	var err *nodeError
 	for silentAt, leaveAt := never, never; ; message, err = s.read(min(silentAt, leaveAt)) {
 		now := clock()
 		switch {
-		case w.notePause(now) || (cluster != nil && cluster != c.cluster.Load()):
+		case w.notePause(now) || (cluster != nil && cluster != rt.cluster.Load()):
 			return nil, nil
 		case s.hasEnded(now):
 			return replacing.take(), nil
 		case err != nil:
-			c.noteAttempt(ctx, s.node, now, err)
+			rt.noteAttempt(ctx, s.node, now, err)
 			return nil, err
 		case !message.HasQuorum:
-			c.hearModes(message)
+			rt.hearModes(message)
 			// The node does not send the views of this message again.
-			leaveAt = min(leaveAt, now.add(noQuorumLimit+c.crowdDelay()))
+			leaveAt = min(leaveAt, now.add(noQuorumLimit+rt.CrowdDelay()))
 			if replacing == nil || len(message.Views) > 0 || now >= leaveAt {
 				return nil, noQuorum(s.node)
 			}
@@ -125,12 +124,11 @@ func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *ClusterError) {
 		heartbeat := cmp.Or(message.Pace.Heartbeat.duration(), time.Second)
 		w.spread, w.expectedAt = message.Pace.Spread.duration(), now.add(heartbeat)
 		silentAt, leaveAt = w.expectedAt.add(heartbeat).add(w.spread), never
-		c.noteAttempt(ctx, s.node, now, nil)
-		if cluster = c.apply(s.node, message, true); replacing != nil {
-			w.route.failures = 0
+		rt.noteAttempt(ctx, s.node, now, nil)
+		if cluster = rt.apply(s.node, message, true); replacing != nil {
+			w.route.restart()
 		} else if !message.More {
-			c.streams.Add(1)
-			defer c.streams.Add(-1)
+			defer rt.router.countStream()()
 			w.onCurrent(s.node)
 			replacing = w.replace(ctx, s)
 			defer replacing.discard()
@@ -141,54 +139,54 @@ func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *ClusterError) {
 // notePause reports whether the process was paused since the last call. Then the node is not at
 // fault, but the messages of its stream are old, and the gates wait for all views.
 func (w *watcher) notePause(now instant) bool {
-	p := w.client.stalls.pauseBefore(now)
+	p := w.runtime.stalls.pauseBefore(now)
 	if p == w.lastPause {
 		return false
 	}
 	if w.lastPause = p; w.connected() {
-		w.setOfflineAt(now.add(w.client.config.UnreachableAfter))
+		w.setOfflineAt(now.add(w.runtime.settings.UnreachableAfter))
 	}
 	return true
 }
 
 // onCurrent follows the last of the views that a node sends at first.
 func (w *watcher) onCurrent(at node) {
-	c := w.client
+	rt := w.runtime
 	w.search.onConnected()
-	if c.streamNode.Store(&at); !w.connected() {
-		c.noQuorumAt.Store(0)
-		c.moveTo(at)
+	if rt.router.setStreamNode(at); !w.connected() {
+		rt.noQuorumAt.Store(0)
+		rt.router.moveTo(at)
 	}
-	w.route.move = c.move.Load()
+	w.route.skipMoves()
 	w.setOfflineAt(never)
-	c.noteConnectivity(w, true)
+	rt.noteConnectivity(w, true)
 	if w.warned {
 		w.warned = false
-		c.log(slog.LevelInfo, "the cluster decides again", "node", at.address)
+		rt.log.write(slog.LevelInfo, "the cluster decides again", "node", at.address)
 	}
 }
 
-func (w *watcher) leave(ctx context.Context, err *ClusterError) {
-	c, now := w.client, clock()
+func (w *watcher) leave(ctx context.Context, err *nodeError) {
+	rt, now := w.runtime, clock()
 	if w.connected() {
-		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter + c.crowdDelay()))
+		w.setOfflineAt(min(now, w.expectedAt).add(rt.settings.UnreachableAfter + rt.CrowdDelay()))
 	} else if w.route.hasMoved() {
 		return // Another node has answered first.
 	}
 	w.search.wake.send()
-	if c.lastError.Store(err); !err.temporary() {
-		c.warn("the node refuses the client", "error", err)
+	if rt.lastError.Store(err); !err.temporary() {
+		rt.log.warn("the node refuses the client", "error", err)
 	}
 	if now >= w.offlineAt && !w.warned {
 		w.warned = true
-		c.log(slog.LevelWarn, "deciding without the cluster", "on_unreachable", c.config.OnUnreachable, "error", err)
-		c.noteConnectivity(w, false)
+		rt.log.write(slog.LevelWarn, "deciding without the cluster", "on_unreachable", rt.settings.OnUnreachable, "error", err)
+		rt.noteConnectivity(w, false)
 		// A state that changes by the time alone is announced now.
 		w.setOfflineAt(now)
 	}
 	wait := jitter(w.spread, 0.5, 2)
 	if w.spread >= crowdedSpread {
-		c.reporter.delayUntil(now.add(wait))
+		rt.reporter.delayUntil(now.add(wait))
 	}
 	sleep(ctx, wait, nil)
 	w.spread = 0
@@ -204,8 +202,4 @@ func (w *watcher) setOfflineAt(at instant) {
 			g.setOfflineAt(at)
 		}
 	}
-}
-
-func noQuorum(at node) *ClusterError {
-	return &ClusterError{Node: at.address, Reason: reasonNoLeader, Err: errors.New("the node has no quorum")}
 }

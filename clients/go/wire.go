@@ -5,11 +5,10 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"time"
 )
 
-// The messages of fleet.proto, as far as the client needs them.
+// The messages of fleet.proto and events.proto, as far as the client needs them.
 
 type object = map[string]any
 
@@ -27,6 +26,16 @@ func (n name) joined() string {
 	}
 	return n.Scope + " / " + n.Identifier
 }
+
+// A circuitState is the state of a circuit, as the cluster spells it.
+type circuitState string
+
+// The states of a circuit.
+const (
+	stateClosed   circuitState = "closed"
+	stateHalfOpen circuitState = "half_open"
+	stateOpen     circuitState = "open"
+)
 
 type millis uint64
 
@@ -75,7 +84,7 @@ type circuitRegistration struct {
 	Follow     bool              `json:"follow,omitempty"`
 	ProcessAge millis            `json:"process_age_ms,omitempty"`
 	// Whether Policy has this option, which needs feature level 8.
-	adaptive bool
+	Adaptive bool `json:"-"`
 }
 
 type policyNote struct {
@@ -159,6 +168,11 @@ type callSummary struct {
 	TrailingFailures uint64 `json:"trailing_failures,omitempty"`
 }
 
+// calls are those that count for rates.
+func (s *callSummary) calls() uint64 { return s.Successes + s.Failures + s.Slow }
+
+func (s *callSummary) total() uint64 { return s.calls() + s.Ignored + s.Rejected }
+
 type sample struct {
 	Calls    uint64 `json:"calls,omitempty"`
 	Failures uint64 `json:"failures,omitempty"`
@@ -204,19 +218,23 @@ type entryError struct {
 	Message string `json:"message"`
 }
 
-func (e *entryError) from(node node) *ClusterError {
-	return &ClusterError{Node: node.address, Reason: e.Reason, Err: errors.New(e.Message)}
-}
+// The values of CircuitView.Admit.
+const (
+	admitAll     = "all"
+	admitNone    = "none"
+	admitAsk     = "ask"
+	admitMissing = "missing"
+)
 
 type circuitView struct {
-	Name       name    `json:"name"`
-	Tag        string  `json:"tag"`
-	Revision   uint64  `json:"revision"`
-	Admit      string  `json:"admit"`
-	State      State   `json:"state"`
-	Generation int64   `json:"generation"`
-	Reason     string  `json:"reason"`
-	RetryAfter *millis `json:"retry_after_ms"`
+	Name       name         `json:"name"`
+	Tag        string       `json:"tag"`
+	Revision   uint64       `json:"revision"`
+	Admit      string       `json:"admit"`
+	State      circuitState `json:"state"`
+	Generation int64        `json:"generation"`
+	Reason     string       `json:"reason"`
+	RetryAfter *millis      `json:"retry_after_ms"`
 	Mode       *struct {
 		Remaining *millis `json:"remaining_ms"`
 	} `json:"mode"`
@@ -295,6 +313,14 @@ func (r *reporting) limit(interval time.Duration) time.Duration {
 		return interval
 	}
 	return min(interval, r.Every.duration())
+}
+
+// eventFields are the fields of the message Event that the client reads.
+type eventFields struct {
+	Type, Subtype, Reason, Condition string
+	Name                             name
+	PreviousState                    circuitState `json:"previous_state"`
+	NewState                         circuitState `json:"new_state"`
 }
 
 // encode takes only values that JSON can express: Policy.encode lets no NaN pass.

@@ -1,0 +1,89 @@
+package brama
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// From this spread_ms on, "Fleets of thousands" in docs/internals/protocol.md applies.
+const crowdedSpread = 100 * time.Millisecond
+
+// isConnected reports whether there are gates, and a node with a quorum sends all their views.
+func (rt *clientRuntime) isConnected() bool {
+	rt.adding.Lock()
+	defer rt.adding.Unlock()
+	offline := slices.ContainsFunc(rt.watchers, func(w *watcher) bool { return !w.connected() })
+	return len(rt.watchers) > 0 && !offline && !rt.alone.Load()
+}
+
+// latestError is the latest failed request or refused circuit, or nil.
+func (rt *clientRuntime) latestError() *nodeError { return rt.lastError.Load() }
+
+// IsUnreachable reports whether each node has refused its latest attempt.
+func (rt *clientRuntime) IsUnreachable() bool { return rt.nodes.areUnreachable() }
+
+// awaitAllDown waits until no node was reached by an attempt from that time on, or until ctx ends.
+func (rt *clientRuntime) awaitAllDown(ctx context.Context, since instant) {
+	rt.nodes.awaitAllDown(ctx, since)
+}
+
+// MaxShare limits the share of calls that a gate samples, from 0 to 1.
+func (rt *clientRuntime) MaxShare() float64 { return rt.pace.Load().MaxShare }
+
+func (rt *clientRuntime) ClusterID() string { return *rt.cluster.Load() }
+
+func (rt *clientRuntime) ReportInterval() time.Duration {
+	return max(rt.settings.ReportInterval, rt.pace.Load().Report.duration())
+}
+
+// LacksQuorum reports whether a node has lately answered without a quorum.
+func (rt *clientRuntime) LacksQuorum(now instant) bool {
+	return now < instant(rt.noQuorumAt.Load()).add(noQuorumMemory+rt.CrowdDelay())
+}
+
+// CrowdDelay is what a client of a large fleet adds to its timeouts, and else 0.
+func (rt *clientRuntime) CrowdDelay() time.Duration {
+	if spread := rt.pace.Load().Spread.duration(); spread >= crowdedSpread {
+		return 2 * spread
+	}
+	return 0
+}
+
+func (rt *clientRuntime) attemptTimeout() time.Duration { return 2*time.Second + rt.CrowdDelay() }
+
+// nodeTimeout is timeout_ms: a little less than the client waits.
+func nodeTimeout(timeout time.Duration) int64 {
+	return min(max((timeout-timeout/20).Milliseconds(), 1), 60_000)
+}
+
+// noteAttempt follows each attempt on a node. err is nil after an answer. No lock may be held.
+func (rt *clientRuntime) noteAttempt(ctx context.Context, at node, began instant, err *nodeError) {
+	if err != nil && ctx.Err() == context.Canceled {
+		return
+	} else if err != nil {
+		rt.lastError.Store(err)
+	}
+	// A node that is only silent can still answer, so it is not down.
+	if rt.nodes.note(at, began, err != nil && err.isUnanswered() && !isTimeout(err.Err)) {
+		for _, g := range rt.allGates() {
+			g.onUnreachable()
+		}
+	}
+}
+
+// noteConnectivity follows each stream that is complete, and each watcher that is offline.
+func (rt *clientRuntime) noteConnectivity(w *watcher, online bool) {
+	if rt.onConnectivity == nil {
+		return
+	}
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if rt.offlineWatchers[w] = true; online {
+		delete(rt.offlineWatchers, w)
+	}
+	if all := len(rt.offlineWatchers) == 0; rt.online == nil || *rt.online != all {
+		rt.online = &all
+		rt.onConnectivity(all)
+	}
+}

@@ -1,0 +1,124 @@
+package brama
+
+import (
+	"maps"
+	"reflect"
+	"sync"
+)
+
+// A sharedCircuit is what all declarations of one circuit have in common.
+type sharedCircuit struct {
+	client  *Client
+	name    name
+	gate    *gate
+	results checkedTypes
+
+	// mu puts the declarations in order. It is taken before the lock of the gate.
+	mu       sync.Mutex
+	declared declaration
+
+	// listening is taken after the lock of the gate.
+	listening sync.Mutex
+	listeners []listener
+}
+
+// A declaration is the sum of the Settings of one circuit so far.
+type declaration struct {
+	policy       Policy
+	registration registration
+	// The options that the offline breaker lacks.
+	clusterOnly []string
+}
+
+func (c *Client) findCircuit(circuit name) *sharedCircuit {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.circuits[circuit]
+}
+
+// findOrAddCircuit adds no circuit whose settings are invalid.
+func (c *Client) findOrAddCircuit(circuit name, settings *Settings) (*sharedCircuit, error) {
+	if known := c.findCircuit(circuit); known != nil {
+		return known, nil
+	}
+	declared, err := declaration{}.with(settings, c.config.Standalone)
+	if err != nil {
+		return nil, err
+	}
+	c.declaring.Lock()
+	defer c.declaring.Unlock()
+	if known := c.findCircuit(circuit); known != nil {
+		return known, nil
+	}
+	added := &sharedCircuit{client: c, name: circuit, declared: declared, listeners: withListener(nil, settings.OnStateChange)}
+	added.gate = c.runtime.addGate(circuit, declared.registration, added.announce)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.circuits[circuit] = added
+	return added, nil
+}
+
+// declare changes nothing if the settings are invalid.
+func (s *sharedCircuit) declare(settings *Settings) (clusterOnly []string, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	declared, err := s.declared.with(settings, s.client.config.Standalone)
+	if err != nil {
+		return nil, err
+	}
+	s.listening.Lock()
+	s.listeners = withListener(s.listeners, settings.OnStateChange)
+	s.listening.Unlock()
+	s.declared = declared
+	s.gate.declare(declared.registration)
+	return declared.clusterOnly, nil
+}
+
+// with is the declaration after further settings.
+func (d declaration) with(settings *Settings, standalone bool) (declaration, error) {
+	r := &d.registration
+	samePolicy := reflect.DeepEqual(settings.Policy, Policy{}) || reflect.DeepEqual(settings.Policy, d.policy)
+	sameMetadata := len(settings.Metadata) == 0 || maps.Equal(settings.Metadata, r.Metadata)
+	isFirst := r.OfflineRules == nil
+	if !isFirst && samePolicy && sameMetadata && (r.Follows || !settings.FollowDeployment) {
+		return d, nil
+	}
+	r.Follows = r.Follows || settings.FollowDeployment
+	if !samePolicy {
+		d.policy = settings.Policy
+		d.policy.Classes = maps.Clone(d.policy.Classes)
+	}
+	if !sameMetadata {
+		r.Metadata = maps.Clone(settings.Metadata)
+	}
+	for key, value := range r.Metadata {
+		if len(r.Metadata) > 32 || key == "" || len(key) > 64 || len(value) > 1024 {
+			return d, configError("Metadata can have 32 entries, with keys of 1 to 64 bytes and values of 1 KiB")
+		}
+	}
+	encoded, err := d.policy.encode()
+	if err != nil {
+		return d, err
+	}
+	d.clusterOnly = d.policy.clusterOnly(encoded)
+	if len(encoded) > 0 || r.Follows {
+		r.Policy = encode(encoded)
+	}
+	policy := d.policy
+	r.IsAdaptive, r.Classes = policy.Adaptive == On, policy.classRules()
+	r.OfflineRules = func(defaults offlineRules) offlineRules { return policy.offlineRules(defaults, standalone) }
+	return d, nil
+}
+
+// warnOfIgnoredOptions keeps a test from passing by a rule that only a cluster has.
+func (c *Client) warnOfIgnoredOptions(circuit name, options []string) {
+	for _, option := range options {
+		c.mu.Lock()
+		known := c.ignoredOptions[option]
+		c.ignoredOptions[option] = true
+		c.mu.Unlock()
+		if !known {
+			c.log.logger().Warn("brama: a standalone client ignores an option of the policy", "option", option, "circuit", circuit.String())
+		}
+	}
+}
