@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // recorded sends the outcome of each call to the channel.
@@ -122,9 +124,9 @@ func TestSheddingAdmitsItsShareWhileTheClientIsOnline(t *testing.T) {
 	config := muteConfig(t)
 	config.UnreachableAfter = time.Hour
 	circuit := newClient(t, config).MustCircuit(Settings{Name: "pay"})
-	message := circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Shedding: &shedding{Share: 0.25, Reason: "overload"}}
+	message := base.CircuitView{Admit: base.AdmitAll, State: base.StateClosed, Generation: 1, Shedding: &base.Shedding{Share: 0.25, Reason: "overload"}}
 	message.Ramp.Total, message.Ramp.Min = 3_600_000, 0.25
-	circuit.gate.onView(&message, true)
+	circuit.gate.OnView(&message, true)
 	admitted := func() (count int) {
 		for range 4000 {
 			if rejection, ok := circuit.Do(background, succeed).(*RejectedError); ok {
@@ -138,6 +140,6 @@ func TestSheddingAdmitsItsShareWhileTheClientIsOnline(t *testing.T) {
 	}
 	count := admitted()
 	equal(t, count > 800 && count < 1200, true)
-	circuit.gate.setOfflineAt(0)
+	circuit.gate.SetOfflineAt(0)
 	equal(t, admitted(), 4000)
 }

@@ -31,7 +31,7 @@ func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
 	d := &download{ReadCloser: body, cancel: cancel, call: *call}
 	if call.circuit != nil {
 		// Only the time until the head can make a call slow.
-		call.circuit.gate.stopTiming(&call.ticket)
+		call.circuit.gate.StopTiming(&call.ticket)
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		call.circuit, d.timer = nil, time.AfterFunc(bodyWaitLimit, func() {

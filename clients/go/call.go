@@ -6,6 +6,10 @@ import (
 	"reflect"
 	"sync"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // Execute makes the call if the circuit admits it, and returns its results unchanged. Otherwise
@@ -36,13 +40,13 @@ func ExecuteWithFallback[T any](
 		return result, err
 	}
 	defer call.failIfRunning()
-	if call.ticket.needsGoroutine() {
-		defer call.ticket.markGoroutine()()
+	if call.ticket.NeedsGoroutine() {
+		defer call.ticket.MarkGoroutine()()
 	}
 	result, err = work(call.ctx)
 	call.Done(err)
-	if t := reflect.TypeOf(result); canHideWork(t) && err == nil && !circuit.results.isHarmless(t) {
-		circuit.client.unseen.check(circuit.gate.Name(), circuit.results, result)
+	if t := reflect.TypeOf(result); outcome.CanHideWork(t) && err == nil && !circuit.results.IsHarmless(t) {
+		circuit.client.unseen.Check(circuit.gate.Name(), circuit.results, result)
 	}
 	return result, err
 }
@@ -71,9 +75,9 @@ func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
 }
 
 // noteUnanswered follows a rejection that no fallback has answered with a value.
-func (c *Circuit) noteUnanswered(rejection *RejectedError, t *ticket) {
+func (c *Circuit) noteUnanswered(rejection *RejectedError, t *admission.Ticket) {
 	if rejection.State == StateHalfOpen {
-		c.gate.noteUnanswered(t)
+		c.gate.NoteUnanswered(t)
 	}
 }
 
@@ -82,7 +86,7 @@ func (c *Circuit) noteUnanswered(rejection *RejectedError, t *ticket) {
 type Call struct {
 	circuit *Circuit // nil after the end.
 	ctx     context.Context
-	ticket  ticket
+	ticket  admission.Ticket
 	limit   *callLimit // nil without Settings.Timeout.
 }
 
@@ -90,22 +94,22 @@ type Call struct {
 type callLimit struct {
 	cancel   context.CancelFunc
 	stop     func() bool
-	expireAt instant
+	expireAt base.Instant
 	once     sync.Once
-	counted  kind
+	counted  outcome.Kind
 }
 
 func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
 	if err = ctx.Err(); err != nil {
 		return err
 	}
-	if err = circuit.gate.admit(ctx, &c.ticket, circuit.timeout); err != nil {
+	if err = circuit.gate.Admit(ctx, &c.ticket, circuit.timeout); err != nil {
 		if _, isRejection := err.(*RejectedError); isRejection {
-			circuit.afterCall(rejected, 0)
+			circuit.afterCall(outcome.Rejected, 0)
 		}
 		return err
 	}
-	c.circuit, c.ctx = circuit, c.ticket.context(ctx)
+	c.circuit, c.ctx = circuit, c.ticket.Context(ctx)
 	if circuit.timeout > 0 {
 		c.startLimit()
 	}
@@ -114,13 +118,13 @@ func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
 
 func (c *Call) startLimit() {
 	circuit, t := c.circuit, c.ticket
-	limit := &callLimit{expireAt: clock().add(circuit.timeout)}
+	limit := &callLimit{expireAt: base.Now().Add(circuit.timeout)}
 	c.ctx, limit.cancel = context.WithTimeout(c.ctx, circuit.timeout)
 	ctx := c.ctx
 	timer := time.AfterFunc(circuit.timeout, func() {
-		if !isCancelled(ctx) {
+		if !outcome.IsCancelled(ctx) {
 			limit.once.Do(func() {
-				limit.counted = circuit.gate.end(&t, circuit.classifier.timedOut("no result within", circuit.timeout))
+				limit.counted = circuit.gate.End(&t, circuit.classifier.TimedOut("no result within", circuit.timeout))
 			})
 		}
 	})
@@ -154,50 +158,50 @@ func (c *Call) Done(err error) {
 	} else if err != nil || circuit.classifier.IsExcluded != nil || circuit.classifier.IsSuccessful != nil {
 		c.end(c.classify(err, nil))
 	} else if c.limit != nil {
-		c.end(outcome{kind: succeeded})
+		c.end(outcome.Outcome{Kind: outcome.Succeeded})
 	} else {
 		// This saves most calls a copy of their outcome.
 		c.circuit = nil
-		circuit.afterCall(circuit.gate.end(&c.ticket, outcome{kind: succeeded}), c.ticket.admittedAt)
+		circuit.afterCall(circuit.gate.End(&c.ticket, outcome.Outcome{Kind: outcome.Succeeded}), c.ticket.AdmittedAt)
 	}
 }
 
 // classify also takes the response of a Transport for which err stands, or nil.
-func (c *Call) classify(err error, response *http.Response) outcome {
+func (c *Call) classify(err error, response *http.Response) outcome.Outcome {
 	g := c.circuit.gate
-	return c.circuit.classifier.classify(c.ctx, err, endedCall{
-		AdmittedAt: c.ticket.admittedAt, SawSuccess: g.sawSuccess(&c.ticket), ReportsLoad: g.reportsLoad(), Response: response,
+	return c.circuit.classifier.Classify(c.ctx, err, outcome.EndedCall{
+		AdmittedAt: c.ticket.AdmittedAt, SawSuccess: g.SawSuccess(&c.ticket), ReportsLoad: g.ReportsLoad(), Response: response,
 	})
 }
 
 // Ignore ends the call as neither a success nor a failure. A probe returns its permit.
 func (c *Call) Ignore() {
-	c.end(outcome{kind: ignored, cancelled: c.ticket.isProbe() && isCancelled(c.ctx)})
+	c.end(outcome.Outcome{Kind: outcome.Ignored, Cancelled: c.ticket.IsProbe() && outcome.IsCancelled(c.ctx)})
 }
 
 func (c *Call) failIfRunning() {
 	if c.circuit != nil {
-		c.end(outcome{kind: failed, failure: failure{reason: "the call has panicked", class: "panic"}})
+		c.end(outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Reason: "the call has panicked", Class: "panic"}})
 	}
 }
 
-func (c *Call) end(o outcome) {
+func (c *Call) end(o outcome.Outcome) {
 	circuit := c.circuit
 	if circuit == nil {
 		return
 	}
 	if c.circuit = nil; c.limit == nil {
-		circuit.afterCall(circuit.gate.end(&c.ticket, o), c.ticket.admittedAt)
+		circuit.afterCall(circuit.gate.End(&c.ticket, o), c.ticket.AdmittedAt)
 		return
 	}
 	limit := c.limit
 	limit.stop()
 	limit.once.Do(func() {
-		if clock() >= limit.expireAt && !isCancelled(c.ctx) {
-			o = circuit.classifier.timedOut("no result within", circuit.timeout)
+		if base.Now() >= limit.expireAt && !outcome.IsCancelled(c.ctx) {
+			o = circuit.classifier.TimedOut("no result within", circuit.timeout)
 		}
-		limit.counted = circuit.gate.end(&c.ticket, o)
+		limit.counted = circuit.gate.End(&c.ticket, o)
 	})
 	limit.cancel()
-	circuit.afterCall(limit.counted, c.ticket.admittedAt)
+	circuit.afterCall(limit.counted, c.ticket.AdmittedAt)
 }

@@ -4,26 +4,29 @@ import (
 	"context"
 	"reflect"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // startCallbacks starts the goroutine for OnStateChange and OnConnectivity, once.
 func (c *Client) startCallbacks() {
 	if c.hasCallbacks.CompareAndSwap(false, true) {
 		c.runtime.Spawn(func(ctx context.Context) {
-			c.callbacks.drain(ctx, c.log.protect, func() { c.log.warn("a callback is too slow, and has missed changes") })
+			c.callbacks.Drain(ctx, c.log.Protect, func() { c.log.Warn("a callback is too slow, and has missed changes") })
 		})
 	}
 }
 
 // announce runs with the lock of the gate held. Without a cluster, these changes are also the events.
-func (s *sharedCircuit) announce(from, to circuitState, reason string) {
+func (s *sharedCircuit) announce(from, to base.State, reason string) {
 	c := s.client
 	if c.runtime.IsStopped() {
 		return
 	}
 	s.listening.Lock()
 	for _, callback := range s.listeners {
-		c.callbacks.put(func() { callback(s.name.Identifier, State(from), State(to)) })
+		c.callbacks.Put(func() { callback(s.name.Identifier, State(from), State(to)) })
 	}
 	s.listening.Unlock()
 	if c.config.Standalone {
@@ -47,25 +50,25 @@ const (
 	OutcomeRejected Outcome = "rejected"
 )
 
-var outcomeNames = [...]Outcome{succeeded: OutcomeSuccess, failed: OutcomeFailure, ignored: OutcomeIgnored, rejected: OutcomeRejected}
+var outcomeNames = [...]Outcome{outcome.Succeeded: OutcomeSuccess, outcome.Failed: OutcomeFailure, outcome.Ignored: OutcomeIgnored, outcome.Rejected: OutcomeRejected}
 
 // afterCall follows each outcome that was counted. No lock may be held.
-func (c *Circuit) afterCall(counted kind, admittedAt instant) {
+func (c *Circuit) afterCall(counted outcome.Kind, admittedAt base.Instant) {
 	client := c.client
 	if !client.config.Standalone && client.runtime.IsAlone() {
-		client.runtime.dropAfterClose(c.gate)
+		client.runtime.DropAfterClose(c.gate)
 	}
 	if client.config.OnCall != nil {
 		c.onCall(counted, admittedAt)
 	}
 }
 
-func (c *Circuit) onCall(counted kind, admittedAt instant) {
+func (c *Circuit) onCall(counted outcome.Kind, admittedAt base.Instant) {
 	var duration time.Duration
-	if counted != rejected {
-		duration = clock().since(admittedAt)
+	if counted != outcome.Rejected {
+		duration = base.Now().Since(admittedAt)
 	}
-	defer c.client.log.logPanic()
+	defer c.client.log.LogPanic()
 	c.client.config.OnCall(c, outcomeNames[counted], duration)
 }
 

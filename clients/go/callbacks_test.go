@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 func TestEachListenerIsCalledAlsoAfterAGoexit(t *testing.T) {
@@ -60,8 +62,8 @@ func TestNoReportWaitsForTheProgramsCode(t *testing.T) {
 	config.OnConnectivity = func(bool) { <-blocked }
 	client := newClient(t, config)
 	// The cluster refuses this circuit, and the client logs that.
-	must(t, client.MustCircuit(Settings{Name: randomID(), Policy: Policy{MinReporters: 1000}}).Do(background, succeed))
-	circuit := client.MustCircuit(Settings{Name: randomID()})
+	must(t, client.MustCircuit(Settings{Name: base.RandomID(), Policy: Policy{MinReporters: 1000}}).Do(background, succeed))
+	circuit := client.MustCircuit(Settings{Name: base.RandomID()})
 	must(t, circuit.Do(background, succeed))
 	equal(t, status(t, circuit).Totals, Totals{Successes: 1})
 }

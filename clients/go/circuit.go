@@ -6,6 +6,10 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // State is the state of a circuit, as the cluster spells it.
@@ -55,10 +59,10 @@ type Settings struct {
 // A Circuit guards the calls of one dependency.
 type Circuit struct {
 	client     *Client
-	gate       *gate
-	results    *checkedTypes
+	gate       *admission.Gate
+	results    *outcome.CheckedTypes
 	timeout    time.Duration
-	classifier classifier
+	classifier outcome.Classifier
 }
 
 // Circuit declares a circuit, and registers it in the background. Each error matches [ErrConfig].
@@ -67,12 +71,12 @@ type Circuit struct {
 // in this process. Each OnStateChange is called, but of the closures of one function only the last.
 // The client never forgets a circuit, so do not make names from unbounded input.
 func (c *Client) Circuit(settings Settings) (*Circuit, error) {
-	circuit := name{Scope: settings.Scope, Identifier: settings.Name}
+	circuit := base.Name{Scope: settings.Scope, Identifier: settings.Name}
 	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
-		return nil, configError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit.joined())
+		return nil, base.ConfigError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit.Joined())
 	}
 	if !isLimit(settings.Timeout) || !isLimit(settings.DropLimit) {
-		return nil, configError("Timeout and DropLimit must be at least 1ms, not %v and %v", settings.Timeout, settings.DropLimit)
+		return nil, base.ConfigError("Timeout and DropLimit must be at least 1ms, not %v and %v", settings.Timeout, settings.DropLimit)
 	}
 	shared, err := c.findOrAddCircuit(circuit, &settings)
 	if err != nil {
@@ -90,11 +94,11 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	}
 	return &Circuit{
 		client: c, gate: shared.gate, results: &shared.results, timeout: max(settings.Timeout, 0),
-		classifier: classifier{
+		classifier: outcome.Classifier{
 			Settings: c.settings, Log: c.log, Circuit: circuit,
 			IsSuccessful: settings.IsSuccessful, IsExcluded: settings.IsExcluded,
-			Class:     choice{OfCircuit: settings.Classify, OfClient: c.config.Classify},
-			Reason:    choice{OfCircuit: settings.Reason, OfClient: c.config.Reason},
+			Class:     outcome.Choice{OfCircuit: settings.Classify, OfClient: c.config.Classify},
+			Reason:    outcome.Choice{OfCircuit: settings.Reason, OfClient: c.config.Reason},
 			DropLimit: cmp.Or(settings.DropLimit, c.config.DropLimit),
 		},
 	}, nil
@@ -122,7 +126,7 @@ func (c *Circuit) Scope() string { return c.gate.Name().Scope }
 
 // State is the state by which this process decides now. It needs no request. It is closed until
 // the cluster has answered, and while an adaptive circuit has stopped its fleet.
-func (c *Circuit) State() State { return State(c.gate.currentState()) }
+func (c *Circuit) State() State { return State(c.gate.CurrentState()) }
 
 func isName(text string) bool {
 	return text != "" && len(text) <= 255 && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)

@@ -3,16 +3,21 @@ package brama
 import (
 	"sync"
 	"sync/atomic"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+	"brama.example/brama.git/clients/go/internal/session"
+	"brama.example/brama.git/clients/go/internal/transport"
 )
 
 // A Client connects the circuits of a process to the cluster. A program needs only one.
 type Client struct {
 	config    Config
-	settings  *clientSettings
-	log       *clientLog
-	runtime   *clientRuntime
-	unseen    *unseen
-	callbacks *mailbox[func()]
+	settings  *base.Settings
+	log       *base.Log
+	runtime   *session.Runtime
+	unseen    *outcome.Unseen
+	callbacks *base.Mailbox[func()]
 	// The goroutine for OnStateChange and OnConnectivity was started.
 	hasCallbacks atomic.Bool
 	closing      atomic.Bool
@@ -21,7 +26,7 @@ type Client struct {
 	declaring sync.Mutex
 
 	mu            sync.RWMutex
-	circuits      map[name]*sharedCircuit
+	circuits      map[base.Name]*sharedCircuit
 	subscriptions []*Subscription
 	// The options of which a standalone client has warned.
 	ignoredOptions map[string]bool
@@ -37,7 +42,7 @@ func NewClient(config Config) (*Client, error) {
 	if !c.config.Standalone && c.config.OnConnectivity != nil {
 		c.startCallbacks()
 	}
-	c.runtime.start()
+	c.runtime.Start()
 	return c, nil
 }
 
@@ -48,24 +53,24 @@ func assembleClient(config Config) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{
-		config: config, settings: config.settings(), log: newLog(config.Logger, publicError),
-		callbacks: newMailbox[func()](), circuits: map[name]*sharedCircuit{}, ignoredOptions: map[string]bool{},
+		config: config, settings: config.settings(), log: base.NewLog(config.Logger, publicError),
+		callbacks: base.NewMailbox[func()](), circuits: map[base.Name]*sharedCircuit{}, ignoredOptions: map[string]bool{},
 	}
-	options := runtimeOptions{
+	options := session.Options{
 		Settings: c.settings, Log: c.log, Service: config.Service, Version: Version, NewError: newRejectedError,
-		Credentials: credentials{CA: config.CA, Cert: config.Cert, Key: config.Key, Token: config.Token, TokenFile: config.TokenFile},
+		Credentials: transport.Credentials{CA: config.CA, Cert: config.Cert, Key: config.Key, Token: config.Token, TokenFile: config.TokenFile},
 	}
 	if !config.Standalone {
 		if options.Endpoints, err = config.nodes(); err != nil {
 			return nil, err
 		}
-		if err := options.Credentials.check(options.Endpoints); err != nil {
+		if err := options.Credentials.Check(options.Endpoints); err != nil {
 			return nil, err
 		}
 	}
 	if callback := config.OnConnectivity; callback != nil {
-		options.OnConnectivity = func(online bool) { c.callbacks.put(func() { callback(online) }) }
+		options.OnConnectivity = func(online bool) { c.callbacks.Put(func() { callback(online) }) }
 	}
-	c.runtime, c.unseen = newRuntime(options), newUnseen(c.log, config.WarnUnseen != Off)
+	c.runtime, c.unseen = session.NewRuntime(options), outcome.NewUnseen(c.log, config.WarnUnseen != Off)
 	return c, nil
 }

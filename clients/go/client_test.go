@@ -14,6 +14,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 func TestFailuresOfOneClientReachTheCallbackOfAnother(t *testing.T) {
@@ -69,7 +71,7 @@ func TestTotalsAreExactWithManyGoroutines(t *testing.T) {
 
 func TestTheClusterTakesEachOptionOfThePolicy(t *testing.T) {
 	metadata := map[string]string{"team": "<pay>"}
-	circuit := connected(t, Settings{Scope: "a/b &", Name: "x/%" + randomID(), Metadata: metadata, Policy: Policy{
+	circuit := connected(t, Settings{Scope: "a/b &", Name: "x/%" + base.RandomID(), Metadata: metadata, Policy: Policy{
 		MaxAttempts: Off, Expiry: time.Second, ProgressiveExpiry: On, InitialExpiry: time.Second, MaxExpiry: time.Hour,
 		BackoffFactor: 3, ExpiryJitter: Off, HalfOpenMaxProbes: 2, HalfOpenSuccesses: 3, HalfOpenFailures: 4,
 		HalfOpenTimeout: time.Minute, HalfOpenTimeoutTo: StateClosed, ProbeTimeout: time.Second, WindowCalls: 100,
@@ -94,7 +96,7 @@ func TestARefusedCircuitIsLoggedAndDecidedLocally(t *testing.T) {
 	var log lockedBuffer
 	config := clusterConfig(t)
 	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	circuit := newClient(t, config).MustCircuit(Settings{Name: randomID(), Policy: Policy{MaxAttempts: 1, MinReporters: 1000}})
+	circuit := newClient(t, config).MustCircuit(Settings{Name: base.RandomID(), Policy: Policy{MaxAttempts: 1, MinReporters: 1000}})
 	var refusal *ClusterError
 	equal(t, errors.As(circuit.Register(background), &refusal), true)
 	equal(t, refusal.Reason, "INVALID_ARGUMENT")
@@ -107,7 +109,7 @@ func TestARefusedCircuitIsLoggedAndDecidedLocally(t *testing.T) {
 func TestAWrongTokenFailsRequestsButNoCall(t *testing.T) {
 	config := clusterConfig(t)
 	config.Token, config.TokenFile, config.AcquireTimeout, config.Timeout = "wrong", "", time.Millisecond, time.Millisecond
-	circuit := newClient(t, config).MustCircuit(Settings{Name: randomID()})
+	circuit := newClient(t, config).MustCircuit(Settings{Name: base.RandomID()})
 	must(t, circuit.Do(background, succeed))
 	ctx, cancel := context.WithTimeout(background, waitLimit)
 	defer cancel()
@@ -148,7 +150,7 @@ func TestASubscriptionCanNameAThousandCircuits(t *testing.T) {
 	// Only their names matter, so the cluster need not have them.
 	alone, circuits := newClient(t, Config{Standalone: true}), []*Circuit{chosen}
 	for len(circuits) < 1000 {
-		circuits = append(circuits, alone.MustCircuit(Settings{Name: randomID() + randomID()}))
+		circuits = append(circuits, alone.MustCircuit(Settings{Name: base.RandomID() + base.RandomID()}))
 	}
 	events := make(chan Event, 10)
 	_, err := chosen.client.Subscribe(background, Filter{Circuits: circuits}, func(event Event) { events <- event })
@@ -223,7 +225,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 			config.AcquireTimeout = 50 * time.Millisecond
 			before := goroutines()
 			client := newClient(t, config)
-			settings := Settings{Name: randomID(), Policy: Policy{SlowCallDuration: time.Hour}}
+			settings := Settings{Name: base.RandomID(), Policy: Policy{SlowCallDuration: time.Hour}}
 			settings.OnStateChange = func(string, State, State) {}
 			circuit := client.MustCircuit(settings)
 			subscription, err := client.Subscribe(background, Filter{}, func(Event) {})

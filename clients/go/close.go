@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // Flush reports all outcomes so far, and waits until the cluster has acknowledged them. If ctx
@@ -14,9 +16,9 @@ func (c *Client) Flush(ctx context.Context) error {
 	if c.runtime.IsAlone() {
 		return nil
 	}
-	ctx, cancel := c.runtime.limit(ctx)
+	ctx, cancel := c.runtime.Limit(ctx)
 	defer cancel()
-	return c.runtime.flush(ctx)
+	return c.runtime.Flush(ctx)
 }
 
 // Close flushes, ends all subscriptions, and returns when the goroutines and connections of the
@@ -31,25 +33,25 @@ func (c *Client) Close(ctx context.Context) (err error) {
 	if ended != nil {
 		ctx = context.WithoutCancel(ctx)
 	}
-	ctx, cancel := c.runtime.withTimeout(ctx)
+	ctx, cancel := c.runtime.WithTimeout(ctx)
 	defer cancel()
-	dropped, isFirst := c.runtime.dropped(), c.closing.CompareAndSwap(false, true)
+	dropped, isFirst := c.runtime.Dropped(), c.closing.CompareAndSwap(false, true)
 	if isFirst {
 		err = c.flushLast(ctx, cmp.Or(ended, context.DeadlineExceeded))
-		c.runtime.shutDown()
+		c.runtime.ShutDown()
 	}
-	sleep(ctx, forever, c.runtime.ended())
+	base.Sleep(ctx, base.Forever, c.runtime.Ended())
 	// The flush can have used up the time. The goroutines end at once, unless a callback blocks.
-	sleep(context.Background(), time.Second, c.runtime.ended())
-	if dropped = c.runtime.dropped() - dropped; isFirst && dropped > 0 {
-		c.log.logger().Warn("brama: outcomes are dropped at the close", "count", dropped, "error", err)
+	base.Sleep(context.Background(), time.Second, c.runtime.Ended())
+	if dropped = c.runtime.Dropped() - dropped; isFirst && dropped > 0 {
+		c.log.Logger().Warn("brama: outcomes are dropped at the close", "count", dropped, "error", err)
 		if err == nil || err == ErrDropped {
 			return ErrDropped
 		}
 		return fmt.Errorf("%w: %w", ErrDropped, err)
 	}
 	select {
-	case <-c.runtime.ended():
+	case <-c.runtime.Ended():
 		return nil
 	default:
 		return fmt.Errorf("brama: a callback or another Close still runs: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
@@ -63,9 +65,9 @@ func (c *Client) flushLast(ctx context.Context, end error) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	began := clock()
+	began := base.Now()
 	c.runtime.Spawn(func(context.Context) {
-		c.runtime.awaitAllDown(ctx, began)
+		c.runtime.AwaitAllDown(ctx, began)
 		cancel(fmt.Errorf("%w (%w)", cmp.Or(c.Health().LastError, errors.New("no node can be reached")), end))
 	})
 	return c.Flush(ctx)

@@ -9,6 +9,10 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+	"brama.example/brama.git/clients/go/internal/transport"
 )
 
 // Config has the settings of a [Client]. A field with its zero value is read from the environment
@@ -121,15 +125,15 @@ func (c Config) complete() (Config, error) {
 		if *s.value == 0 && slices.Contains([]string{"0", "false"}, os.Getenv(s.variable)) {
 			*s.value = Off
 		} else if *s.value != 0 && *s.value != On && *s.value != Off {
-			return c, configError("%s must be On or Off, not %d", s.name, *s.value)
+			return c, base.ConfigError("%s must be On or Off, not %d", s.name, *s.value)
 		}
 	}
 	c.Reasons = cmp.Or(c.Reasons, Reasons(os.Getenv("BRAMA_REASONS")), ReasonsText)
 	if c.Reasons != ReasonsText && c.Reasons != ReasonsType {
-		return c, configError("Reasons and BRAMA_REASONS must be text or type, not %q", c.Reasons)
+		return c, base.ConfigError("Reasons and BRAMA_REASONS must be text or type, not %q", c.Reasons)
 	}
 	if !isLimit(c.DropLimit) {
-		return c, configError("DropLimit must be at least 1ms, not %v", c.DropLimit)
+		return c, base.ConfigError("DropLimit must be at least 1ms, not %v", c.DropLimit)
 	}
 	if c.Service = cmp.Or(c.Service, os.Getenv("BRAMA_SERVICE")); c.Service == "" && len(os.Args) > 0 {
 		c.Service = filepath.Base(os.Args[0])
@@ -137,7 +141,7 @@ func (c Config) complete() (Config, error) {
 	if text := os.Getenv("BRAMA_TIMEOUT"); c.Timeout == 0 && text != "" {
 		var err error
 		if c.Timeout, err = time.ParseDuration(shortUnits.Replace(text)); err != nil || c.Timeout == 0 {
-			return c, configError("BRAMA_TIMEOUT must be a time such as 5s or 500ms, not %q", text)
+			return c, base.ConfigError("BRAMA_TIMEOUT must be a time such as 5s or 500ms, not %q", text)
 		}
 	}
 	for _, limit := range []struct {
@@ -152,14 +156,14 @@ func (c Config) complete() (Config, error) {
 	} {
 		*limit.value = cmp.Or(*limit.value, limit.preset)
 		if *limit.value < time.Millisecond || *limit.value > limit.most {
-			return c, configError("%s must be 1ms to %v, not %v", limit.name, limit.most, *limit.value)
+			return c, base.ConfigError("%s must be 1ms to %v, not %v", limit.name, limit.most, *limit.value)
 		}
 	}
 	switch c.OnUnreachable = cmp.Or(c.OnUnreachable, UnreachableLocal); c.OnUnreachable {
 	case UnreachableLocal, UnreachableAllow, UnreachableReject:
 		return c, nil
 	}
-	return c, configError("OnUnreachable must be local, allow or reject, not %q", c.OnUnreachable)
+	return c, base.ConfigError("OnUnreachable must be local, allow or reject, not %q", c.OnUnreachable)
 }
 
 // The command line, which reads the same variable, also knows these units.
@@ -167,23 +171,23 @@ var shortUnits = strings.NewReplacer(" ", "", "msec", "ms", "millis", "ms",
 	"seconds", "s", "second", "s", "secs", "s", "sec", "s", "minutes", "m", "minute", "m", "mins", "m", "min", "m")
 
 // nodes are the endpoints in a random order, so that clients spread over them.
-func (c Config) nodes() ([]endpoint, error) {
-	var nodes []endpoint
+func (c Config) nodes() ([]transport.Endpoint, error) {
+	var nodes []transport.Endpoint
 	for _, text := range c.Endpoints {
 		if text = strings.TrimSpace(text); text == "" {
 			continue
 		}
-		node, ok := parseEndpoint(text)
+		node, ok := transport.ParseEndpoint(text)
 		if !ok {
-			return nil, configError("the endpoint %q must be host:port or https://host:port", publicReason(text))
+			return nil, base.ConfigError("the endpoint %q must be host:port or https://host:port", outcome.PublicReason(text))
 		}
-		node.tls = node.tls || c.CA != ""
+		node.TLS = node.TLS || c.CA != ""
 		if !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}
 	}
 	if len(nodes) == 0 {
-		return nil, configError("no endpoints: set Config.Endpoints or BRAMA_ENDPOINTS. " +
+		return nil, base.ConfigError("no endpoints: set Config.Endpoints or BRAMA_ENDPOINTS. " +
 			"To work without a cluster, set Config.Standalone or BRAMA_STANDALONE=1")
 	}
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -191,10 +195,10 @@ func (c Config) nodes() ([]endpoint, error) {
 }
 
 // settings are the part of a complete Config that the internal packages need.
-func (c Config) settings() *clientSettings {
-	return &clientSettings{
+func (c Config) settings() *base.Settings {
+	return &base.Settings{
 		Standalone: c.Standalone, UsesStream: c.Stream != Off, HidesTexts: c.Reasons == ReasonsType,
-		OnUnreachable: unreachableChoice(c.OnUnreachable), Timeout: c.Timeout, AcquireTimeout: c.AcquireTimeout,
+		OnUnreachable: base.Unreachable(c.OnUnreachable), Timeout: c.Timeout, AcquireTimeout: c.AcquireTimeout,
 		ReportInterval: c.ReportInterval, UnreachableAfter: c.UnreachableAfter,
 	}
 }

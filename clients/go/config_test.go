@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/transport"
 )
 
 func TestInvalidConfigsAreRefused(t *testing.T) {
@@ -49,8 +51,8 @@ func TestFieldsGoBeforeVariables(t *testing.T) {
 	nodes, err := config.nodes()
 	must(t, err)
 	equal(t, len(nodes), 2)
-	equal(t, slices.Contains(nodes, endpoint{host: "a", address: "a:443", tls: true}), true)
-	equal(t, slices.Contains(nodes, endpoint{host: "::1", address: "[::1]:7401"}), true)
+	equal(t, slices.Contains(nodes, transport.Endpoint{Host: "a", Address: "a:443", TLS: true}), true)
+	equal(t, slices.Contains(nodes, transport.Endpoint{Host: "::1", Address: "[::1]:7401"}), true)
 }
 
 func TestInvalidCircuitsAreRefused(t *testing.T) {

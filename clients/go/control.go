@@ -6,6 +6,10 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/transport"
 )
 
 // A Condition says how a circuit is doing, whatever its policy is.
@@ -64,10 +68,10 @@ func (c *Circuit) Register(ctx context.Context) error {
 	if client.config.Standalone {
 		return nil
 	}
-	ctx, cancel := client.runtime.limit(ctx)
+	ctx, cancel := client.runtime.Limit(ctx)
 	defer cancel()
-	entry := g.wantedWithRegistration()
-	return publicError(client.runtime.syncView(ctx, func() wantedCircuit { return entry }))
+	entry := g.WantedWithRegistration()
+	return publicError(client.runtime.SyncView(ctx, func() base.WantedCircuit { return entry }))
 }
 
 // Status reads the circuit from the cluster. It includes all outcomes of this client so far.
@@ -76,14 +80,14 @@ func (c *Circuit) Status(ctx context.Context) (Status, error) {
 	if client.config.Standalone {
 		return c.localStatus(), nil
 	}
-	ctx, cancel := client.runtime.limit(ctx)
+	ctx, cancel := client.runtime.Limit(ctx)
 	defer cancel()
-	if err := client.runtime.prepare(ctx, g); err != nil {
+	if err := client.runtime.Prepare(ctx, g); err != nil {
 		return Status{}, publicError(err)
 	}
 	var answer struct{ Circuit json.RawMessage }
-	get := request{method: http.MethodGet, path: c.path(""), repeatable: true}
-	if err := client.runtime.call(ctx, get, &answer); err != nil {
+	get := transport.Request{Method: http.MethodGet, Path: c.path(""), Repeatable: true}
+	if err := client.runtime.Call(ctx, get, &answer); err != nil {
 		return Status{}, publicError(err)
 	}
 	status := Status{Data: answer.Circuit}
@@ -100,7 +104,7 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 	}
 	if c.client.config.Standalone {
 		// Without defaults, the period is 0 unless expiry sets it.
-		c.gate.openAlone(reason, policy.offlineRules(offlineRules{}, true).open)
+		c.gate.OpenAlone(reason, policy.offlineRules(admission.OfflineRules{}, true).Open)
 		return nil
 	}
 	return publicError(c.command(ctx, "/open", reason, body))
@@ -109,28 +113,28 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 // Reset closes the circuit for all clients, and clears its failures. It needs the role operate.
 func (c *Circuit) Reset(ctx context.Context, reason string) error {
 	if c.client.config.Standalone {
-		c.gate.resetAlone()
+		c.gate.ResetAlone()
 		return nil
 	}
-	return publicError(c.command(ctx, "/reset", reason, object{}))
+	return publicError(c.command(ctx, "/reset", reason, base.Object{}))
 }
 
-func (c *Circuit) command(ctx context.Context, path, reason string, body object) error {
+func (c *Circuit) command(ctx context.Context, path, reason string, body base.Object) error {
 	g, client := c.gate, c.client
-	ctx, cancel := client.runtime.limit(ctx)
+	ctx, cancel := client.runtime.Limit(ctx)
 	defer cancel()
-	if err := client.runtime.prepare(ctx, g); err != nil {
+	if err := client.runtime.Prepare(ctx, g); err != nil {
 		return err
 	}
 	if reason != "" {
 		body["reason"] = reason
 	}
-	post := request{method: http.MethodPost, path: c.path(path), body: encode(body)}
-	if err := client.runtime.call(ctx, post, &struct{}{}); err != nil {
+	post := transport.Request{Method: http.MethodPost, Path: c.path(path), Body: base.Encode(body)}
+	if err := client.runtime.Call(ctx, post, &struct{}{}); err != nil {
 		return err
 	}
 	// The next call must see the command. If this fails, the stream brings the view.
-	_ = client.runtime.syncView(ctx, g.wanted)
+	_ = client.runtime.SyncView(ctx, g.Wanted)
 	return nil
 }
 
@@ -144,7 +148,7 @@ func (c *Circuit) path(suffix string) string {
 
 // localStatus is the Status of a standalone client's circuit.
 func (c *Circuit) localStatus() Status {
-	state, all, failures := c.gate.statusAlone()
+	state, all, failures := c.gate.StatusAlone()
 	status := Status{
 		State: State(state), FailureCount: uint32(failures), Totals: Totals{all.Successes, all.Failures, all.Ignored, all.Rejected},
 	}

@@ -4,14 +4,18 @@ import (
 	"maps"
 	"reflect"
 	"sync"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // A sharedCircuit is what all declarations of one circuit have in common.
 type sharedCircuit struct {
 	client  *Client
-	name    name
-	gate    *gate
-	results checkedTypes
+	name    base.Name
+	gate    *admission.Gate
+	results outcome.CheckedTypes
 
 	// mu puts the declarations in order. It is taken before the lock of the gate.
 	mu       sync.Mutex
@@ -25,19 +29,19 @@ type sharedCircuit struct {
 // A declaration is the sum of the Settings of one circuit so far.
 type declaration struct {
 	policy       Policy
-	registration registration
+	registration admission.Registration
 	// The options that the offline breaker lacks.
 	clusterOnly []string
 }
 
-func (c *Client) findCircuit(circuit name) *sharedCircuit {
+func (c *Client) findCircuit(circuit base.Name) *sharedCircuit {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.circuits[circuit]
 }
 
 // findOrAddCircuit adds no circuit whose settings are invalid.
-func (c *Client) findOrAddCircuit(circuit name, settings *Settings) (*sharedCircuit, error) {
+func (c *Client) findOrAddCircuit(circuit base.Name, settings *Settings) (*sharedCircuit, error) {
 	if known := c.findCircuit(circuit); known != nil {
 		return known, nil
 	}
@@ -51,7 +55,7 @@ func (c *Client) findOrAddCircuit(circuit name, settings *Settings) (*sharedCirc
 		return known, nil
 	}
 	added := &sharedCircuit{client: c, name: circuit, declared: declared, listeners: withListener(nil, settings.OnStateChange)}
-	added.gate = c.runtime.addGate(circuit, declared.registration, added.announce)
+	added.gate = c.runtime.AddGate(circuit, declared.registration, added.announce)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.circuits[circuit] = added
@@ -70,7 +74,7 @@ func (s *sharedCircuit) declare(settings *Settings) (clusterOnly []string, err e
 	s.listeners = withListener(s.listeners, settings.OnStateChange)
 	s.listening.Unlock()
 	s.declared = declared
-	s.gate.declare(declared.registration)
+	s.gate.Declare(declared.registration)
 	return declared.clusterOnly, nil
 }
 
@@ -93,7 +97,7 @@ func (d declaration) with(settings *Settings, standalone bool) (declaration, err
 	}
 	for key, value := range r.Metadata {
 		if len(r.Metadata) > 32 || key == "" || len(key) > 64 || len(value) > 1024 {
-			return d, configError("Metadata can have 32 entries, with keys of 1 to 64 bytes and values of 1 KiB")
+			return d, base.ConfigError("Metadata can have 32 entries, with keys of 1 to 64 bytes and values of 1 KiB")
 		}
 	}
 	encoded, err := d.policy.encode()
@@ -102,23 +106,25 @@ func (d declaration) with(settings *Settings, standalone bool) (declaration, err
 	}
 	d.clusterOnly = d.policy.clusterOnly(encoded)
 	if len(encoded) > 0 || r.Follows {
-		r.Policy = encode(encoded)
+		r.Policy = base.Encode(encoded)
 	}
 	policy := d.policy
 	r.IsAdaptive, r.Classes = policy.Adaptive == On, policy.classRules()
-	r.OfflineRules = func(defaults offlineRules) offlineRules { return policy.offlineRules(defaults, standalone) }
+	r.OfflineRules = func(defaults admission.OfflineRules) admission.OfflineRules {
+		return policy.offlineRules(defaults, standalone)
+	}
 	return d, nil
 }
 
 // warnOfIgnoredOptions keeps a test from passing by a rule that only a cluster has.
-func (c *Client) warnOfIgnoredOptions(circuit name, options []string) {
+func (c *Client) warnOfIgnoredOptions(circuit base.Name, options []string) {
 	for _, option := range options {
 		c.mu.Lock()
 		known := c.ignoredOptions[option]
 		c.ignoredOptions[option] = true
 		c.mu.Unlock()
 		if !known {
-			c.log.logger().Warn("brama: a standalone client ignores an option of the policy", "option", option, "circuit", circuit.String())
+			c.log.Logger().Warn("brama: a standalone client ignores an option of the policy", "option", option, "circuit", circuit.String())
 		}
 	}
 }

@@ -6,21 +6,26 @@ import (
 	"fmt"
 	"reflect"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+	"brama.example/brama.git/clients/go/internal/transport"
 )
 
 var (
 	// ErrRejected matches each [RejectedError].
-	ErrRejected = errRejected
+	ErrRejected = base.ErrRejected
 	// ErrOpenState matches the rejections of an open circuit.
 	ErrOpenState = errors.New("brama: the circuit is open")
 	// ErrTooManyRequests matches all other rejections: the circuit admits only some calls now.
 	ErrTooManyRequests = errors.New("brama: the circuit admits only some calls")
 	// ErrConfig matches the errors about an invalid setting, name or policy.
-	ErrConfig = errConfig
+	ErrConfig = base.ErrConfig
 	// ErrClosed matches the errors of requests that [Client.Close] has prevented or ended.
-	ErrClosed = errClosed
+	ErrClosed = base.ErrClosed
 	// ErrDropped says that the client has given up outcomes. Its log has the cause.
-	ErrDropped = errDropped
+	ErrDropped = base.ErrDropped
 )
 
 // A RejectedError says that a circuit did not admit a call, so the call was not made. Several
@@ -33,12 +38,12 @@ type RejectedError struct {
 	Reason string
 	Cause  Cause
 
-	retry retryHint
+	retry admission.RetryHint
 	// What Brama says about its shedding.
 	shedding string
 }
 
-func newRejectedError(r gateRejection) error {
+func newRejectedError(r admission.Rejection) error {
 	return &RejectedError{r.Circuit.Identifier, r.Circuit.Scope, State(r.State), r.Reason, Cause(r.Cause), r.Retry, r.Shedding}
 }
 
@@ -60,10 +65,10 @@ const (
 func (e *RejectedError) Error() string {
 	why := ""
 	if e.Cause != CauseOpen && e.Cause != CauseHalfOpen {
-		why = gateRejection{Cause: rejectionCause(e.Cause), Shedding: e.shedding}.explanation()
+		why = admission.Rejection{Cause: admission.Cause(e.Cause), Shedding: e.shedding}.Explanation()
 	}
 	cause := cmp.Or(e.Cause, Cause(e.State))
-	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call%s", name{Scope: e.Scope, Identifier: e.Circuit}, cause, why)
+	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call%s", base.Name{Scope: e.Scope, Identifier: e.Circuit}, cause, why)
 }
 
 // Is matches [ErrRejected], and either [ErrOpenState] or [ErrTooManyRequests].
@@ -78,7 +83,7 @@ func (e *RejectedError) Is(target error) bool {
 // operator ends the rejections. Under a limit, each rejection has its own time, so that jobs
 // return one after the other. After the open period, the time grows while the probe runs.
 func (e *RejectedError) RetryAfter() (wait time.Duration, ok bool) {
-	return e.retry.remaining()
+	return e.retry.Remaining()
 }
 
 // A ClusterError says that the cluster refused a request or did not answer. A guarded call never
@@ -94,17 +99,17 @@ type ClusterError struct {
 	Err    error
 }
 
-func (e *ClusterError) Error() string { return (*nodeError)(e).Error() }
+func (e *ClusterError) Error() string { return (*transport.Error)(e).Error() }
 
 func (e *ClusterError) Unwrap() error { return e.Err }
 
 // MaybeApplied reports whether the request can have had its effect.
-func (e *ClusterError) MaybeApplied() bool { return (*nodeError)(e).MaybeApplied() }
+func (e *ClusterError) MaybeApplied() bool { return (*transport.Error)(e).MaybeApplied() }
 
 // publicError gives the error of a node its public type, and returns any other error as it is.
 // The internal packages never wrap such an error.
 func publicError(err error) error {
-	if failed, ok := err.(*nodeError); ok {
+	if failed, ok := err.(*transport.Error); ok {
 		return (*ClusterError)(failed)
 	}
 	return err
@@ -134,21 +139,21 @@ type StatusError struct {
 	Code int
 }
 
-func (e *StatusError) Error() string { return statusText(e.Code) }
+func (e *StatusError) Error() string { return outcome.StatusText(e.Code) }
 
 // StatusCode is Code. The class of each error with this method is its result.
 func (e *StatusError) StatusCode() int { return e.Code }
 
 func init() {
-	recognize(ownErrors{
+	outcome.Recognize(outcome.OwnErrors{
 		Failure: reflect.TypeFor[*Failure](), Rejection: reflect.TypeFor[*RejectedError](),
 		ReadFailure: func(err error) (string, time.Duration) {
 			known := err.(*Failure)
 			return known.Class, known.RetryAfter
 		},
-		ReadRejection: func(err error) name {
+		ReadRejection: func(err error) base.Name {
 			known := err.(*RejectedError)
-			return name{Scope: known.Scope, Identifier: known.Circuit}
+			return base.Name{Scope: known.Scope, Identifier: known.Circuit}
 		},
 	})
 }

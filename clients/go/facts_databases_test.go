@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // These types have the shapes of drivers that tests/sdks lacks.
@@ -86,7 +88,7 @@ func TestTheAnswersOfDatabasesAreFacts(t *testing.T) {
 	} {
 		found := ""
 		for _, entry := range reportedFacts(t, Config{}, c.err)[0] {
-			found = strings.NewReplacer(`"`, "", "brama.", "").Replace(string(encode(entry.errorFacts)))
+			found = strings.NewReplacer(`"`, "", "brama.", "").Replace(string(base.Encode(entry.ErrorFacts)))
 		}
 		if found != c.facts {
 			t.Errorf("%T has %s, expected %s", c.err, found, c.facts)

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // tests/sdks has real libraries. These types have the shapes of those that take too long to build.
@@ -63,25 +65,25 @@ func (panicError) ErrorCode() string   { panic("bang") }
 
 // unreported is a circuit whose items the test takes, because its client has not started the
 // reporter. It has a view, so no call waits.
-func unreported(t *testing.T, config Config, report reporting) *Circuit {
+func unreported(t *testing.T, config Config, report base.Reporting) *Circuit {
 	config.Endpoints, config.Logger = unreachableConfig(t).Endpoints, silent
 	// The interval keeps the outcomes from becoming old.
 	config.UnreachableAfter, config.ReportInterval = time.Hour, time.Minute
 	client, err := assembleClient(config)
 	must(t, err)
-	t.Cleanup(client.runtime.shutDown)
+	t.Cleanup(client.runtime.ShutDown)
 	circuit := client.MustCircuit(Settings{Name: "pay"})
-	circuit.gate.onView(&circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Report: &report}, true)
+	circuit.gate.OnView(&base.CircuitView{Admit: base.AdmitAll, State: base.StateClosed, Generation: 1, Report: &report}, true)
 	return circuit
 }
 
 // reportedFacts are those of the items after a call for each error.
-func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]failureFacts) {
-	circuit := unreported(t, config, reporting{})
+func reportedFacts(t *testing.T, config Config, errs ...error) (found [][]base.FailureFacts) {
+	circuit := unreported(t, config, base.Reporting{})
 	for _, err := range errs {
 		circuit.Do(background, func(context.Context) error { return err })
 	}
-	items, _ := circuit.gate.take(true)
+	items, _ := circuit.gate.Take(true)
 	for _, taken := range items {
 		found = append(found, taken.Facts)
 	}
@@ -146,7 +148,7 @@ func TestFactsAreFoundByShapeAndThroughCauses(t *testing.T) {
 }
 
 func TestTheProgramCanKeepFactsAndCodesOutOfReports(t *testing.T) {
-	err := bodyError{statusCode: 404, Body: object{"code": "private"}}
+	err := bodyError{statusCode: 404, Body: base.Object{"code": "private"}}
 	equal(t, factsText(t, Config{Reasons: ReasonsType}, err), "404 []")
 	equal(t, factsText(t, Config{Classify: func(error) string { return "own" }}, err), "")
 	equal(t, factsText(t, Config{Classify: func(error) string { return "" }}, err), "404 [private bodyError]")
@@ -155,7 +157,7 @@ func TestTheProgramCanKeepFactsAndCodesOutOfReports(t *testing.T) {
 func TestEqualFactsShareAnEntryAndTheNewestComesLast(t *testing.T) {
 	after := func(wait time.Duration) error { return &Failure{Err: twilioError{Status: 429}, RetryAfter: wait} }
 	found := reportedFacts(t, Config{Reasons: ReasonsType}, after(time.Second), after(0), after(0), after(time.Minute))
-	equal(t, string(encode(found)), `[[{"failures":2,"status":429},{"failures":2,"status":429,"retry_after_ms":60000}]]`)
+	equal(t, string(base.Encode(found)), `[[{"failures":2,"status":429},{"failures":2,"status":429,"retry_after_ms":60000}]]`)
 }
 
 func TestFurtherFactsBeginABoundedNumberOfItems(t *testing.T) {
@@ -230,19 +232,19 @@ func TestOnlyAnAllowedGetterWithoutAStoredValueRuns(t *testing.T) {
 }
 
 func TestAnAdaptiveCircuitReportsHowLongItsFailuresRan(t *testing.T) {
-	circuit := unreported(t, Config{Reasons: ReasonsType}, reporting{Load: true})
+	circuit := unreported(t, Config{Reasons: ReasonsType}, base.Reporting{Load: true})
 	for index, err := range []error{
 		context.DeadlineExceeded, &Failure{Class: "timeout"}, &StatusError{504}, errBoom, &Failure{Class: "own"},
 	} {
 		call, rejection := circuit.Allow(background)
 		must(t, rejection)
-		call.ticket.admittedAt = call.ticket.admittedAt.add(-time.Duration(index+1) * time.Hour)
+		call.ticket.AdmittedAt = call.ticket.AdmittedAt.Add(-time.Duration(index+1) * time.Hour)
 		call.Done(err)
 	}
-	items, _ := circuit.gate.take(true)
+	items, _ := circuit.gate.Take(true)
 	var found []string
 	for _, f := range items[0].Facts {
-		found = append(found, fmt.Sprint(f.Failures, f.Timeout, f.Status, millis(f.DurationMs).duration().Round(time.Hour)))
+		found = append(found, fmt.Sprint(f.Failures, f.Timeout, f.Status, base.Millis(f.DurationMs).Duration().Round(time.Hour)))
 	}
 	equal(t, strings.Join(found, ", "), "2 true 0 2h0m0s, 1 false 504 3h0m0s")
 }

@@ -10,27 +10,29 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-func described(t *testing.T, config Config, settings Settings, err error) failure {
+func described(t *testing.T, config Config, settings Settings, err error) outcome.Failure {
 	config.Standalone, config.Logger, settings.Name = true, silent, "pay"
-	return newClient(t, config).MustCircuit(settings).classifier.classify(background, err, endedCall{}).failure
+	return newClient(t, config).MustCircuit(settings).classifier.Classify(background, err, outcome.EndedCall{}).Failure
 }
 
 func TestTheProgramChoosesReasonAndClass(t *testing.T) {
 	says := func(text string) func(error) string { return func(error) string { return text } }
 	panics := func(error) string { panic("bang") }
 	ofClient, refused := Config{Classify: says("client"), Reason: says("of the client\nmore")}, &net.OpError{Op: "dial", Err: errBoom}
-	equal(t, described(t, ofClient, Settings{Classify: says("")}, errBoom), failure{reason: "of the client\nmore", class: "client"})
-	equal(t, described(t, ofClient, Settings{Classify: says("a"), Reason: says("b")}, errBoom), failure{reason: "b", class: "a"})
-	equal(t, described(t, ofClient, Settings{}, &Failure{Class: "own"}).class, "own")
-	equal(t, described(t, Config{Classify: panics, Reason: panics}, Settings{}, refused), failure{reason: "dial: boom", class: "net.OpError"})
+	equal(t, described(t, ofClient, Settings{Classify: says("")}, errBoom), outcome.Failure{Reason: "of the client\nmore", Class: "client"})
+	equal(t, described(t, ofClient, Settings{Classify: says("a"), Reason: says("b")}, errBoom), outcome.Failure{Reason: "b", Class: "a"})
+	equal(t, described(t, ofClient, Settings{}, &Failure{Class: "own"}).Class, "own")
+	equal(t, described(t, Config{Classify: panics, Reason: panics}, Settings{}, refused), outcome.Failure{Reason: "dial: boom", Class: "net.OpError"})
 
 	t.Setenv("BRAMA_REASONS", "type")
-	equal(t, described(t, Config{}, Settings{}, fmt.Errorf("secret: %w", refused)).reason, "net.OpError")
-	equal(t, described(t, Config{}, Settings{}, context.DeadlineExceeded).reason, "timeout")
-	equal(t, described(t, Config{}, Settings{}, errBoom).reason, "error")
-	equal(t, described(t, Config{Reasons: ReasonsText}, Settings{}, errBoom).reason, "boom")
+	equal(t, described(t, Config{}, Settings{}, fmt.Errorf("secret: %w", refused)).Reason, "net.OpError")
+	equal(t, described(t, Config{}, Settings{}, context.DeadlineExceeded).Reason, "timeout")
+	equal(t, described(t, Config{}, Settings{}, errBoom).Reason, "error")
+	equal(t, described(t, Config{Reasons: ReasonsText}, Settings{}, errBoom).Reason, "boom")
 }
 
 type cycle struct{}
@@ -57,7 +59,7 @@ func TestClasses(t *testing.T) {
 		"net.OpError": fmt.Errorf("a: %w", &net.OpError{Op: "dial", Err: errBoom}),
 		"my own":      fmt.Errorf("a: %w", &Failure{Err: context.DeadlineExceeded, Class: "my\town"}),
 	} {
-		equal(t, described(t, Config{}, Settings{}, err).class, expected)
+		equal(t, described(t, Config{}, Settings{}, err).Class, expected)
 	}
 }
 
@@ -76,7 +78,7 @@ func TestARuleMatchesByTypeAndByStatus(t *testing.T) {
 		circuit.Do(background, func(context.Context) error { return wrapped })
 		equal(t, status(t, circuit).Totals, Totals{Ignored: 1})
 	}
-	equal(t, described(t, Config{}, Settings{}, wrapped).reason, "brama.NoSuchKey: HTTP 404 Not Found")
+	equal(t, described(t, Config{}, Settings{}, wrapped).Reason, "brama.NoSuchKey: HTTP 404 Not Found")
 }
 
 type LedgerError struct {
@@ -89,9 +91,9 @@ func (e LedgerError) Unwrap() error { return e.Err }
 
 func TestAnErrorWithAStatusKeepsItsTextIfTheNetworkHasCausedIt(t *testing.T) {
 	_, refused := net.Dial("tcp", unreachableConfig(t).Endpoints[0])
-	equal(t, described(t, Config{}, Settings{}, LedgerError{500, refused}).reason, "no ledger: "+refused.Error())
+	equal(t, described(t, Config{}, Settings{}, LedgerError{500, refused}).Reason, "no ledger: "+refused.Error())
 	for _, err := range []error{LedgerError{500, errBoom}, errors.Join(LedgerError{500, refused}, NoSuchKey{})} {
-		equal(t, described(t, Config{}, Settings{}, err).reason, "brama.LedgerError: HTTP 500 Internal Server Error")
+		equal(t, described(t, Config{}, Settings{}, err).Reason, "brama.LedgerError: HTTP 500 Internal Server Error")
 	}
 }
 
@@ -128,6 +130,6 @@ func TestAFailingCallCopiesNoText(t *testing.T) {
 	err := fmt.Errorf("a: %w", errors.New(strings.Repeat("token=SECRET ", 1000)))
 	work := func(context.Context) error { return err }
 	equal(t, testing.AllocsPerRun(1000, func() { circuit.Do(background, work) }), 0)
-	items, _ := circuit.gate.take(true)
+	items, _ := circuit.gate.Take(true)
 	equal(t, items[0].Reason, "")
 }

@@ -13,8 +13,8 @@ type Health struct {
 
 // Health needs no request.
 func (c *Client) Health() Health {
-	health := Health{Connected: c.runtime.isConnected(), Dropped: c.runtime.dropped()}
-	if err := c.runtime.latestError(); err != nil {
+	health := Health{Connected: c.runtime.IsConnected(), Dropped: c.runtime.Dropped()}
+	if err := c.runtime.LatestError(); err != nil {
 		health.LastError = publicError(err)
 	}
 	return health

@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // The tests wait for so long for what must happen.
@@ -161,7 +163,7 @@ func connectedWith(t testing.TB, config Config, settings Settings) *Circuit {
 	t.Helper()
 	client := newClient(t, config)
 	if settings.Name == "" {
-		settings.Name = randomID()
+		settings.Name = base.RandomID()
 	}
 	circuit := client.MustCircuit(settings)
 	must(t, circuit.Register(background))

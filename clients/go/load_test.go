@@ -5,23 +5,25 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
-func limited(t testing.TB, limit *viewLimit, counts bool) *Circuit {
+func limited(t testing.TB, limit *base.ViewLimit, counts bool) *Circuit {
 	config := muteConfig(t)
 	config.UnreachableAfter = time.Hour
 	circuit := newClient(t, config).MustCircuit(Settings{Name: "pay"})
-	message := circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Limit: limit, Report: &reporting{Load: counts}}
+	message := base.CircuitView{Admit: base.AdmitAll, State: base.StateClosed, Generation: 1, Limit: limit, Report: &base.Reporting{Load: counts}}
 	if limit != nil {
-		message.Shedding = &shedding{Share: 0, Reason: "overload"}
+		message.Shedding = &base.Shedding{Share: 0, Reason: "overload"}
 	}
-	circuit.gate.onView(&message, true)
-	circuit.gate.setOfflineAt(never)
+	circuit.gate.OnView(&message, true)
+	circuit.gate.SetOfflineAt(base.Never)
 	return circuit
 }
 
 func TestALimitReplacesTheShareWhileTheClientIsOnline(t *testing.T) {
-	circuit := limited(t, &viewLimit{Running: 1, Share: 1}, true)
+	circuit := limited(t, &base.ViewLimit{Running: 1, Share: 1}, true)
 	ctx, cancel := context.WithTimeout(background, time.Hour)
 	defer cancel()
 	call, err := circuit.Allow(ctx)
@@ -31,12 +33,12 @@ func TestALimitReplacesTheShareWhileTheClientIsOnline(t *testing.T) {
 	call.Ignore()
 	_, err = circuit.Allow(background)
 	must(t, err)
-	circuit.gate.setOfflineAt(0)
+	circuit.gate.SetOfflineAt(0)
 	must(t, circuit.Do(background, succeed))
 }
 
 func TestOnlyCallsInsideARunningCallShareItsSlot(t *testing.T) {
-	circuit := limited(t, &viewLimit{Running: 1, Share: 1}, true)
+	circuit := limited(t, &base.ViewLimit{Running: 1, Share: 1}, true)
 	other := limited(t, nil, true)
 	elsewhere := func(ctx context.Context) error {
 		result := make(chan error)
@@ -62,11 +64,11 @@ func TestAnInnerCallPassesALaterLimitButNoOpening(t *testing.T) {
 	circuit := limited(t, nil, true)
 	outer, err := circuit.Allow(background)
 	must(t, err)
-	view := circuitView{Admit: admitAll, State: stateClosed, Generation: 1, Report: &reporting{Load: true}}
-	view.Limit, view.Shedding = &viewLimit{Running: 1}, &shedding{Share: 0, Reason: "overload"}
-	circuit.gate.onView(&view, true)
+	view := base.CircuitView{Admit: base.AdmitAll, State: base.StateClosed, Generation: 1, Report: &base.Reporting{Load: true}}
+	view.Limit, view.Shedding = &base.ViewLimit{Running: 1}, &base.Shedding{Share: 0, Reason: "overload"}
+	circuit.gate.OnView(&view, true)
 	must(t, circuit.Do(outer.Context(), succeed))
-	circuit.gate.onView(&circuitView{Admit: admitNone, State: stateOpen, Generation: 2}, true)
+	circuit.gate.OnView(&base.CircuitView{Admit: base.AdmitNone, State: base.StateOpen, Generation: 2}, true)
 	equal(t, circuit.Do(outer.Context(), succeed) != nil, true)
 }
 

@@ -3,13 +3,15 @@ package brama
 import (
 	"context"
 	"testing"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // shedAll gives the circuit a view that admits only inner calls.
-func shedAll(circuit *Circuit, generation int64, rejection viewRejection) {
-	circuit.gate.onView(&circuitView{
-		Admit: admitAll, State: stateClosed, Generation: generation, Report: &reporting{Load: true},
-		Shedding: &shedding{Share: 0, Reason: "overload"}, Rejection: rejection,
+func shedAll(circuit *Circuit, generation int64, rejection base.ViewRejection) {
+	circuit.gate.OnView(&base.CircuitView{
+		Admit: base.AdmitAll, State: base.StateClosed, Generation: generation, Report: &base.Reporting{Load: true},
+		Shedding: &base.Shedding{Share: 0, Reason: "overload"}, Rejection: rejection,
 	}, true)
 }
 
@@ -22,7 +24,7 @@ func TestAnOuterCallSharesItsSlotOnlyInItsGenerationAndForFewFailures(t *testing
 	}{{1, true, nil, 10}, {1, true, context.Canceled, 10}, {1, false, errBoom, 3}, {1, true, errBoom, 1}, {2, false, nil, 0}} {
 		circuit, admitted := limited(t, nil, true), 0
 		must(t, circuit.Do(background, func(ctx context.Context) error {
-			shedAll(circuit, c.generation, viewRejection{Down: c.down})
+			shedAll(circuit, c.generation, base.ViewRejection{Down: c.down})
 			for range 10 {
 				circuit.Do(ctx, func(context.Context) error {
 					admitted++
@@ -36,7 +38,7 @@ func TestAnOuterCallSharesItsSlotOnlyInItsGenerationAndForFewFailures(t *testing
 }
 
 func TestACallInsideOneThatSharesNothingSharesItsOwnSlot(t *testing.T) {
-	circuit := limited(t, &viewLimit{Running: 2, Share: 1}, true)
+	circuit := limited(t, &base.ViewLimit{Running: 2, Share: 1}, true)
 	must(t, circuit.Do(background, func(ctx context.Context) error {
 		for range 3 { // So many failures end the sharing.
 			matches(t, circuit.Do(ctx, fail), errBoom)

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 func loggingTo(log *lockedBuffer, config Config) Config {
@@ -58,10 +60,10 @@ func TestAStandaloneClientHasConditionsAndCauses(t *testing.T) {
 func TestTheLogLearnsTheEndOfARampWithoutACall(t *testing.T) {
 	var log lockedBuffer
 	circuit := connectedWith(t, loggingTo(&log, clusterConfig(t)), Settings{})
-	view := circuitView{Admit: admitNone, State: stateOpen, Revision: 1 << 40}
-	circuit.gate.onView(&view, true)
+	view := base.CircuitView{Admit: base.AdmitNone, State: base.StateOpen, Revision: 1 << 40}
+	circuit.gate.OnView(&view, true)
 	matches(t, circuit.Do(background, succeed), ErrOpenState)
-	view.Admit, view.State, view.Ramp.Total = admitAll, stateClosed, 50
-	circuit.gate.onView(&view, true)
+	view.Admit, view.State, view.Ramp.Total = base.AdmitAll, base.StateClosed, 50
+	circuit.gate.OnView(&view, true)
 	eventually(t, "the end", func() bool { return strings.Contains(log.String(), "admits calls again") })
 }

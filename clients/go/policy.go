@@ -5,6 +5,10 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // Values for the fields of a [Policy].
@@ -85,8 +89,8 @@ type Policy struct {
 }
 
 // encode is the message Policy of types.proto.
-func (p Policy) encode() (object, error) {
-	e := policyEncoder{fields: object{}}
+func (p Policy) encode() (base.Object, error) {
+	e := policyEncoder{fields: base.Object{}}
 	e.count("max_attempts", p.MaxAttempts, uint32(math.MaxUint32))
 	e.count("half_open_max_probes", p.HalfOpenMaxProbes, nil)
 	e.count("half_open_successes", p.HalfOpenSuccesses, nil)
@@ -110,36 +114,36 @@ func (p Policy) encode() (object, error) {
 	e.choice("honor_retry_after", p.HonorRetryAfter, true, false)
 	e.choice("adaptive", p.Adaptive, true, false)
 	e.choice("window_per_client", p.WindowPerClient, true, false)
-	setOption(&e, "expiry", p.Expiry, p.Expiry >= time.Millisecond, object{"ms": p.Expiry.Milliseconds()},
-		object{"never": true}, durationRule)
-	setOption(&e, "window", p.Window, p.Window >= time.Millisecond, object{"ms": p.Window.Milliseconds()},
+	setOption(&e, "expiry", p.Expiry, p.Expiry >= time.Millisecond, base.Object{"ms": p.Expiry.Milliseconds()},
+		base.Object{"never": true}, durationRule)
+	setOption(&e, "window", p.Window, p.Window >= time.Millisecond, base.Object{"ms": p.Window.Milliseconds()},
 		nil, durationRule)
-	setOption(&e, "window", p.WindowCalls, isCount(p.WindowCalls) && p.Window == 0, object{"calls": p.WindowCalls},
+	setOption(&e, "window", p.WindowCalls, isCount(p.WindowCalls) && p.Window == 0, base.Object{"calls": p.WindowCalls},
 		nil, "a positive number of calls, or a time, but not both")
 	switch p.HalfOpenTimeoutTo {
 	case "":
 	case StateOpen, StateClosed:
 		e.fields["half_open_timeout_to"] = p.HalfOpenTimeoutTo
 	default:
-		return nil, configError("HalfOpenTimeoutTo must be open or closed, not %q", p.HalfOpenTimeoutTo)
+		return nil, base.ConfigError("HalfOpenTimeoutTo must be open or closed, not %q", p.HalfOpenTimeoutTo)
 	}
-	if len(p.Classes) > maxClasses {
-		return nil, configError("a policy can have %d classes, not %d", maxClasses, len(p.Classes))
+	if len(p.Classes) > admission.MaxClasses {
+		return nil, base.ConfigError("a policy can have %d classes, not %d", admission.MaxClasses, len(p.Classes))
 	} else if p.Classes != nil {
-		rules := object{}
+		rules := base.Object{}
 		for class, rule := range p.Classes {
 			switch {
-			case len(class) > maxClassBytes || !isName(class):
-				return nil, configError("the class %.80q must be 1 to 64 bytes without control characters", class)
+			case len(class) > outcome.MaxClassBytes || !isName(class):
+				return nil, base.ConfigError("the class %.80q must be 1 to 64 bytes without control characters", class)
 			case rule == Ignored:
-				rules[class] = object{"ignored": true}
+				rules[class] = base.Object{"ignored": true}
 			case rule == Off || isCount(rule):
-				rules[class] = object{"max_attempts": uint32(rule)} // Off becomes the largest value.
+				rules[class] = base.Object{"max_attempts": uint32(rule)} // Off becomes the largest value.
 			default:
-				return nil, configError("the class %q needs a positive number, Off or Ignored, not %d", class, rule)
+				return nil, base.ConfigError("the class %q needs a positive number, Off or Ignored, not %d", class, rule)
 			}
 		}
-		e.fields["classes"] = object{"rules": rules}
+		e.fields["classes"] = base.Object{"rules": rules}
 	}
 	return e.fields, e.err
 }
@@ -149,7 +153,7 @@ const durationRule = "at least 1ms"
 
 // The last argument of each method is the value for Off, or nil if the option cannot be off.
 type policyEncoder struct {
-	fields object
+	fields base.Object
 	err    error
 }
 
@@ -177,7 +181,7 @@ func setOption[T ~int | ~int64 | ~float64](e *policyEncoder, key string, value T
 	case value == Off && off != nil:
 		e.fields[key] = off
 	case e.err == nil:
-		e.err = configError("the option %s of the policy must be %s, not %v", key, rule, value)
+		e.err = base.ConfigError("the option %s of the policy must be %s, not %v", key, rule, value)
 	}
 }
 
@@ -188,31 +192,31 @@ const adaptivePause = 3 * time.Second
 
 // offlineRules are those of a circuit that the cluster does not have: p over the defaults. A
 // standalone client ignores the options of clusterOnly.
-func (p Policy) offlineRules(rules offlineRules, standalone bool) offlineRules {
-	rules.failures = max(cmp.Or(p.MaxAttempts, rules.failures), 0)
-	rules.rate = max(cmp.Or(p.FailureRateThreshold, rules.rate), 0)
-	rules.minCalls = min(cmp.Or(p.MinimumCalls, rules.minCalls), cmp.Or(p.WindowCalls, math.MaxInt))
-	rules.window = cmp.Or(p.Window, rules.window)
-	if rules.open = cmp.Or(p.Expiry, rules.open); p.Expiry == Never {
-		rules.open = forever
+func (p Policy) offlineRules(rules admission.OfflineRules, standalone bool) admission.OfflineRules {
+	rules.Failures = max(cmp.Or(p.MaxAttempts, rules.Failures), 0)
+	rules.Rate = max(cmp.Or(p.FailureRateThreshold, rules.Rate), 0)
+	rules.MinCalls = min(cmp.Or(p.MinimumCalls, rules.MinCalls), cmp.Or(p.WindowCalls, math.MaxInt))
+	rules.Window = cmp.Or(p.Window, rules.Window)
+	if rules.Open = cmp.Or(p.Expiry, rules.Open); p.Expiry == Never {
+		rules.Open = base.Forever
 	}
 	if standalone {
 		return rules
 	}
 	if limit := p.FailureCountThreshold; limit > 0 {
-		rules.failures = min(cmp.Or(rules.failures, limit), limit)
+		rules.Failures = min(cmp.Or(rules.Failures, limit), limit)
 	}
 	if p.ProgressiveExpiry == On {
-		rules.open = min(cmp.Or(p.InitialExpiry, rules.open), cmp.Or(p.MaxExpiry, forever))
+		rules.Open = min(cmp.Or(p.InitialExpiry, rules.Open), cmp.Or(p.MaxExpiry, base.Forever))
 	}
 	if p.Adaptive == On {
-		rules.open = min(rules.open, adaptivePause)
+		rules.Open = min(rules.Open, adaptivePause)
 	}
 	return rules
 }
 
 // clusterOnly are the encoded options that the local breaker lacks, unless they are off.
-func (p Policy) clusterOnly(encoded object) (options []string) {
+func (p Policy) clusterOnly(encoded base.Object) (options []string) {
 	for option, value := range encoded {
 		switch option {
 		case "max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes":
@@ -230,10 +234,10 @@ func (p Policy) clusterOnly(encoded object) (options []string) {
 	return options
 }
 
-func (p Policy) classRules() map[string]classRule {
-	rules := make(map[string]classRule, len(p.Classes))
+func (p Policy) classRules() map[string]base.ClassRule {
+	rules := make(map[string]base.ClassRule, len(p.Classes))
 	for class, rule := range p.Classes {
-		rules[class] = classRule{Ignored: rule == Ignored, HoldAfter: uint32(max(rule, 0))}
+		rules[class] = base.ClassRule{Ignored: rule == Ignored, HoldAfter: uint32(max(rule, 0))}
 	}
 	return rules
 }

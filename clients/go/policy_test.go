@@ -10,16 +10,20 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/transport"
 )
 
 func TestThePolicyHasTheOptionsOfTheNodesSchema(t *testing.T) {
 	var document struct {
 		Components struct {
-			Schemas map[string]struct{ Properties object }
+			Schemas map[string]struct{ Properties base.Object }
 		}
 	}
 	client := newClient(t, clusterConfig(t))
-	must(t, client.runtime.call(background, request{method: http.MethodGet, path: "/openapi.json", repeatable: true}, &document))
+	must(t, client.runtime.Call(background, transport.Request{Method: http.MethodGet, Path: "/openapi.json", Repeatable: true}, &document))
 	schema, own := document.Components.Schemas["Policy"].Properties, map[string]bool{}
 	examples := map[string]any{
 		"int": 1, "float64": 1.0, "Duration": time.Second, "Switch": On, "State": StateOpen, "": map[string]int{"503": 1},
@@ -76,7 +80,7 @@ func TestASuccessThatCompletesTheRateIsReportedAtOnce(t *testing.T) {
 	config := clusterConfig(t)
 	config.ReportInterval = time.Minute
 	circuit := connectedWith(t, config, Settings{Policy: Policy{MaxAttempts: Off, FailureRateThreshold: 0.5, MinimumCalls: 4, Window: time.Hour}})
-	planned := func() instant { return ofGate[instant](circuit, "rateReportAt") }
+	planned := func() base.Instant { return ofGate[base.Instant](circuit, "rateReportAt") }
 	circuit.Do(background, fail)
 	circuit.Do(background, fail)
 	circuit.Do(background, succeed)
@@ -86,12 +90,12 @@ func TestASuccessThatCompletesTheRateIsReportedAtOnce(t *testing.T) {
 }
 
 func TestTheDeclaredPolicyGivesTheOfflineRulesThatANodeSends(t *testing.T) {
-	defaults := ofGate[offlineRules](standalone(t, Settings{}), "view", "offline")
+	defaults := ofGate[admission.OfflineRules](standalone(t, Settings{}), "view", "offline")
 	for _, policy := range []Policy{
 		{Adaptive: On, FailureCountThreshold: 3}, {Adaptive: On, Expiry: time.Second}, {Adaptive: On, Expiry: Never, MaxAttempts: Off},
 		{ProgressiveExpiry: On, InitialExpiry: 2 * time.Second}, {ProgressiveExpiry: On, MaxExpiry: 9 * time.Second},
 	} {
-		sent := ofGate[offlineRules](connected(t, Settings{Policy: policy}), "view", "offline")
+		sent := ofGate[admission.OfflineRules](connected(t, Settings{Policy: policy}), "view", "offline")
 		equal(t, policy.offlineRules(defaults, false), sent)
 	}
 }

@@ -3,6 +3,9 @@ package brama
 import (
 	"net/http"
 	"strings"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // Transport is an [http.RoundTripper] that guards each request. The caller gets each response,
@@ -42,14 +45,14 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		return t.base().RoundTrip(request)
 	}
 	defer call.failIfRunning()
-	if call.ticket.needsGoroutine() {
-		defer call.ticket.markGoroutine()()
+	if call.ticket.NeedsGoroutine() {
+		defer call.ticket.MarkGoroutine()()
 	}
 	traced := traceRequest(call.ctx, request, t.base())
 	sent := &traced.request
 	response, err := t.base().RoundTrip(sent)
 	if err != nil {
-		if traced.isOwnFault(call.ctx, err, call.circuit.gate.sawSuccess(&call.ticket)) {
+		if traced.isOwnFault(call.ctx, err, call.circuit.gate.SawSuccess(&call.ticket)) {
 			call.Ignore()
 		}
 		call.Done(err)
@@ -71,8 +74,8 @@ func (t *Transport) follow(call *Call, response *http.Response) {
 	}
 	switch {
 	case isFailure:
-		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)}, response))
-	case t.IsFailure == nil && isQuotaRefusal(response) && call.circuit.gate.reportsLoad():
+		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: outcome.RetryAfter(response.Header)}, response))
+	case t.IsFailure == nil && outcome.IsQuotaRefusal(response) && call.circuit.gate.ReportsLoad():
 		// Only the facts have the time, so that HonorRetryAfter does not act on it.
 		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}}, response))
 	case !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream"):
@@ -98,7 +101,7 @@ func (t *Transport) allow(request *http.Request) (Call, error) {
 			return Call{}, err
 		}
 	} else if circuit == nil {
-		return Call{}, configError("a Transport needs Circuit or CircuitFor")
+		return Call{}, base.ConfigError("a Transport needs Circuit or CircuitFor")
 	}
 	return circuit.Allow(request.Context())
 }

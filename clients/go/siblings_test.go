@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 func aloneAndConnected(t *testing.T, test func(*testing.T, *Circuit)) {
@@ -40,7 +42,7 @@ func TestCallsThatCancelEachOtherRecover(t *testing.T) {
 		eventually(t, "a group without a rejection", func() bool {
 			return nil == together(3, func(ctx context.Context) error {
 				return circuit.Do(ctx, func(ctx context.Context) error {
-					sleep(ctx, 200*time.Millisecond, nil)
+					base.Sleep(ctx, 200*time.Millisecond, nil)
 					return context.Cause(ctx)
 				})
 			})

@@ -7,6 +7,9 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/session"
 )
 
 // Nodes and proxies limit the length of a URL. The client itself applies a longer filter.
@@ -55,10 +58,10 @@ type Subscription struct {
 	client   *Client
 	callback func(Event)
 	// The filter. An empty set chooses all.
-	names  map[name]bool
+	names  map[base.Name]bool
 	scopes map[string]bool
 	query  url.Values
-	local  *mailbox[Event]
+	local  *base.Mailbox[Event]
 	// The query chooses more circuits than the filter.
 	filtersItself bool
 
@@ -76,10 +79,10 @@ type Subscription struct {
 // same, and the events begin when one does. The error is a [*ClusterError] if the cluster refuses.
 func (c *Client) Subscribe(ctx context.Context, filter Filter, callback func(Event)) (*Subscription, error) {
 	if callback == nil {
-		return nil, configError("a subscription needs a callback")
+		return nil, base.ConfigError("a subscription needs a callback")
 	}
 	s := newSubscription(c, filter, callback)
-	life, stop := context.WithCancel(c.runtime.life())
+	life, stop := context.WithCancel(c.runtime.Life())
 	s.stop = stop
 	c.mu.Lock()
 	c.subscriptions = append(slices.Clip(c.subscriptions), s)
@@ -89,7 +92,7 @@ func (c *Client) Subscribe(ctx context.Context, filter Filter, callback func(Eve
 		return nil, ErrClosed
 	}
 
-	wait, cancel := c.runtime.limit(ctx)
+	wait, cancel := c.runtime.Limit(ctx)
 	defer cancel()
 	select {
 	case <-s.started:
@@ -102,7 +105,7 @@ func (c *Client) Subscribe(ctx context.Context, filter Filter, callback func(Eve
 			s.Close()
 			return nil, ctx.Err()
 		}
-		c.log.warn("the subscription begins when the cluster answers")
+		c.log.Warn("the subscription begins when the cluster answers")
 	}
 	return s, nil
 }
@@ -125,8 +128,8 @@ func (s *Subscription) Err() error {
 
 func newSubscription(c *Client, filter Filter, callback func(Event)) *Subscription {
 	s := &Subscription{
-		client: c, callback: callback, query: url.Values{}, names: map[name]bool{}, scopes: map[string]bool{},
-		local: newMailbox[Event](), started: make(chan struct{}), done: make(chan struct{}),
+		client: c, callback: callback, query: url.Values{}, names: map[base.Name]bool{}, scopes: map[string]bool{},
+		local: base.NewMailbox[Event](), started: make(chan struct{}), done: make(chan struct{}),
 	}
 	s.markStarted = sync.OnceFunc(func() { close(s.started) })
 	ofNames := map[string]bool{}
@@ -137,7 +140,7 @@ func newSubscription(c *Client, filter Filter, callback func(Event)) *Subscripti
 		s.scopes[scope] = true
 	}
 	if s.query["scopes"] = slices.Clone(filter.Scopes); len(s.names) > 0 {
-		s.query.Set("names", string(encode(slices.Collect(maps.Keys(s.names)))))
+		s.query.Set("names", string(base.Encode(slices.Collect(maps.Keys(s.names)))))
 	}
 	if s.filtersItself = len(s.query.Encode()) > maxFilterBytes; s.filtersItself {
 		if s.query = (url.Values{"scopes": slices.Collect(maps.Keys(ofNames))}); len(s.query.Encode()) > maxFilterBytes {
@@ -160,20 +163,20 @@ func (s *Subscription) run(ctx context.Context) {
 	c := s.client
 	if c.config.Standalone {
 		s.markStarted()
-		s.local.drain(ctx, s.deliver, func() { s.deliver(Event{Type: EventGap}) })
+		s.local.Drain(ctx, s.deliver, func() { s.deliver(Event{Type: EventGap}) })
 		return
 	}
-	refused := c.runtime.readEvents(ctx, &eventReader{
+	refused := c.runtime.ReadEvents(ctx, &session.EventReader{
 		Query: s.query, OnStarted: s.markStarted, OnEvent: s.onEvent,
 		OnGap: func(reason string) { s.deliver(Event{Type: EventGap, Reason: reason}) },
 	})
 	if refused != nil {
 		s.err = publicError(refused)
-		c.log.logger().Error("brama: the subscription has ended", "error", s.err)
+		c.log.Logger().Error("brama: the subscription has ended", "error", s.err)
 	}
 }
 
-func (s *Subscription) onEvent(event eventFields, cursor string, data json.RawMessage) {
+func (s *Subscription) onEvent(event base.EventFields, cursor string, data json.RawMessage) {
 	if !s.filtersItself || s.chooses(event.Name) {
 		s.deliver(Event{
 			event.Type, event.Name.Identifier, event.Name.Scope, State(event.PreviousState), State(event.NewState),
@@ -191,7 +194,7 @@ func (s *Subscription) end() {
 	close(s.done)
 }
 
-func (s *Subscription) chooses(circuit name) bool {
+func (s *Subscription) chooses(circuit base.Name) bool {
 	return (len(s.names) == 0 || s.names[circuit]) && (len(s.scopes) == 0 || s.scopes[circuit.Scope])
 }
 
@@ -200,7 +203,7 @@ var transitions = map[State]string{
 }
 
 // offer takes a change of a standalone client's circuit.
-func (s *Subscription) offer(circuit name, from, to State, reason string) {
+func (s *Subscription) offer(circuit base.Name, from, to State, reason string) {
 	var condition Condition
 	if to == StateClosed {
 		condition = ConditionHealthy
@@ -211,11 +214,11 @@ func (s *Subscription) offer(circuit name, from, to State, reason string) {
 		return wanted == "state_change" || wanted == transitions[to] || (wanted == "condition_change" && condition != "")
 	}
 	if types := s.query["events"]; s.chooses(circuit) && (len(types) == 0 || slices.ContainsFunc(types, selects)) {
-		s.local.put(Event{
+		s.local.Put(Event{
 			Type: transitions[to], Circuit: circuit.Identifier, Scope: circuit.Scope,
 			PreviousState: from, NewState: to, Reason: reason, Condition: condition,
 		})
 	}
 }
 
-func (s *Subscription) deliver(event Event) { s.client.log.protect(func() { s.callback(event) }) }
+func (s *Subscription) deliver(event Event) { s.client.log.Protect(func() { s.callback(event) }) }

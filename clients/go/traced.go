@@ -8,6 +8,8 @@ import (
 	"net/http/httptrace"
 	"sync/atomic"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // A tracedRequest is the copy of a request that a Transport sends, and what has happened to it.
@@ -21,7 +23,7 @@ type tracedRequest struct {
 func traceRequest(ctx context.Context, request *http.Request, base http.RoundTripper) *tracedRequest {
 	r := new(tracedRequest)
 	r.trace.WroteRequest = func(wrote httptrace.WroteRequestInfo) {
-		r.invalid.Store(wrote.Err != nil && isMistake(wrote.Err))
+		r.invalid.Store(wrote.Err != nil && outcome.IsMistake(wrote.Err))
 	}
 	if base, ok := base.(*http.Transport); ok && base.MaxConnsPerHost > 0 {
 		r.trace.GetConn = func(string) { r.queued.Store(true) }

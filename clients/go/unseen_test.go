@@ -10,6 +10,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 type chatStream struct{}
@@ -30,7 +32,7 @@ func warningsFor(t *testing.T, warn Switch, results ...any) int {
 
 func TestEachTypeOfAStreamCausesOneWarning(t *testing.T) {
 	equal(t, warningsFor(t, 0, &chatStream{}, make(<-chan string), iter.Seq2[string, error](nil)), 3)
-	equal(t, warningsFor(t, 0, nil, 7, []int{7}, &http.Response{}, &net.TCPConn{}, os.Stdin, &sql.Rows{}, func() {}, maps.All(object{})), 0)
+	equal(t, warningsFor(t, 0, nil, 7, []int{7}, &http.Response{}, &net.TCPConn{}, os.Stdin, &sql.Rows{}, func() {}, maps.All(base.Object{})), 0)
 	equal(t, warningsFor(t, Off, &chatStream{}), 0)
 	t.Setenv("BRAMA_WARN_UNSEEN", "0")
 	equal(t, warningsFor(t, 0, &chatStream{}), 0)

@@ -1,0 +1,234 @@
+package admission
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+// A Gate decides about the calls of one circuit in one process: "Decide" in
+// docs/internals/protocol.md. admit.go has the waits of the calls, gate_count.go their ends, and
+// gate_sync.go what concerns the cluster.
+//
+// The first methods of each file take the lock. The others need it held.
+type Gate struct {
+	env  *Environment
+	name base.Name
+	// Set while calls need neither a decision nor timing. Then admission takes no lock.
+	fast atomic.Pointer[grant]
+	// While the cluster rejects all calls, each gets the error in fastRejection without the lock,
+	// until the instant fastRejectionUntil. Later ones count for own or advice. That instant is 0 in
+	// all other states.
+	fastRejection      atomic.Value
+	fastRejectionUntil atomic.Int64
+	// The rejected calls that are in no item yet.
+	rejections atomic.Uint64
+	// The last pause of the process that the fast paths have taken into account.
+	lastPause  atomic.Pointer[base.Pause]
+	goroutines markedGoroutines
+	terms      atomic.Pointer[sharingTerms]
+
+	mu sync.Mutex
+	// The calls that have succeeded in this process. Reading it needs no lock.
+	allSuccesses atomic.Uint64
+	// The grant of ordinary calls.
+	current *grant
+	// Set to current while calls need no decision, and successes only need counting.
+	quiet *grant
+	// The successes of the quiet grant that are in no item yet, and the time of the first.
+	successes      uint64
+	successesSince base.Instant
+	// How many of them can wait, and the probability that one is picked.
+	room  uint64
+	share float64
+	// Whether calls need no decision, and the fast path of their ends after a failure.
+	steady bool
+	streak streak
+
+	view      view
+	report    base.Reporting
+	streamed  bool         // A stream has sent report, and still runs.
+	offlineAt base.Instant // never while there is a stream.
+	// After a pause of the process, calls wait for a new stream until this time.
+	staleUntil   base.Instant
+	settledPause *base.Pause
+	breaker      *offlineBreaker
+	own          ownBreaker
+	outcomes     outcomes
+	hurried      Urgency // What the reporter was told since it took the outcomes.
+	timed        timedCalls
+	load         load
+	backlog      backlog
+	advice       advice
+	runs         []run
+	// With report.Rates: the calls of this generation, and when their rate causes the next report.
+	recent       window
+	rateReportAt base.Instant
+	// Outcomes from before this time must not open the circuit.
+	recoveredAt       base.Instant
+	reportNextSuccess bool
+
+	search       NodeSearch // nil without a watcher.
+	heard        heardMode
+	offlineCalls offlineCalls
+
+	holdUntil  base.Instant // never without a hold.
+	holdReason string
+	holdSent   bool
+
+	suspended      bool
+	lastSuspension uint64
+
+	acquiring bool
+	answers   uint64 // The requests for a permit that have ended.
+	permit    *grant // Granted, and not yet taken by a call.
+	askAt     base.Instant
+	// When this circuit alone goes offline, because those requests get no answer. Otherwise never.
+	unansweredAt base.Instant
+	// The probes with a permit of the current generation.
+	probes *probes
+	// The rounds of probes that were cancelled after a rejection, but not clearly because of it.
+	lateRounds int
+
+	registration   Registration
+	seen           uint64
+	unregistered   bool
+	registerAt     base.Instant
+	awaitViewUntil base.Instant
+	// The cluster has answered a registration that follows the deployment. Only the first one counts.
+	hasFollowed bool
+	// The last view of the cluster was that of a missing circuit.
+	wasMissing bool
+	// The kinds of the notes about the policy that the log has.
+	noted []string
+
+	changes  base.Broadcast
+	state    base.State
+	onChange StateListener
+	// The last rejection, and the error that its caller has got.
+	rejection      Rejection
+	rejectionError error
+	// A call was rejected since the circuit last admitted all.
+	rejecting bool
+	logged    loggedCircuit
+}
+
+// A StateListener follows each change of a gate's state. It runs with the lock of that gate held.
+type StateListener func(from, to base.State, reason string)
+
+// NewGate returns a closed gate without a view. It goes offline after Settings.UnreachableAfter,
+// unless SetOfflineAt says otherwise.
+func NewGate(env *Environment, circuit base.Name, declared Registration, onChange StateListener) *Gate {
+	g := &Gate{
+		env: env, name: circuit, registration: declared, onChange: onChange, logged: loggedCircuit{name: circuit},
+		current: &grant{generation: noGeneration}, view: newView(&base.CircuitView{}, &declared, 0),
+		probes: &probes{}, holdUntil: base.Never, unansweredAt: base.Never,
+		state: base.StateClosed, settledPause: env.Stalls.LatestPause(),
+	}
+	if !env.Cluster.IsAlone() {
+		g.offlineAt = base.Now().Add(env.Settings.UnreachableAfter)
+	}
+	g.terms.Store(&sharingTerms{gate: g})
+	return g
+}
+
+// Name identifies the circuit. It needs no lock.
+func (g *Gate) Name() base.Name { return g.name }
+
+// ReportsLoad reports whether the view has report.load, as that of an adaptive circuit does. It
+// needs no lock.
+func (g *Gate) ReportsLoad() bool { return g.load.isCounted() }
+
+func (g *Gate) CurrentState() base.State {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.refresh(base.Now())
+	return g.state
+}
+
+// refresh derives from the other fields and the time: the breaker, the state and the fast paths.
+func (g *Gate) refresh(now base.Instant) {
+	g.refreshBreaker(now)
+	v, b := &g.view, g.breaker
+	state, reason := v.state, v.reason
+	admitsAll := v.admit == base.AdmitAll && g.holdUntil == base.Never && now >= v.rampUntil && v.shedding == nil
+	steady := admitsAll && g.offlineAt == base.Never && now >= g.staleUntil
+	if b != nil {
+		switch g.localChoice() {
+		case base.UnreachableLocal:
+			state, reason = b.state, b.reason
+		case base.UnreachableAllow:
+			state = base.StateClosed
+		case base.UnreachableReject:
+			state = base.StateOpen
+		}
+		admitsAll = state == base.StateClosed
+		steady = admitsAll && now >= g.offlineAt && !g.awaitsMode(now)
+	}
+	if g.rejecting && admitsAll {
+		g.rejecting = false
+		g.env.RejectionLog.note(&g.logged, nil, now)
+	} else if g.rejecting {
+		g.awaitRampEnd(now)
+	}
+
+	var fast *grant
+	if steady && v.slow == 0 {
+		fast = g.current
+	}
+	if g.fast.Load() != fast {
+		g.fast.Store(fast)
+	}
+	if g.fastRejectionUntil.Load() != 0 {
+		g.fastRejectionUntil.Store(0) // The next call sets it again.
+	}
+	// The fast paths change first, because a listener can make a call at once and without the lock.
+	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
+	if state != g.state && (!v.missing() || v.modeUntil != 0 || g.decidesWithoutView(now) || b.state != base.StateClosed) {
+		g.onChange(g.state, state, reason)
+		if g.state = state; state != base.StateHalfOpen {
+			g.advice = advice{}
+		}
+		if state == base.StateClosed {
+			g.lateRounds = 0
+		}
+	}
+	if g.lastPause.Load() != g.settledPause {
+		g.lastPause.Store(g.settledPause)
+	}
+	g.quiet, g.steady, g.streak.grant = nil, steady, nil
+	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.Rate == 0) && !g.isFailing(now) {
+		g.quiet = g.current
+	}
+	g.share = 0
+	if g.report.Share != nil {
+		g.share = min(*g.report.Share, g.env.Cluster.MaxShare())
+	}
+	// The call that makes a report due is not quiet. Afterwards the report is due already.
+	g.room = maxCount / 4
+	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.Calls(); limit > calls {
+		g.room = limit - calls - 1
+	}
+}
+
+func (g *Gate) decidesWithoutView(now base.Instant) bool {
+	return now >= g.offlineAt || g.unregistered || now < g.registerAt || g.env.Cluster.IsUnreachable() ||
+		(g.awaitViewUntil != 0 && now >= g.awaitViewUntil)
+}
+
+// changed lets waiting calls decide again.
+func (g *Gate) changed(now base.Instant) {
+	g.refresh(now)
+	g.changes.Send()
+}
+
+// update runs change with the lock held and the outcomes settled. Then calls decide again.
+func (g *Gate) update(change func(now base.Instant)) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := base.Now()
+	g.settle(now)
+	change(now)
+	g.changed(now)
+}

@@ -1,0 +1,116 @@
+package admission
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+// A fakeClient is all parts of an environment. It sends no report, and grants one permit.
+type fakeClient struct {
+	isAlone bool
+	permits atomic.Int32
+}
+
+func (c *fakeClient) IsAlone() bool                          { return c.isAlone }
+func (*fakeClient) IsUnreachable() bool                      { return false }
+func (*fakeClient) LacksQuorum(base.Instant) bool            { return false }
+func (*fakeClient) ClusterID() string                        { return "cluster" }
+func (*fakeClient) MaxShare() float64                        { return 1 }
+func (*fakeClient) CrowdDelay() time.Duration                { return 0 }
+func (*fakeClient) ReportInterval() time.Duration            { return time.Second }
+func (*fakeClient) Hurry(*Gate, Urgency)                     {}
+func (*fakeClient) ReportRateAt(*Gate, base.Instant)         {}
+func (*fakeClient) ReportWithin(time.Duration, base.Instant) {}
+func (*fakeClient) IsOwn(string) bool                        { return false }
+func (*fakeClient) Register(*Gate)                           {}
+func (*fakeClient) CheckAt(*Gate, base.Instant)              {}
+func (*fakeClient) IsStopped() bool                          { return false }
+
+func (*fakeClient) Spawn(work func(context.Context)) bool {
+	go work(background)
+	return true
+}
+
+func (c *fakeClient) AskForPermit(g *Gate) bool {
+	text := `{"answer": {"generation": 1}, "pause_ms": 3600000}`
+	if c.permits.Add(1) == 1 {
+		text = `{"answer": {"generation": 1, "admitted": true, "permit_id": "a"}}`
+	}
+	answer := PermitAnswer{AskedAt: base.Now()}
+	if err := json.Unmarshal([]byte(text), &answer.Result); err != nil {
+		panic(err)
+	}
+	return c.Spawn(func(life context.Context) { g.OnPermitAnswer(life, answer) })
+}
+
+// A refusal is the error of a rejected call.
+type refusal struct{ Rejection }
+
+func (r *refusal) Error() string { return string(r.Cause) }
+
+func newEnvironment(standalone bool, log io.Writer) *Environment {
+	client := &fakeClient{isAlone: standalone}
+	return &Environment{
+		Settings: &base.Settings{
+			Standalone: standalone, OnUnreachable: base.UnreachableLocal, AcquireTimeout: waitLimit, UnreachableAfter: time.Hour,
+		},
+		Stalls: &base.Stalls{}, Cluster: client, Reporter: client, Requester: client, Timekeeper: client,
+		RejectionLog: NewRejectionLog(base.NewLog(slog.New(slog.NewTextHandler(log, nil)), nil), client),
+		NewError:     func(r Rejection) error { return &refusal{r} },
+	}
+}
+
+func gateIn(env *Environment, circuit string) *Gate {
+	declared := Registration{OfflineRules: func(defaults OfflineRules) OfflineRules { return defaults }}
+	return NewGate(env, base.Name{Identifier: circuit}, declared, func(_, _ base.State, _ string) {})
+}
+
+func standaloneGate() *Gate { return gateIn(newEnvironment(true, io.Discard), "pay") }
+
+// streamedGate has got this view from a stream.
+func streamedGate(message base.CircuitView) *Gate {
+	g := gateIn(newEnvironment(false, io.Discard), "pay")
+	g.OnView(&message, true)
+	g.SetOfflineAt(base.Never)
+	return g
+}
+
+func admitted(t *testing.T, g *Gate) *Ticket {
+	t.Helper()
+	call := &Ticket{}
+	must(t, g.Admit(background, call, 0))
+	return call
+}
+
+func refused(t *testing.T, ctx context.Context, g *Gate) Rejection {
+	t.Helper()
+	var found *refusal
+	equal(t, errors.As(g.Admit(ctx, &Ticket{}, 0), &found), true)
+	return found.Rejection
+}
+
+// halfOpenAlone begins a new half-open period of a standalone gate.
+func halfOpenAlone(t *testing.T, g *Gate) *Gate {
+	g.OpenAlone("test", time.Nanosecond)
+	eventually(t, "the expiry", func() bool { return g.CurrentState() == base.StateHalfOpen })
+	return g
+}
+
+func TestCallsObeyAStateBeforeItsListenerIsNotified(t *testing.T) {
+	g := standaloneGate()
+	g.ResetAlone()
+	equal(t, g.fast.Load(), g.current)
+	var hadFastPath []bool
+	g.onChange = func(_, _ base.State, _ string) { hadFastPath = append(hadFastPath, g.fast.Load() != nil) }
+	g.OpenAlone("", base.Forever)
+	equal(t, slices.Equal(hadFastPath, []bool{false}), true)
+}

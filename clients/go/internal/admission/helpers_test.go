@@ -1,0 +1,35 @@
+package admission
+
+import (
+	"context"
+	"testing"
+	"time"
+)
+
+// The tests wait for so long for what must happen.
+const waitLimit = time.Minute
+
+var background = context.Background()
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func equal[T comparable](t testing.TB, found, expected T) {
+	t.Helper()
+	if found != expected {
+		t.Fatalf("found %+v, expected %+v", found, expected)
+	}
+}
+
+func eventually(t testing.TB, what string, holds func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(waitLimit); !holds(); time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("waited in vain for %s", what)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package admission
+
+import (
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+// A run is the consecutive failures of this process for one count of the hold.
+type run struct {
+	rule      string // A class or range with a rule, or "" for all other failures.
+	began     base.Instant
+	failures  int
+	unsampled uint64
+}
+
+// limitOf is the consecutive failures that begin a hold or open the breaker, or 0.
+func (g *Gate) limitOf(rule string) int {
+	if rule != "" {
+		return toInt(g.view.classes[rule].HoldAfter)
+	} else if g.breaker != nil {
+		return g.view.offline.Failures
+	}
+	return g.view.holdAfter
+}
+
+func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Instant) {
+	v, b := &g.view, g.breaker
+	rule, index := v.ruleOf(o.Class), 0
+	for index < len(g.runs) && g.runs[index].rule != rule {
+		index++
+	}
+	if index == len(g.runs) {
+		g.runs = append(g.runs, run{rule: rule, began: now})
+	}
+	r := &g.runs[index]
+	if r.failures++; !sampled {
+		r.unsampled++
+	}
+	switch limit := g.limitOf(rule); {
+	case limit == 0 || r.failures < limit:
+	case b != nil && b.state == base.StateClosed:
+		b.open(outcome.PublicReason(o.Text()), now.Add(v.offline.Open))
+	case b == nil && g.holdUntil == base.Never && v.modeUntil == 0:
+		if now.Since(r.began)/time.Duration(limit) <= g.report.Burst.Duration() {
+			i.sampled.add(outcome.Failed, r.unsampled)
+		}
+		g.hurry(Urgent)
+		if settings := g.env.Settings; settings.OnUnreachable == base.UnreachableAllow {
+			g.runs = g.runs[:0]
+		} else {
+			g.holdUntil, g.holdReason = now.Add(settings.AcquireTimeout), outcome.PublicReason(o.Text())
+			g.own.open(&v.offline, now)
+		}
+	}
+}
+
+func (g *Gate) endHold() {
+	g.holdUntil, g.holdSent, g.runs = base.Never, false, g.runs[:0]
+}

@@ -1,0 +1,140 @@
+package admission
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+const (
+	maxCallWithoutLimit = 10 * time.Minute
+	// After so many successes in one report, only a sample pays for a reading of the clock.
+	timedSuccesses, timeEvery = 1024, 16
+)
+
+// A cohort counts the calls that began in one turn. Those that never end are forgotten with it.
+type cohort struct {
+	began atomic.Int64
+	ended int64
+}
+
+// sharedSlot is the cohort of a call inside another one. It is timed, but does not count.
+var sharedSlot = new(cohort)
+
+// A load counts and limits the running calls of a gate: "Limit" in docs/internals/protocol.md.
+// All but begin and isCounted need the lock of the gate.
+type load struct {
+	young                   atomic.Pointer[cohort] // nil without report.load.
+	old                     *cohort
+	limit                   base.ViewLimit
+	cohortBeganAt, filledAt base.Instant
+	// rounding decides whether the fraction of limit.Running is a place.
+	rounding, tokens  float64
+	successes         uint64 // Since the last report.
+	success, timedOut time.Duration
+	timeoutMs         atomic.Int64
+}
+
+func (l *load) follow(counts bool, limit *base.ViewLimit, now base.Instant) {
+	if !counts {
+		l.young.Store(nil)
+	} else if l.young.Load() == nil {
+		l.young.Store(&cohort{})
+		l.old, l.cohortBeganAt, l.rounding = &cohort{}, now, rand.Float64()
+	}
+	l.running(now)
+	l.fill(now)
+	l.limit = *cmp.Or(limit, &base.ViewLimit{})
+	// A shorter turn must not forget the calls that have just begun.
+	l.cohortBeganAt = max(l.cohortBeganAt, now.Add(-l.cohortSpan()))
+}
+
+// isCounted reports whether the view has report.load, as that of an adaptive circuit does.
+func (l *load) isCounted() bool { return l.young.Load() != nil }
+
+func (l *load) cohortSpan() time.Duration {
+	return cmp.Or(l.limit.MaxCall.Duration(), maxCallWithoutLimit)
+}
+
+func (l *load) running(now base.Instant) int64 {
+	young := l.young.Load()
+	if young == nil {
+		return 0
+	}
+	if age := now.Since(l.cohortBeganAt); age >= l.cohortSpan() {
+		if l.old, young = young, new(cohort); age/2 >= l.cohortSpan() {
+			l.old = &cohort{}
+		}
+		l.young.Store(young)
+		l.cohortBeganAt = now.Add(-age % l.cohortSpan())
+	}
+	return max(0, young.began.Load()-young.ended+l.old.began.Load()-l.old.ended)
+}
+
+func (l *load) fill(now base.Instant) {
+	if rate := l.limit.Rate; rate == 0 {
+		l.tokens, l.filledAt = 1, now
+	} else if now > l.filledAt {
+		l.tokens, l.filledAt = min(2+rate/2, l.tokens+rate*now.Since(l.filledAt).Seconds()), now
+	}
+}
+
+// admits takes a token if the call passes.
+func (l *load) admits(now base.Instant) bool {
+	slots := max(1, math.Floor(l.limit.Running+l.rounding))
+	if l.fill(now); rand.Float64() >= l.limit.Share || float64(l.running(now)) >= slots || l.tokens < 1 {
+		return false
+	}
+	l.tokens--
+	return true
+}
+
+func (l *load) begin(ctx context.Context, t *Ticket, timeout time.Duration) {
+	if t.cohort != sharedSlot {
+		if t.cohort = l.young.Load(); t.cohort == nil {
+			return
+		}
+		t.cohort.began.Add(1)
+	}
+	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
+		timeout = min(cmp.Or(timeout, base.Forever), t.askedAt.Until(deadline))
+	}
+	if ms := int64((timeout-1)/time.Millisecond + 1); timeout > 0 && ms != l.timeoutMs.Load() {
+		l.timeoutMs.Store(ms)
+	}
+}
+
+func (l *load) end(t *Ticket, o *outcome.Outcome) {
+	if t.cohort != sharedSlot {
+		if t.cohort.ended++; l.limit.Running > 0 {
+			l.rounding = rand.Float64()
+		}
+	}
+	if o.Kind == outcome.Succeeded {
+		// Any success can refute a guessed timeout.
+		guesses := l.timedOut > 0 && l.timeoutMs.Load() == 0
+		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 || guesses {
+			if l.success = max(time.Microsecond, base.Now().Since(t.AdmittedAt)); l.success > l.timedOut {
+				l.timedOut = 0
+			}
+		}
+	} else if o.Class == outcome.ClassTimeout {
+		l.timedOut = base.Now().Since(t.AdmittedAt)
+	}
+}
+
+func (l *load) addToItems(items []TakenItem, share float64, now base.Instant) {
+	running, timeout := l.running(now), cmp.Or(l.timeoutMs.Load(), l.timedOut.Milliseconds())
+	for _, item := range items {
+		item.Load = &base.StatedLoad{
+			Running: running, SuccessUs: min(l.success.Microseconds(), math.MaxUint32), TimeoutMs: min(timeout, math.MaxUint32), Share: share,
+		}
+	}
+	l.successes = 0
+}

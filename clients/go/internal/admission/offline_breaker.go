@@ -1,0 +1,210 @@
+package admission
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+// A offlineBreaker decides for a gate without the cluster: "Offline" in docs/internals/protocol.md.
+type offlineBreaker struct {
+	state  base.State
+	reason string
+	// When the next probe can begin.
+	retryAt base.Instant
+	// The probe that has the only place, until retryAt.
+	probe *grant
+	// Set while it is half-open.
+	probes *probes
+	// The probes of the last half-open period. Their rule for siblings lasts until it closes.
+	earlier *probes
+	window  window
+	// A view, a hold or a suspension has opened it, and it has not closed since.
+	inherited bool
+}
+
+func (b *offlineBreaker) open(reason string, until base.Instant) {
+	*b = offlineBreaker{state: base.StateOpen, reason: reason, retryAt: until, inherited: b.inherited, earlier: cmp.Or(b.probes, b.earlier)}
+}
+
+func (b *offlineBreaker) inherit(reason string, until base.Instant) {
+	b.inherited = true
+	b.open(reason, until)
+}
+
+func (b *offlineBreaker) close() { *b = offlineBreaker{state: base.StateClosed} }
+
+func (b *offlineBreaker) advance(now base.Instant) {
+	if b.state != base.StateClosed && now >= b.retryAt {
+		if b.state, b.probe = base.StateHalfOpen, nil; b.probes == nil {
+			b.probes = &probes{siblingsWait: b.earlier != nil && b.earlier.siblingsWait}
+		}
+	}
+}
+
+// owns reports whether the call is a probe of the current half-open period. b can be nil.
+func (b *offlineBreaker) owns(granted *grant) bool {
+	return b != nil && b.probes != nil && b.probes == granted.period
+}
+
+func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Instant) {
+	if now >= g.unansweredAt && now < g.offlineAt {
+		g.ask(now) // The call does not wait for the answer.
+	}
+	switch b, choice := g.breaker, g.localChoice(); {
+	case choice == base.UnreachableReject:
+		// A call that cannot wait for the first view is rejected before the state is known.
+		return g.rejectIn(base.StateOpen, causeOffline, "the cluster does not decide about this circuit now", RetryHint{pause: time.Second})
+	case choice == base.UnreachableAllow || b.state == base.StateClosed:
+		return g.current, 0
+	case b.state == base.StateOpen:
+		return g.reject(g.localCause(), b.reason, RetryHint{at: b.retryAt})
+	case b.probes.coversCall(now):
+		return nestedGrant, 0
+	case b.probe == nil:
+		b.probe, b.retryAt = b.probes.begin(newProbe(0, g.current.epoch, ""), now), now.Add(probeWaitLimit)
+		return b.probe, 0
+	default:
+		return g.decideBesideProbe(b.probes, now, call, true)
+	}
+}
+
+func (g *Gate) localChoice() base.Unreachable {
+	if g.suspended || g.env.Cluster.IsAlone() {
+		return base.UnreachableLocal
+	}
+	return g.env.Settings.OnUnreachable
+}
+
+func (g *Gate) localCause() Cause {
+	switch {
+	case g.suspended:
+		return causeSuspended
+	case g.env.Settings.Standalone:
+		return causeState
+	}
+	return causeOffline
+}
+
+// refreshBreaker makes sure that there is a breaker exactly while the view does not decide.
+func (g *Gate) refreshBreaker(now base.Instant) {
+	v := &g.view
+	g.obeyHeardMode(now)
+	offline := (now >= min(g.offlineAt, g.unansweredAt) || v.missing()) && now >= v.modeUntil
+	if !offline && !g.suspended && now < g.holdUntil {
+		g.breaker = nil
+		return
+	}
+	if g.breaker == nil {
+		g.breaker = &offlineBreaker{state: base.StateClosed}
+		switch {
+		case g.holdUntil != base.Never:
+			g.breaker.inherit(g.holdReason, g.own.retryAt(&v.offline, min(now, g.holdUntil)))
+		case v.modeUntil != 0: // The view does not have the state below a mode.
+		case v.admit == base.AdmitNone:
+			g.breaker.inherit(v.reason, v.retryAt)
+		case v.admit == base.AdmitAsk:
+			g.breaker.inherit(v.reason, now)
+		}
+	}
+	g.breaker.advance(now)
+}
+
+func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
+	if o.Kind == outcome.Failed {
+		until := now.Add(g.view.offline.Open)
+		if g.breaker.inherited {
+			until = g.own.retryAt(&g.view.offline, now)
+		}
+		g.breaker.open(outcome.PublicReason(o.Text()), until)
+		return
+	}
+	g.breaker.close()
+	g.suspended = false
+	g.beginEpoch(now)
+}
+
+func (g *Gate) obey(s *base.Suspension, now base.Instant) {
+	if s == nil || s.Revision == g.lastSuspension || !slices.ContainsFunc(s.Sessions, g.env.Reporter.IsOwn) {
+		return
+	}
+	g.suspended, g.lastSuspension = true, s.Revision
+	g.refreshBreaker(now)
+	g.own.open(&g.view.offline, now)
+	g.breaker.inherit(s.Reason, now.Add(s.Remaining.OrForever()))
+}
+
+// A window counts the recent calls of this process, for a failure rate.
+type window [10]bucket
+
+// A bucket has the calls of a tenth of the window.
+type bucket struct {
+	number          int64
+	calls, failures uint64
+}
+
+func (w *window) numberAt(length time.Duration, now base.Instant) int64 {
+	return int64(now) / max(int64(length)/int64(len(w)), 1)
+}
+
+func (w *window) add(k outcome.Kind, count uint64, rules *OfflineRules, at base.Instant) {
+	number := w.numberAt(rules.Window, at)
+	part := &w[number%int64(len(w))]
+	if part.number != number {
+		*part = bucket{number: number}
+	}
+	if part.calls += count; k == outcome.Failed {
+		part.failures += count
+	}
+}
+
+// evaluate reports whether the failures reach the rate, and whether the calls are enough for it.
+func (w *window) evaluate(rules *OfflineRules, now base.Instant) (failing, enough bool) {
+	var calls, failures uint64
+	number := w.numberAt(rules.Window, now)
+	for i := range w {
+		if part := &w[i]; part.number > number-int64(len(w)) && part.number <= number {
+			calls, failures = calls+part.calls, failures+part.failures
+		}
+	}
+	return failures > 0 && float64(failures)/float64(calls) >= rules.Rate, calls >= uint64(rules.MinCalls)
+}
+
+func (w *window) reachesRate(rules *OfflineRules, now base.Instant) bool {
+	failing, enough := w.evaluate(rules, now)
+	return failing && enough
+}
+
+// OpenAlone opens the breaker of a standalone client for the period, or for that of its rules if
+// period is 0.
+func (g *Gate) OpenAlone(reason string, period time.Duration) {
+	g.update(func(now base.Instant) {
+		g.refresh(now)
+		g.breaker.open(reason, now.Add(cmp.Or(period, g.view.offline.Open)))
+	})
+}
+
+// ResetAlone closes the breaker of a standalone client, and clears its failures.
+func (g *Gate) ResetAlone() {
+	g.update(func(now base.Instant) {
+		g.refresh(now)
+		g.breaker.close()
+		g.beginEpoch(now)
+	})
+}
+
+// StatusAlone returns the state of a standalone client's circuit, all its calls, and its longest
+// current run of failures.
+func (g *Gate) StatusAlone() (state base.State, calls base.Summary, failures int) {
+	g.update(func(now base.Instant) {
+		g.refresh(now)
+		state, calls = g.state, g.outcomes.old.calls.Summary
+		for _, r := range g.runs {
+			failures = max(failures, r.failures)
+		}
+	})
+	return state, calls, failures
+}

@@ -1,0 +1,66 @@
+package admission
+
+import (
+	"math"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+// A offlineCalls is what a circuit has seen of its dependency while it was offline. The cluster can
+// count it as a probe. All methods of this file need the gate's lock.
+type offlineCalls struct {
+	// When the last successful probe began, and when the last failure ended. 0: there was none.
+	probeAt, failureAt base.Instant
+	// The successes from the first such probe on, or since a later failure.
+	successes int32
+	// The generation of the view that has made its report due, or 0.
+	generation int64
+}
+
+func (r *offlineCalls) isEmpty() bool { return r.probeAt == 0 && r.failureAt == 0 }
+
+// noteOfflineCall follows the end of a call, before the breaker learns of it.
+func (g *Gate) noteOfflineCall(t *Ticket, o *outcome.Outcome) {
+	isProbe := o.Kind == outcome.Succeeded && !o.WasSlow && g.breaker.owns(t.grant) && !g.isOldProbe(t.grant)
+	if r := &g.offlineCalls; o.Kind == outcome.Succeeded && !o.WasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
+		r.successes++
+	}
+	if g.env.Cluster.IsAlone() || !(isProbe || (o.Kind == outcome.Failed && !g.view.ignores(o.Class))) {
+		return
+	}
+	now := base.Now()
+	isOffline := (now >= min(g.offlineAt, g.unansweredAt) || g.view.missing()) && !g.suspended && now >= g.view.modeUntil
+	if isProbe && isOffline {
+		g.offlineCalls.probeAt, g.offlineCalls.successes = t.AdmittedAt, max(g.offlineCalls.successes, 1)
+	} else if !isProbe && (isOffline || !g.offlineCalls.isEmpty()) {
+		g.offlineCalls.failureAt, g.offlineCalls.successes = now, 0
+	}
+}
+
+// reportOfflineCalls follows each answer after which the cluster decides again.
+func (g *Gate) reportOfflineCalls() {
+	if v := &g.view; g.offlineCalls.isEmpty() || v.modeUntil != 0 || (v.admit != base.AdmitNone && v.admit != base.AdmitAsk) {
+		g.offlineCalls = offlineCalls{}
+	} else if g.offlineCalls.generation == 0 {
+		g.offlineCalls.generation = v.generation
+		g.hurry(Urgent)
+	}
+}
+
+// take returns the item if it is due, and does so once.
+func (r *offlineCalls) take(circuit base.Name, now base.Instant) []TakenItem {
+	if r.generation == 0 {
+		return nil
+	}
+	age := func(at base.Instant) *int64 {
+		if at == 0 {
+			return nil
+		}
+		ms := now.Since(at).Milliseconds()
+		return &ms
+	}
+	generation, ages := r.generation, base.OfflineAges{ProbeAgeMs: age(r.probeAt), FailureAgeMs: age(r.failureAt), Successes: r.successes}
+	*r = offlineCalls{}
+	return []TakenItem{{&base.ReportItem{Name: circuit, Generation: &generation, Offline: &ages}, now}}
+}

@@ -1,0 +1,277 @@
+package admission
+
+import (
+	"slices"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+const (
+	MaxItems   = 128
+	MaxClasses = 16
+	// A longer order is left out. The node can do without it.
+	maxRuns = 256
+	// The node's limit for each count of an item. A busy process reaches it in a long outage.
+	maxCount = 1_000_000_000
+	// The most items into which one report splits the old outcomes.
+	MaxOldItems = 32
+	// Later items have no facts, so that all items of a circuit fit into one request.
+	maxItemsWithFacts = MaxItems / 2
+)
+
+// counts build the summary of a sequence of calls.
+type counts struct{ base.Summary }
+
+func (s *counts) add(k outcome.Kind, count uint64) {
+	switch {
+	case count == 0:
+	case k == outcome.Succeeded:
+		s.Successes += count
+		s.TrailingFailures = 0
+		if s.Failures == 0 {
+			s.LeadingSuccesses += count
+		}
+	case k == outcome.Failed:
+		s.Failures += count
+		s.TrailingFailures += count
+		s.LongestFailures = max(s.LongestFailures, s.TrailingFailures)
+		if s.Successes == 0 {
+			s.LeadingFailures += count
+		}
+	case k == outcome.Slow:
+		s.Slow += count
+	case k == outcome.Ignored:
+		s.Ignored += count
+	case k == outcome.Rejected:
+		s.Rejected += count
+	}
+}
+
+// addTotals loses the order of the other summary.
+func (s *counts) addTotals(other *counts) {
+	s.add(outcome.Failed, other.Failures)
+	s.add(outcome.Succeeded, other.Successes)
+	s.add(outcome.Slow, other.Slow)
+	s.add(outcome.Ignored, other.Ignored)
+	s.add(outcome.Rejected, other.Rejected)
+}
+
+// takeTotals removes as many outcomes as fit into an item. It loses their order.
+func (s *counts) takeTotals() (part counts) {
+	var rest counts
+	for k, count := range [...]uint64{s.Successes, s.Failures, s.Slow, s.Ignored, s.Rejected} {
+		part.add(outcome.Kind(k), min(count, maxCount))
+		rest.add(outcome.Kind(k), count-min(count, maxCount))
+	}
+	*s = rest
+	return part
+}
+
+// A tally describes a sequence of calls.
+type tally struct {
+	counts
+	classes map[string]uint64
+	order   []uint32
+}
+
+func (t *tally) count(o *outcome.Outcome, count uint64, withOrder bool) {
+	t.add(o.Kind, count)
+	if o.Class != "" && (len(t.classes) < MaxClasses || t.classes[o.Class] > 0) {
+		if t.classes == nil {
+			t.classes = map[string]uint64{}
+		}
+		t.classes[o.Class] += count
+	}
+	if last := len(t.order) - 1; !withOrder || o.Kind > outcome.Slow || last >= maxRuns {
+		return
+	} else if last >= 0 && outcome.Kind(t.order[last]%4) == o.Kind {
+		t.order[last] += 4 * uint32(count)
+	} else {
+		t.order = append(t.order, 4*uint32(count)+uint32(o.Kind))
+	}
+}
+
+// encode takes the sample from period, which can be nil.
+func (t *tally) encode(period *tally) base.CallResults {
+	results, ordered := base.CallResults{Summary: t.counts.Summary, Classes: t.classes}, t
+	if period != nil {
+		scale := period.Calls()/maxCount + 1
+		results.Sample = &base.Sample{Calls: period.Calls() / scale, Failures: period.Failures / scale, Slow: period.Slow / scale}
+		ordered = period
+	}
+	var listed uint64
+	for _, run := range ordered.order {
+		listed += uint64(run / 4)
+	}
+	if listed == ordered.Calls() && listed < maxCount {
+		results.Order = ordered.order
+	}
+	return results
+}
+
+// An item has outcomes that wait for their report: "Items" in docs/internals/protocol.md.
+type item struct {
+	generation int64
+	began      base.Instant
+	permit     string
+	// calls has each call once, a slow one at the limit. results has each call at its end.
+	calls, results tally
+	sampled        counts
+	hasSlow        bool
+	lastFailure    outcome.Failure
+	facts          outcome.FactEntries
+	// With results.Failures: the count of the hold to which they belong.
+	rule string
+	// No further outcome belongs into the item.
+	complete bool
+}
+
+func (i *item) count(o *outcome.Outcome, count uint64, withOrder bool) {
+	if !o.WasSlow {
+		i.calls.count(o, count, withOrder)
+	}
+	if o.Kind <= outcome.Failed {
+		i.results.count(o, count, withOrder)
+	}
+	i.hasSlow = i.hasSlow || o.WasSlow || o.Kind == outcome.Slow
+}
+
+// shorten lets go of a long text. Only the items that still get outcomes keep theirs.
+func (i *item) shorten() { i.lastFailure.Shorten() }
+
+func (i *item) isEmpty() bool { return i.calls.Total() == 0 && !i.hasSlow }
+
+// encode takes the samples from period, which can be nil. The reason still has its secrets.
+func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *base.ReportItem {
+	var calls, results *tally
+	if period != nil {
+		calls, results = &period.calls, &period.results
+	}
+	encoded := &base.ReportItem{
+		Name: circuit, CallResults: i.calls.encode(calls), PermitID: i.permit,
+		Reason: i.lastFailure.Text(), RetryAfterMs: i.lastFailure.RetryAfter.Milliseconds(),
+		Facts: i.facts.Encode(i.results.classes),
+	}
+	if i.generation != noGeneration {
+		encoded.Generation = &i.generation
+	}
+	if i.hasSlow || (period != nil && period.hasSlow) {
+		ended := i.results.encode(results)
+		encoded.Results = &ended
+	}
+	if i.generation != 0 && (report.Share != nil || i.sampled.Calls() != i.results.Calls()) {
+		encoded.Consecutive = &i.sampled.Summary
+	}
+	return encoded
+}
+
+// outcomes are all that a circuit has not reported. Their size is bounded.
+type outcomes struct {
+	items []item
+	// The calls of the current generation since the last regular report.
+	period item
+	// What counts in the totals only.
+	old item
+}
+
+// itemFor is the item that takes the next outcome. The pointer is valid until the next call.
+func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Instant) *item {
+	if count := len(w.items); count > 0 && g.permit == "" {
+		last := &w.items[count-1]
+		sameRule := k != outcome.Failed || last.results.Failures == 0 || last.rule == rule || count >= MaxItems/2
+		if last.generation == g.generation && sameRule && !last.complete && last.calls.Total() < maxCount/2 {
+			return last
+		}
+	}
+	if len(w.items) >= MaxItems {
+		return &w.old
+	}
+	if count := len(w.items); count > 0 {
+		w.items[count-1].shorten()
+	}
+	w.items = append(w.items, item{generation: g.generation, began: now, permit: g.permit, complete: g.permit != ""})
+	return &w.items[len(w.items)-1]
+}
+
+// expire gives old outcomes generation 0. Probes stay: the node knows if their permits are valid.
+func (w *outcomes) expire(before base.Instant) {
+	if w.period.began != 0 && w.period.began < before {
+		w.period = item{}
+	}
+	for index := 0; index < len(w.items) && w.items[index].began < before; {
+		i := &w.items[index]
+		if i.permit != "" {
+			index++
+			continue
+		}
+		w.old.calls.addTotals(&i.calls.counts)
+		w.old.results.addTotals(&i.results.counts)
+		w.old.hasSlow = w.old.hasSlow || i.hasSlow
+		if i.results.Failures > 0 {
+			w.old.lastFailure = i.lastFailure
+			w.old.shorten()
+		}
+		w.items = slices.Delete(w.items, index, index+1)
+	}
+}
+
+// A TakenItem is on its way to the cluster.
+type TakenItem struct {
+	*base.ReportItem
+	began base.Instant
+}
+
+// take removes all items. Only a regular report has the sample of the current generation.
+func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation int64, regular bool) []TakenItem {
+	if len(w.items) == 0 && w.old.isEmpty() && w.period.began == 0 {
+		return nil
+	}
+	items := append(w.takeOld(), w.items...)
+	clear(w.items)
+	w.items = w.items[:0]
+	period, carrier := w.period, -1
+	if regular {
+		w.period = item{}
+	}
+	if regular && report.Rates && !period.isEmpty() {
+		for index := range items {
+			if items[index].generation == generation && items[index].permit == "" {
+				carrier = index
+			}
+		}
+		if carrier < 0 {
+			carrier, items = len(items), append(items, item{generation: generation, began: period.began})
+		}
+	}
+	taken := make([]TakenItem, len(items))
+	for index := range items {
+		var samples *item
+		if index == carrier {
+			samples = &period
+		} else if report.Rates && items[index].generation > 0 {
+			samples = &item{}
+		}
+		taken[index] = TakenItem{items[index].encode(circuit, report, samples), items[index].began}
+	}
+	return taken
+}
+
+func (w *outcomes) takeOld() (items []item) {
+	for old := &w.old; !old.isEmpty() && len(items) < MaxOldItems; {
+		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.Text()}}
+		part.calls, part.results = tally{counts: old.calls.takeTotals()}, tally{counts: old.results.takeTotals()}
+		if old.calls.Total() == 0 {
+			*old = item{}
+		}
+		items = append(items, part)
+	}
+	return items
+}
+
+// makeRoomFor ends the last item if it cannot take the facts of this failure.
+func (w *outcomes) makeRoomFor(f *outcome.Failure) {
+	if count := len(w.items); count > 0 && count < maxItemsWithFacts && !w.items[count-1].facts.HasRoomFor(f) {
+		w.items[count-1].complete = true
+	}
+}

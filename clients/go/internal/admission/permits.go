@@ -1,0 +1,124 @@
+package admission
+
+import (
+	"context"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+const (
+	// The shortest pause after a request that has brought no permit.
+	minAskPause = 20 * time.Millisecond
+	// The pause between requests for a permit while the circuit is offline, because these requests get
+	// no answer.
+	unansweredPause = time.Second
+	// A permit waits so long for a call. Meanwhile no other process can use it.
+	permitWaitLimit = time.Second
+)
+
+func (g *Gate) decideProbe(now base.Instant, call *caller) (*grant, base.Instant) {
+	if g.probes.coversCall(now) {
+		return nestedGrant, 0
+	}
+	if permit := g.permit; permit != nil {
+		if g.permit = nil; permit.permit != "" {
+			g.probes.begin(permit, now)
+		}
+		g.changes.Send()
+		return permit, 0
+	}
+	// A call without time to wait asks, too: the next one takes the permit.
+	if g.ask(now); now >= g.askAt && now < call.permit {
+		return nil, call.permit
+	}
+	return g.decideBesideProbe(g.probes, now, call, !g.env.Cluster.IsUnreachable())
+}
+
+// ask begins a request for a permit, unless one runs or a pause lasts.
+func (g *Gate) ask(now base.Instant) {
+	if now >= g.askAt && !g.acquiring {
+		g.acquiring = g.env.Requester.AskForPermit(g)
+	}
+}
+
+// A PermitAnswer is the end of one request for a permit: "Probes" in docs/internals/protocol.md.
+type PermitAnswer struct {
+	ID      string
+	AskedAt base.Instant
+	// Result is empty if no node has answered.
+	Result base.PermitResult
+	// IsUnsure says that an attempt without an answer can have taken the permit.
+	IsUnsure bool
+}
+
+// OnPermitAnswer ends the request of AskForPermit. It blocks while a permit waits for a call: for
+// at most permitWaitLimit, or until life ends.
+func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
+	var permit *grant
+	var taken <-chan struct{}
+	g.update(func(now base.Instant) {
+		answer, askAt := asked.Result.Answer, now.Add(minAskPause)
+		switch {
+		case answer != nil && answer.Admitted:
+			permit, askAt = newProbe(answer.Generation, g.current.epoch, answer.PermitID), 0
+			permit.probing.Store(answer.PermitID != "")
+			if g.permit = permit; permit.generation != g.current.generation || g.view.admit != base.AdmitAsk {
+				g.returnPermit()
+			}
+		case answer != nil && answer.Generation == g.current.generation:
+			askAt = max(askAt, now.Add(asked.Result.Pause.Duration()))
+		case answer == nil && asked.IsUnsure:
+			g.record(&grant{generation: noGeneration, epoch: g.current.epoch, permit: asked.ID}, &outcome.Outcome{Kind: outcome.Ignored}, 1, now)
+		}
+		if answer != nil {
+			g.unansweredAt = base.Never
+			g.reportOfflineCalls()
+		} else if g.view.admit == base.AdmitAsk {
+			g.unansweredAt = min(g.unansweredAt, asked.AskedAt.Add(g.env.Settings.UnreachableAfter))
+		}
+		if now >= g.unansweredAt {
+			askAt = now.Add(unansweredPause)
+		}
+		g.acquiring, g.askAt, g.answers = false, askAt, g.answers+1
+	})
+
+	// If the caller has left, the next one can take the permit. Otherwise calls with deadlines
+	// that are short beside a round trip would never probe.
+	for until := base.Now().Add(permitWaitLimit); permit != nil; base.Sleep(life, until.Since(base.Now()), taken) {
+		g.mu.Lock()
+		if g.permit == permit && (base.Now() >= until || life.Err() != nil) {
+			g.returnPermit()
+		}
+		if taken = g.changes.Channel(); g.permit != permit {
+			g.mu.Unlock()
+			return
+		}
+		g.mu.Unlock()
+	}
+}
+
+// GiveUpPermit waits for the answer to a request for a permit, and returns an unused one.
+func (g *Gate) GiveUpPermit(ctx context.Context) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for answers := g.answers; g.acquiring && g.answers == answers && ctx.Err() == nil; {
+		changed := g.changes.Channel()
+		g.mu.Unlock()
+		base.Sleep(ctx, base.Forever, changed)
+		g.mu.Lock()
+	}
+	g.returnPermit()
+}
+
+// returnPermit needs the lock.
+func (g *Gate) returnPermit() {
+	permit := g.permit
+	if g.permit = nil; permit != nil && permit.permit != "" {
+		now := base.Now()
+		g.settle(now)
+		g.record(permit, &outcome.Outcome{Kind: outcome.Ignored}, 1, now)
+		g.refresh(now)
+	}
+}

@@ -1,0 +1,284 @@
+package admission
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+// While the calls of this process reach the failure rate, their reports have this gap.
+const rateReportGap = 100 * time.Millisecond
+
+// End counts the end of a call, and returns as what.
+func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
+	var now base.Instant
+	var stalled time.Duration
+	if t.timer.serial != 0 || o.Class == outcome.ClassTimeout {
+		now = base.Now()
+		stalled = g.env.Stalls.Before(now)
+	}
+	if o.Class == outcome.ClassTimeout && t.hasLostTime(now, stalled) {
+		o = outcome.Outcome{Kind: outcome.Ignored, Cancelled: o.Cancelled}
+	} else if o.Kind == outcome.Failed && g.load.isCounted() {
+		o.AddDuration(t.AdmittedAt)
+	}
+	if t.probing.Load() {
+		t.probing.Store(false)
+	}
+	if t.outer != nil {
+		t.outer.progress.Store(outerEnded)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if o.Kind == outcome.Succeeded {
+		g.allSuccesses.Add(1)
+	}
+	if t.cohort != nil {
+		g.load.end(t, &o)
+	}
+	becomesSlow := false
+	if t.timer.serial != 0 {
+		slowAt, running := g.timed.stop(t.timer)
+		becomesSlow = running && now.Add(-stalled) >= slowAt
+		o.WasSlow = becomesSlow || !running
+	}
+	if t.period != nil {
+		g.endProbe(t.grant, &o)
+	}
+	if o.TypeClass != "" {
+		if _, hasRule := g.view.classes[o.TypeClass]; hasRule && !g.view.ignores(o.Class) {
+			o.Class = o.TypeClass
+		}
+	}
+	if t.slotOwner != nil && o.Kind == outcome.Failed && !g.view.ignores(o.Class) {
+		t.slotOwner.progress.Add(1)
+	}
+	if g.breaker != nil || g.offlineCalls.generation != 0 {
+		g.noteOfflineCall(t, &o)
+	}
+	draw := 0.0
+	if g.share > 0 {
+		draw = rand.Float64()
+	}
+	if t.grant == g.quiet && o.Kind == outcome.Succeeded && !o.WasSlow && draw >= g.share && g.successes < g.room {
+		if g.successes++; g.successes == 1 {
+			g.successesSince = base.Now()
+		}
+		return outcome.Succeeded
+	}
+	if g.extendStreak(t.grant, &o, draw) {
+		return o.Kind
+	}
+
+	var counted *item
+	now = base.Now()
+	g.settle(now)
+	g.refreshBreaker(now)
+	if becomesSlow {
+		g.countSlow(t.grant, now)
+	}
+	switch {
+	case o.Kind == outcome.Ignored || g.isOldProbe(t.grant) || (o.Kind == outcome.Failed && g.view.ignores(o.Class)):
+		if b := g.breaker; b != nil && b.probe == t.grant {
+			b.probe = nil
+		}
+		if o.Kind = outcome.Ignored; !o.WasSlow {
+			g.record(t.grant, &outcome.Outcome{Kind: outcome.Ignored}, 1, now)
+		}
+	case !o.WasSlow || t.permit == "":
+		counted = g.countResult(t.grant, &o, draw, now)
+	}
+	if g.refresh(now); o.Kind == outcome.Failed && counted != nil {
+		g.beginStreak(t.grant, counted, &o)
+	}
+	return o.Kind
+}
+
+// shareOf is the probability that a call which ends so is picked, if the node asks for a share.
+func (g *Gate) shareOf(k outcome.Kind) float64 {
+	if k == outcome.Failed && g.report.FailureFactor > 1 {
+		return g.share * g.report.FailureFactor
+	}
+	return g.share
+}
+
+// countResult counts a success or a failure, which is picked if the random draw is below its share.
+// It returns the item of an ordinary call.
+func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now base.Instant) *item {
+	report, isFailure := &g.report, o.Kind == outcome.Failed
+	sampled := report.Share == nil || draw < g.shareOf(o.Kind) || granted.permit != ""
+	i := g.record(granted, o, 1, now)
+	if sampled {
+		i.sampled.add(o.Kind, 1)
+	}
+	if o.RetryAfter > 0 && report.RetryAfter {
+		i.complete = true
+		g.hurry(Urgent)
+	}
+	if isFailure {
+		g.own.add(1, true, &g.view.offline, now)
+	} else {
+		g.own = ownBreaker{}
+	}
+	b := g.breaker
+	// The success of a probe counts also after it has lost its place.
+	if b.owns(granted) && (b.probe == granted || !isFailure) {
+		g.endLocalProbe(o, now)
+		return nil
+	}
+	if !g.isOrdinary(granted) {
+		return nil
+	}
+	if (isFailure && report.Failures) || (!isFailure && g.reportNextSuccess) {
+		g.hurry(Urgent)
+	} else if sampled && report.Share != nil {
+		g.hurry(Early)
+	}
+	if isFailure {
+		g.reportNextSuccess = g.reportNextSuccess || (report.Failures && report.Share == nil)
+		g.extendRun(i, o, sampled, now)
+	} else {
+		g.reportNextSuccess, g.runs = false, g.runs[:0]
+	}
+	rules := &g.view.offline
+	if b != nil && b.state == base.StateClosed && rules.Rate > 0 {
+		if b.window.add(o.Kind, 1, rules, now); b.window.reachesRate(rules, now) {
+			b.open("too many calls fail", now.Add(rules.Open))
+		}
+	}
+	// With a later rateReportAt, a report is planned already.
+	if g.watchesRate() && now >= g.rateReportAt && g.recent.reachesRate(rules, now) {
+		g.rateReportAt = max(now, g.rateReportAt.Add(rateReportGap))
+		g.env.Reporter.ReportRateAt(g, g.rateReportAt)
+	}
+	return i
+}
+
+// hurry tells the reporter of each urgency once between two reports.
+func (g *Gate) hurry(why Urgency) {
+	if g.hurried&why == 0 {
+		g.hurried |= why
+		g.env.Reporter.Hurry(g, why)
+	}
+}
+
+func (g *Gate) watchesRate() bool { return g.report.Rates && g.view.offline.Rate > 0 }
+
+// isFailing reports whether a success can be the call that the rate of this process still needs.
+func (g *Gate) isFailing(now base.Instant) (failing bool) {
+	if g.watchesRate() {
+		failing, _ = g.recent.evaluate(&g.view.offline, now)
+	}
+	return failing
+}
+
+// isOrdinary reports whether the call counts for the rules of the current generation.
+func (g *Gate) isOrdinary(granted *grant) bool {
+	return granted.epoch == g.current.epoch && granted.permit == "" &&
+		(granted.generation == g.current.generation || granted.generation == noGeneration)
+}
+
+// isOldProbe reports whether the call must only return its permit.
+func (g *Gate) isOldProbe(granted *grant) bool {
+	isProbe := granted.permit != "" || g.breaker.owns(granted)
+	return isProbe && granted.epoch != g.current.epoch
+}
+
+// beginEpoch makes all calls so far count in the totals only, also those that still run. Their
+// failures say nothing about the present: the dependency has recovered, or the cluster was
+// replaced.
+func (g *Gate) beginEpoch(now base.Instant) {
+	g.settleSuccesses()
+	g.current = &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
+	g.recoveredAt, g.runs, g.recent = now, g.runs[:0], window{}
+	g.outcomes.expire(base.Never)
+}
+
+// record adds outcomes to their item, and returns it.
+func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base.Instant) *item {
+	w := &g.outcomes
+	g.streak.grant = nil
+	if g.isOldProbe(granted) {
+		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome.Outcome{Kind: outcome.Ignored}
+	}
+	// Late calls between current ones would use up the items.
+	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
+	i, rule := &w.old, g.view.ruleOf(o.Class)
+	if !g.env.Cluster.IsAlone() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
+		w.makeRoomFor(&o.Failure)
+		i = w.itemFor(granted, o.Kind, rule, now)
+	}
+	i.count(o, count, g.report.Order && i != &w.old)
+	if o.Kind == outcome.Failed {
+		i.rule = rule
+		g.keepFailure(i, o)
+	}
+	if granted.permit != "" {
+		g.hurry(Urgent)
+	} else if g.hasPeriod(granted) && g.isOrdinary(granted) {
+		if w.period.began == 0 {
+			w.period.began = now
+		}
+		w.period.count(o, count, g.report.Order)
+		if o.Kind <= outcome.Failed && g.watchesRate() {
+			g.recent.add(o.Kind, count, &g.view.offline, now)
+		}
+		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.Calls() >= limit {
+			g.hurry(Regular)
+		}
+	}
+	return i
+}
+
+// keepFailure needs a cluster. Without one, no report would ever take the text away.
+func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
+	if !g.env.Settings.Standalone {
+		i.lastFailure = o.Failure
+	}
+	if w := &g.outcomes; o.Facts != nil && i != &w.old && len(w.items) <= maxItemsWithFacts {
+		i.facts.Add(&o.Failure, o.DurationMs)
+	}
+}
+
+func (g *Gate) hasPeriod(granted *grant) bool {
+	return granted.generation > 0 && (g.report.Rates || g.report.EveryCalls > 0)
+}
+
+// settle must precede each use of the outcomes, and each change of the current grant.
+func (g *Gate) settle(now base.Instant) {
+	g.streak.grant = nil
+	g.settleSuccesses()
+	if g.rejections.Load() > 0 {
+		g.outcomes.old.calls.add(outcome.Rejected, g.rejections.Swap(0))
+	}
+	if p := g.env.Stalls.PauseBefore(now); p != g.settledPause {
+		// The calls that run now count in the totals only. Those that have ended stay as they are.
+		g.settledPause, g.current = p, &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
+		if !g.env.Cluster.IsAlone() {
+			g.staleUntil = now.Add(g.env.Settings.AcquireTimeout)
+			g.endHold()
+		}
+		g.refresh(now)
+	}
+	g.outcomes.expire(g.oldBefore(now))
+}
+
+func (g *Gate) settleSuccesses() {
+	if count := g.successes; count > 0 {
+		g.successes, g.own = 0, ownBreaker{}
+		if i := g.record(g.current, &outcome.Outcome{Kind: outcome.Succeeded}, count, g.successesSince); g.report.Share == nil {
+			i.sampled.add(outcome.Succeeded, count)
+		}
+	}
+}
+
+// maxAge is the time after which an outcome must not open the circuit.
+func (g *Gate) maxAge() time.Duration {
+	return max(g.view.offline.Window, 2*g.report.Limit(g.env.Cluster.ReportInterval()))
+}
+
+func (g *Gate) oldBefore(now base.Instant) base.Instant {
+	return max(g.recoveredAt, now.Add(-g.maxAge()))
+}

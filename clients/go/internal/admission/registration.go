@@ -1,0 +1,111 @@
+package admission
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+// The pause after the cluster has refused a registration.
+const registerPause = 10 * time.Second
+
+// A Registration is what the program has declared about a circuit. Its maps never change.
+type Registration struct {
+	// Policy is the message Policy of types.proto, or nil if the program has declared none.
+	Policy   json.RawMessage
+	Metadata map[string]string
+	// Follows says that the policy follows the deployment.
+	Follows, IsAdaptive bool
+	// Classes and OfflineRules decide while the cluster does not have the circuit. OfflineRules puts
+	// the declared policy over the defaults.
+	Classes      map[string]base.ClassRule
+	OfflineRules func(defaults OfflineRules) OfflineRules
+}
+
+// Declare replaces the registration. It takes the lock.
+func (g *Gate) Declare(declared Registration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if declared.Follows && !g.registration.Follows && !g.env.Cluster.IsAlone() {
+		g.env.Requester.Register(g)
+	}
+	if g.registration = declared; g.view.missing() {
+		g.view.classes, g.view.offline = declared.Classes, declared.OfflineRules(g.view.defaults)
+		g.refresh(base.Now())
+	}
+}
+
+// WantedWithRegistration is the entry of a Sync that also brings back an unregistered circuit.
+func (g *Gate) WantedWithRegistration() base.WantedCircuit {
+	entry := base.WantedCircuit{Name: g.name}
+	g.update(func(base.Instant) { entry.Register = g.registerMessage() })
+	return entry
+}
+
+// Wanted is the entry of the circuit in a Sync.
+func (g *Gate) Wanted() base.WantedCircuit {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	entry := base.WantedCircuit{Name: g.name, Tag: g.view.tag, Seen: g.seen}
+	if !g.unregistered && base.Now() >= g.registerAt {
+		entry.Register = g.registerMessage()
+	}
+	return entry
+}
+
+// registerMessage needs the lock held. Client.sync adds the age of the process.
+func (g *Gate) registerMessage() *base.CircuitRegistration {
+	r := &g.registration
+	return &base.CircuitRegistration{
+		Policy: r.Policy, Metadata: r.Metadata, Follow: r.Follows && !g.hasFollowed, Adaptive: r.IsAdaptive,
+	}
+}
+
+// OnRegistered follows the answer to a registration, and its views.
+func (g *Gate) OnRegistered() {
+	g.update(func(now base.Instant) {
+		if g.view.missing() && !g.unregistered {
+			g.registerAt, g.awaitViewUntil = now.Add(registerPause), 0
+		}
+	})
+}
+
+// awaitRegistration registers a missing circuit. It returns until when calls wait for its view.
+func (g *Gate) awaitRegistration(now base.Instant) base.Instant {
+	if !g.unregistered && g.awaitViewUntil == 0 && now >= g.registerAt {
+		g.awaitViewUntil = now.Add(g.env.Settings.AcquireTimeout)
+		g.env.Requester.Register(g)
+	}
+	return g.awaitViewUntil
+}
+
+func (g *Gate) OnFollowed() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.hasFollowed = true
+}
+
+// TakeNote reports whether the log needs a note of this kind.
+func (g *Gate) TakeNote(kind string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	// Later registrations of a policy that follows do not say so, so "kept" means nothing.
+	if slices.Contains(g.noted, kind) || (kind == "kept" && g.registration.Follows) {
+		return false
+	}
+	g.noted = append(g.noted, kind)
+	return true
+}
+
+// followAfterRemoval follows each new view, with the lock held. It declares the policy again when a
+// missing circuit returns: the process that has restored it can be older than this one.
+func (g *Gate) followAfterRemoval() {
+	if g.view.missing() {
+		g.hasFollowed = false
+	} else if g.wasMissing && g.registration.Follows && !g.hasFollowed {
+		g.env.Requester.Register(g)
+	}
+	g.wasMissing = g.view.missing()
+}

@@ -1,0 +1,115 @@
+package admission
+
+import (
+	"cmp"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+// A rejected call that has no better hint can be tried again after this time.
+const retrySoon = 100 * time.Millisecond
+
+// A Cause says what has stopped a call. brama.Cause has the same values.
+type Cause string
+
+const (
+	causeOpen      Cause = "open"
+	causeHalfOpen  Cause = "half_open"
+	causeForced    Cause = "forced"
+	causeSuspended Cause = "suspended"
+	causeShedding  Cause = "shedding"
+	causeRamp      Cause = "ramp"
+	causeHold      Cause = "hold"
+	causeOffline   Cause = "offline"
+
+	// rejectIn replaces causeState with causeOpen or causeHalfOpen.
+	causeState Cause = ""
+)
+
+var explanations = map[Cause]string{
+	causeOpen:      "its calls have failed, or somebody has opened it",
+	causeHalfOpen:  "it admits only probes",
+	causeForced:    "an operator has forced the circuit open",
+	causeSuspended: "the cluster has suspended this client, because its calls fail",
+	causeRamp:      "the circuit has just closed, and allows only a part of the calls",
+	causeHold:      "the calls of this client have failed, and the cluster has not answered yet",
+	causeOffline:   "this client decides without the cluster",
+}
+
+// A Rejection says why a gate has not admitted a call.
+type Rejection struct {
+	Circuit base.Name
+	State   base.State
+	Cause   Cause
+	// Reason is mostly the last failure, and can be private.
+	Reason string
+	Retry  RetryHint
+	// Shedding is what the cluster says about its shedding, or "".
+	Shedding string
+}
+
+// Explanation begins with a colon, or is empty. It has nothing private.
+func (r Rejection) Explanation() string {
+	if why := cmp.Or(r.Shedding, explanations[r.Cause]); why != "" {
+		return ": " + why
+	}
+	return ""
+}
+
+// A RetryHint is a point in time, or a pause from each rejection on.
+type RetryHint struct {
+	at    base.Instant
+	pause time.Duration
+}
+
+// Remaining is the time from now until a call can be admitted. ok is false if it has no end.
+func (h RetryHint) Remaining() (wait time.Duration, ok bool) {
+	if h.at == base.Never {
+		return 0, false
+	}
+	return max(h.at.Since(base.Now()), h.pause), true
+}
+
+func (g *Gate) reject(cause Cause, reason string, retry RetryHint) (*grant, base.Instant) {
+	return g.rejectIn(g.state, cause, reason, retry)
+}
+
+// rejectIn allocates only if the error differs from the last one.
+func (g *Gate) rejectIn(state base.State, cause Cause, reason string, retry RetryHint) (*grant, base.Instant) {
+	next := Rejection{Circuit: g.name, State: state, Cause: cause, Reason: reason, Retry: retry}
+	switch {
+	case cause == causeShedding:
+		next.Shedding = g.view.shedding.Reason
+	case cause == causeState && state == base.StateHalfOpen:
+		next.Cause = causeHalfOpen
+	case cause == causeState:
+		next.Cause = causeOpen
+	}
+	if g.rejectionError == nil || g.rejection != next {
+		g.rejection, g.rejectionError = next, g.env.NewError(next)
+	}
+	if !g.rejecting {
+		now := base.Now()
+		g.rejecting = true
+		g.env.RejectionLog.note(&g.logged, &g.rejection, now)
+		g.awaitRampEnd(now)
+	}
+	return nil, 0
+}
+
+// awaitRampEnd causes a refresh at the end of a ramp, so that the log learns of it without a call.
+func (g *Gate) awaitRampEnd(now base.Instant) {
+	if now < g.view.rampUntil {
+		g.checkSlowCallsAt(g.view.rampUntil)
+	}
+}
+
+// countRejection needs the lock.
+func (g *Gate) countRejection(now base.Instant) error {
+	g.rejections.Add(1)
+	if cause := g.rejection.Cause; cause != causeForced && cause != causeRamp && cause != causeShedding {
+		g.own.add(1, false, &g.view.offline, now)
+	}
+	return g.rejectionError
+}

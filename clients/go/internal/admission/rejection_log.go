@@ -1,0 +1,151 @@
+package admission
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+const (
+	// A circuit has one pair of lines in this time, and the client has maxRejectionLines.
+	rejectionPeriod   = 10 * time.Second
+	maxRejectionLines = 20
+)
+
+// A RejectionLog says when this process starts and stops rejecting the calls of a circuit.
+type RejectionLog struct {
+	log        *base.Log
+	background Spawner
+
+	mu          sync.Mutex
+	room        int
+	periodUntil base.Instant
+	// The changes of this period that had no room for a line.
+	begun, ended int
+	// The circuits of which the log is out of date.
+	waiting map[*loggedCircuit]bool
+	timer   *time.Timer
+	// A handler is code of the program, so a goroutine writes these. It ends when there are none.
+	lines []logLine
+}
+
+// A Spawner runs work in the background until the client is closed.
+type Spawner interface {
+	// Spawn returns false, and runs nothing, once IsStopped returns true.
+	Spawn(work func(context.Context)) bool
+	IsStopped() bool
+}
+
+// NewRejectionLog returns a log that writes its lines in the background.
+func NewRejectionLog(log *base.Log, background Spawner) *RejectionLog {
+	return &RejectionLog{log: log, background: background, waiting: map[*loggedCircuit]bool{}}
+}
+
+type logLine struct {
+	level slog.Level
+	text  string
+}
+
+// A loggedCircuit needs the lock of the rejectionLog.
+type loggedCircuit struct {
+	name base.Name
+	// Whether calls are rejected now, and the first of those rejections.
+	rejects   bool
+	rejection Rejection
+	// Whether the log says that calls are rejected, and whether it names the circuit or counts it.
+	logged, named bool
+	quietUntil    base.Instant
+}
+
+// note takes nil when the circuit admits all calls again. It runs no code of the program, so the
+// lock of a gate may be held.
+func (l *RejectionLog) note(circuit *loggedCircuit, rejection *Rejection, now base.Instant) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if circuit.rejects = rejection != nil; circuit.rejects {
+		circuit.rejection = *rejection
+	}
+	l.update(circuit, now)
+	l.plan(now)
+}
+
+func (l *RejectionLog) check() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := base.Now()
+	l.timer = nil
+	l.beginPeriod(now)
+	for circuit := range l.waiting {
+		l.update(circuit, now)
+	}
+	l.plan(now)
+}
+
+func (l *RejectionLog) update(c *loggedCircuit, now base.Instant) {
+	l.beginPeriod(now)
+	rejects := c.rejects
+	// The end of a named circuit is never only counted, so its last line comes to be true.
+	if rejects != c.logged && ((rejects && now < c.quietUntil) || (!rejects && c.named && l.room == 0)) {
+		l.waiting[c] = true
+		return
+	}
+	if delete(l.waiting, c); rejects == c.logged {
+		return
+	}
+	if c.logged = rejects; rejects {
+		c.named, c.quietUntil = l.room > 0, now.Add(rejectionPeriod)
+	}
+	switch {
+	case rejects && c.named:
+		l.room--
+		l.add(slog.LevelWarn, "the circuit %s rejects calls (%s)%s", c.name, c.rejection.Cause, c.rejection.Explanation())
+	case c.named:
+		l.room--
+		l.add(slog.LevelInfo, "the circuit %s admits calls again", c.name)
+	case rejects:
+		l.begun++
+	default:
+		l.ended++
+	}
+}
+
+func (l *RejectionLog) beginPeriod(now base.Instant) {
+	if now < l.periodUntil {
+		return
+	}
+	if l.begun > 0 {
+		l.add(slog.LevelWarn, "%d more circuits reject calls", l.begun)
+	}
+	if l.ended > 0 {
+		l.add(slog.LevelInfo, "%d more circuits admit calls again", l.ended)
+	}
+	l.room, l.periodUntil, l.begun, l.ended = maxRejectionLines, now.Add(rejectionPeriod), 0, 0
+}
+
+func (l *RejectionLog) plan(now base.Instant) {
+	if l.timer == nil && len(l.waiting)+l.begun+l.ended > 0 && !l.background.IsStopped() {
+		l.timer = time.AfterFunc(l.periodUntil.Since(now), l.check)
+	}
+}
+
+func (l *RejectionLog) add(level slog.Level, format string, arguments ...any) {
+	if len(l.lines) < base.MailboxSize && (len(l.lines) > 0 || l.background.Spawn(l.write)) {
+		l.lines = append(l.lines, logLine{level, "brama: " + fmt.Sprintf(format, arguments...)})
+	}
+}
+
+// write removes a line only when it is written, so that add starts no second goroutine.
+func (l *RejectionLog) write(context.Context) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for ; len(l.lines) > 0; l.lines = l.lines[1:] {
+		line := l.lines[0]
+		l.mu.Unlock()
+		l.log.Protect(func() { l.log.Logger().Log(context.Background(), line.level, line.text) })
+		l.mu.Lock()
+	}
+}

@@ -1,0 +1,80 @@
+package admission
+
+import (
+	"slices"
+
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+// After so many calls of a streak, one takes the general path and looks at the time.
+const maxStreak = 4096
+
+// A streak is the fast path after a failure. It takes ordinary calls as long as they change no
+// decision and hasten no report. All its failures have one class. Its methods need the gate's lock.
+//
+// settle, record and refresh end it, so its item stays valid.
+type streak struct {
+	grant       *grant // nil without a streak.
+	item        *item
+	class, rule string
+	// The consecutive failures that begin a hold or open the breaker, or 0.
+	limit int
+	room  uint64
+}
+
+// beginStreak follows a failure that is counted in i, and the refresh after it.
+func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
+	// That failure has asked for a report, unless the node only wants the next success.
+	waits := g.reportNextSuccess && !g.report.Failures
+	if g.steady && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
+		rule := g.view.ruleOf(o.Class)
+		g.streak, g.quiet = streak{granted, i, o.Class, rule, g.limitOf(rule), min(g.room, maxStreak)}, nil
+	}
+}
+
+// extendStreak counts a call, unless that needs the general path.
+func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bool {
+	s, report := &g.streak, &g.report
+	if granted != s.grant || s.room == 0 || o.WasSlow || o.Kind > outcome.Failed || draw < g.shareOf(o.Kind) {
+		return false
+	}
+	if o.Kind == outcome.Succeeded {
+		g.reportNextSuccess, g.runs, g.own = false, g.runs[:0], ownBreaker{}
+	} else if !g.extendStreakRun(o) {
+		return false
+	}
+	s.room--
+	s.item.count(o, 1, report.Order && s.item != &g.outcomes.old)
+	if report.Share == nil {
+		s.item.sampled.add(o.Kind, 1)
+	}
+	if g.hasPeriod(granted) {
+		g.outcomes.period.count(o, 1, report.Order)
+	}
+	return true
+}
+
+func (g *Gate) extendStreakRun(o *outcome.Outcome) bool {
+	s := &g.streak
+	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || !s.item.facts.HasRoomFor(&o.Failure) {
+		return false
+	}
+	index := slices.IndexFunc(g.runs, func(r run) bool { return r.rule == s.rule })
+	if index < 0 {
+		index, g.runs = len(g.runs), append(g.runs, run{rule: s.rule, began: base.Now()})
+	}
+	r := &g.runs[index]
+	if r.failures+1 >= s.limit && s.limit != 0 {
+		return false
+	}
+	if r.failures++; g.report.Share != nil {
+		r.unsampled++
+	} else if g.report.Failures {
+		g.reportNextSuccess = true
+	}
+	// Without the time, only the next call on the general path can open it.
+	g.own.attempts, g.own.failures = g.own.attempts+1, g.own.failures+1
+	g.keepFailure(s.item, o)
+	return true
+}

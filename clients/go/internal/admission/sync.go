@@ -1,0 +1,160 @@
+package admission
+
+import (
+	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+// Watched is the entry of the circuit in a Watch.
+func (g *Gate) Watched() base.WantedCircuit {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	entry := base.WantedCircuit{Name: g.name, Seen: g.seen}
+	if g.streamed {
+		entry.Tag = g.view.tag
+	}
+	return entry
+}
+
+// Take removes the outcomes for a report. It also returns the longest interval of regular reports.
+func (g *Gate) Take(isRegular bool) (items []TakenItem, every time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := base.Now()
+	g.settle(now)
+	g.holdSent, g.hurried = g.holdUntil != base.Never, 0
+	g.probes.onSent()
+	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
+	if g.refresh(now); g.report.Load {
+		g.load.addToItems(items, g.share, now)
+	}
+	return append(items, g.offlineCalls.take(g.name, now)...), g.report.Limit(base.Forever)
+}
+
+// Discard removes all outcomes, and returns their number.
+func (g *Gate) Discard() uint64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.settle(base.Now())
+	count := g.outcomes.old.calls.Total()
+	for index := range g.outcomes.items {
+		count += g.outcomes.items[index].calls.Total()
+	}
+	g.outcomes = outcomes{}
+	return count
+}
+
+// Age gives generation 0 to the items of a batch that have become old.
+func (g *Gate) Age(items []TakenItem) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	before := g.oldBefore(base.Now())
+	for _, taken := range items {
+		if taken.began < before && taken.PermitID == "" {
+			taken.Generation = new(int64)
+		}
+	}
+}
+
+// OnReported follows the answer to the items of the last take.
+func (g *Gate) OnReported() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	hadProbe, hadHold := g.probes.onReported(), g.holdSent
+	if hadProbe {
+		g.askAt = 0 // The place of that probe is free.
+	}
+	if hadHold {
+		g.endHold()
+	}
+	if hadProbe || hadHold {
+		g.changed(base.Now())
+	}
+}
+
+func (g *Gate) SetOfflineAt(at base.Instant) {
+	g.update(func(base.Instant) {
+		g.offlineAt, g.streamed = at, g.streamed && at == base.Never
+	})
+}
+
+// Attach gives the gate to a watcher, which goes offline at that time.
+func (g *Gate) Attach(search NodeSearch, offlineAt base.Instant) {
+	g.update(func(base.Instant) { g.offlineAt, g.search = offlineAt, search })
+}
+
+// OnPolled follows a poll that has brought the current view, also after a pause of the process.
+func (g *Gate) OnPolled() { g.update(func(base.Instant) { g.staleUntil = 0 }) }
+
+// OnUnreachable lets waiting calls decide again, because no node can be reached.
+func (g *Gate) OnUnreachable() { g.update(func(base.Instant) {}) }
+
+func (g *Gate) OnNewCluster() {
+	g.update(func(now base.Instant) {
+		// The view still decides, but its generation means nothing in the new cluster.
+		g.current = &grant{generation: min(g.current.generation, 0), epoch: g.current.epoch}
+		g.beginEpoch(now)
+		g.view.tag, g.view.revision, g.streamed = "", 0, false
+		g.seen, g.unregistered, g.registerAt, g.lastSuspension = 0, false, 0, 0
+		g.hasFollowed, g.heard, g.offlineCalls = false, heardMode{}, offlineCalls{}
+	})
+}
+
+func (g *Gate) OnView(message *base.CircuitView, fromStream bool) {
+	g.update(func(now base.Instant) {
+		if fromStream {
+			g.staleUntil = 0
+		}
+		if message.Report != nil && (fromStream || !g.streamed) {
+			g.report, g.streamed = *message.Report, fromStream
+			g.reportNextSuccess = g.reportNextSuccess || g.report.NextSuccess
+			g.env.Reporter.ReportWithin(g.report.Limit(base.Forever), now)
+		}
+		if message.Revision >= g.view.revision {
+			g.replaceView(newView(message, &g.registration, now), now)
+			g.reviewHeardMode()
+			// A stream that has never ended does not show that permits get answers again.
+			if g.offlineAt != base.Never || now < g.unansweredAt {
+				g.reportOfflineCalls()
+			}
+			g.followAfterRemoval()
+			g.unregistered = g.view.missing() && (g.unregistered || message.Unregistered)
+			if g.unregistered || !g.view.missing() {
+				g.registerAt, g.awaitViewUntil = 0, 0
+			}
+			g.obey(message.Suspension, now)
+		}
+		g.load.follow(g.report.Load, g.view.limit, now)
+		if message.Error != nil {
+			g.registerAt, g.awaitViewUntil = now.Add(registerPause), 0
+		}
+	})
+}
+
+func (g *Gate) replaceView(v view, now base.Instant) {
+	isNew := v.generation != g.current.generation
+	if isNew || v.modeUntil != 0 {
+		g.endHold()
+		g.breaker, g.suspended, g.askAt, g.unansweredAt = nil, false, 0, base.Never
+	}
+	if isNew {
+		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
+		g.recent, g.probes = window{}, &probes{}
+		if v.admit == base.AdmitAll {
+			g.own = ownBreaker{}
+		} else if v.admit == base.AdmitNone {
+			g.advice = advice{}
+		}
+	}
+	if v.admit == base.AdmitAsk && (isNew || g.view.admit != base.AdmitAsk) {
+		g.askAt = now.Add(base.Jitter(g.env.Cluster.CrowdDelay(), 0, 1))
+	}
+	g.renewTerms(isNew, v.rejection.Down)
+	if g.view = v; !v.missing() {
+		g.seen = v.revision
+	}
+	if g.permit != nil && g.permit.generation != v.generation {
+		g.returnPermit()
+	}
+}

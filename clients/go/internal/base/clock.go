@@ -1,0 +1,91 @@
+package base
+
+import (
+	"context"
+	"math"
+	"math/rand/v2"
+	"time"
+)
+
+// An Instant is a reading of the monotonic clock, in nanoseconds. All readings are positive.
+type Instant int64
+
+const (
+	Never   = Instant(math.MaxInt64)
+	Forever = time.Duration(math.MaxInt64)
+	// The instant of clockStart. The fake time of testing/synctest begins decades before it.
+	ClockOrigin = Instant(100 * 365 * 24 * time.Hour)
+)
+
+var clockStart = time.Now()
+
+// Now is half as expensive as time.Now, which also reads the wall clock.
+func Now() Instant { return ClockOrigin + Instant(time.Since(clockStart)) }
+
+// Add saturates at never.
+func (t Instant) Add(d time.Duration) Instant {
+	if d > 0 && t > Never-Instant(d) {
+		return Never
+	}
+	return t + Instant(d)
+}
+
+func (t Instant) Since(earlier Instant) time.Duration { return time.Duration(t - earlier) }
+
+// Jitter is d times a random factor between low and high.
+func Jitter(d time.Duration, low, high float64) time.Duration {
+	return time.Duration(float64(d) * (low + (high-low)*rand.Float64()))
+}
+
+// Sleep ends after d, with ctx, or at a signal of wake, which can be nil.
+func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	var passed <-chan time.Time
+	// Fake time would jump to the end of an endless timer.
+	if d < time.Duration(ClockOrigin) {
+		timer := time.NewTimer(d)
+		defer timer.Stop()
+		passed = timer.C
+	}
+	select {
+	case <-passed:
+	case <-wake:
+	case <-ctx.Done():
+	}
+}
+
+// A Signal wakes one goroutine. It is kept until that goroutine waits.
+type Signal chan struct{}
+
+func NewSignal() Signal { return make(Signal, 1) }
+
+func (s Signal) Send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// A Broadcast wakes all goroutines that wait now. Its owner's lock protects it.
+type Broadcast struct{ next chan struct{} }
+
+func (b *Broadcast) Channel() <-chan struct{} {
+	if b.next == nil {
+		b.next = make(chan struct{})
+	}
+	return b.next
+}
+
+func (b *Broadcast) Send() {
+	if b.next != nil {
+		close(b.next)
+		b.next = nil
+	}
+}
+
+// ProcessAge is the time since the start of the process.
+func ProcessAge() time.Duration { return time.Since(clockStart) }
+
+// Until is the time from t to the deadline. It does not read the clock.
+func (t Instant) Until(deadline time.Time) time.Duration {
+	return deadline.Sub(clockStart) - t.Since(ClockOrigin)
+}

@@ -1,0 +1,26 @@
+package base
+
+import "time"
+
+// Settings are the options of a client that the rooms need, with variables and defaults
+// filled in. brama.Config documents them. They never change.
+type Settings struct {
+	Standalone bool
+	// UsesStream is false if the client polls for its views.
+	UsesStream bool
+	// HidesTexts keeps the texts and the codes of errors out of reports.
+	HidesTexts    bool
+	OnUnreachable Unreachable
+
+	Timeout, AcquireTimeout, ReportInterval, UnreachableAfter time.Duration
+}
+
+// An Unreachable says how a client decides without the cluster.
+type Unreachable string
+
+// The values of Settings.OnUnreachable.
+const (
+	UnreachableLocal  Unreachable = "local"
+	UnreachableAllow  Unreachable = "allow"
+	UnreachableReject Unreachable = "reject"
+)

@@ -1,0 +1,96 @@
+package base
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	tickInterval = 100 * time.Millisecond
+	// A time between two ticks that is at least so long is a stall.
+	shortestStall = tickInterval + 250*time.Millisecond
+	// A stall of this length is a pause, after which connections can be broken.
+	shortestPause = 3 * time.Second
+)
+
+// A Stalls measures the time in which the process does not run. It has a timer and no
+// goroutine, so a standalone client has none either.
+type Stalls struct {
+	lastTick  atomic.Int64 // An instant, or 0 while the meter does not run.
+	total     atomic.Int64 // A duration.
+	lastPause atomic.Pointer[Pause]
+
+	mu    sync.Mutex
+	timer *time.Timer
+}
+
+// A Pause is a time in which the process did not run. Each has an address of its own.
+type Pause struct{ length time.Duration }
+
+func (m *Stalls) Start() {
+	// Fake time has no stalls, and ticks would hide a deadlock from testing/synctest.
+	if Now() < ClockOrigin {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lastTick.Store(int64(Now()))
+	m.timer = time.AfterFunc(tickInterval, func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.timer != nil {
+			m.tick(Now())
+			m.timer.Reset(tickInterval)
+		}
+	})
+}
+
+func (m *Stalls) Stop() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.timer != nil {
+		m.timer.Stop()
+		m.timer = nil
+		m.lastTick.Store(0)
+	}
+}
+
+// tick needs the lock.
+func (m *Stalls) tick(now Instant) {
+	if last := Instant(m.lastTick.Load()); last != 0 && now > last {
+		gap := now.Since(last)
+		if gap >= shortestStall {
+			m.total.Add(int64(gap))
+		}
+		if gap >= shortestPause {
+			m.lastPause.Store(&Pause{gap})
+		}
+		m.lastTick.Store(int64(now))
+	}
+}
+
+// Before is the sum of all stalls so far. After a stall, a call can run before the next tick.
+func (m *Stalls) Before(now Instant) time.Duration {
+	if last := Instant(m.lastTick.Load()); last != 0 && now.Since(last) >= shortestStall {
+		m.mu.Lock()
+		m.tick(now)
+		m.mu.Unlock()
+	}
+	return time.Duration(m.total.Load())
+}
+
+// LatestPause is the last pause that a tick or a call of Before has found, or nil.
+func (m *Stalls) LatestPause() *Pause { return m.lastPause.Load() }
+
+// PauseBefore is the last pause, or nil.
+func (m *Stalls) PauseBefore(now Instant) *Pause {
+	m.Before(now)
+	return m.lastPause.Load()
+}
+
+// RunningTime is a clock that stands still during the stalls of the process.
+func (m *Stalls) RunningTime() Instant {
+	now := Now()
+	return now.Add(-m.Before(now))
+}

@@ -1,0 +1,150 @@
+package outcome
+
+import (
+	"reflect"
+	"strings"
+)
+
+const (
+	capitals       = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
+	sqlstateLength = 5
+	// No sentinel has a longer text, so a long message is not hashed.
+	maxSentinelBytes = 64
+)
+
+// sentinels has the facts of errors that are values without a type of their own. The client imports
+// no driver, so it knows them by their whole texts.
+var sentinels = func() map[string]*Facts {
+	byText := map[string]*Facts{}
+	for name, text := range map[typeList]string{
+		"sql.ErrNoRows":                   "sql: no rows in result set",
+		"pgx.ErrNoRows":                   "no rows in result set",
+		"pg.ErrNoRows":                    "pg: no rows in result set",
+		"gorm.ErrRecordNotFound":          "record not found",
+		"gorm.ErrDuplicatedKey":           "duplicated key not allowed",
+		"gorm.ErrForeignKeyViolated":      "violates foreign key constraint",
+		"gorm.ErrCheckConstraintViolated": "violates check constraint",
+		"mongo.ErrNoDocuments":            "mongo: no documents in result",
+		"redis.Nil":                       "redis: nil",
+		"redis.TxFailedErr":               "redis: transaction failed",
+		"redis.ErrNil":                    "redigo: nil returned",
+		"rueidis.Nil":                     "redis nil message",
+		"valkey.Nil":                      "valkey nil message",
+		"redislock.ErrNotObtained":        "redislock: not obtained",
+		"cache.ErrCacheMiss":              "cache: key is missing",
+		"memcache.ErrCacheMiss":           "memcache: cache miss",
+		"memcache.ErrNotStored":           "memcache: item not stored",
+		"memcache.ErrCASConflict":         "memcache: compare-and-swap conflict",
+		"memcache.ErrMalformedKey":        "malformed: key is too long or contains invalid characters",
+	} {
+		byText[text] = &Facts{chainFacts: chainFacts{types: name}}
+	}
+	return byText
+}()
+
+// sentinelFacts returns nil for any other text.
+func sentinelFacts(text string) *Facts {
+	if len(text) > maxSentinelBytes {
+		return nil
+	}
+	return sentinels[text]
+}
+
+// driverReader returns the function for a type whose facts are in no member, or nil.
+func driverReader(t reflect.Type) func(error, statement) statement {
+	switch qualifiedName(t) {
+	case "redis.Error", "rueidis.RedisError", "valkey.ValkeyError", "pgx.proxyError":
+		return withFactsOfText
+	case "pgdriver.Error":
+		return withSQLStateOfBun
+	}
+	if _, isOfGoRedis := t.MethodByName("RedisError"); isOfGoRedis {
+		return withFactsOfText
+	}
+	return nil
+}
+
+// withFactsOfText finds a sentinel, or the code with which an error of Redis begins.
+func withFactsOfText(err error, said statement) statement {
+	text := textOf(err)
+	if known := sentinelFacts(text); known != nil {
+		said.types = known.types
+	} else if word, _, _ := strings.Cut(text, " "); strings.Trim(word, capitals) == "" {
+		said.codes.add(word)
+	}
+	return said
+}
+
+func withSQLStateOfBun(err error, said statement) statement {
+	if response, ok := err.(interface{ Field(byte) string }); ok {
+		said.sqlstate = sqlstateOf(reflect.ValueOf(response.Field('C')))
+	}
+	return said
+}
+
+// sqlstateOf takes a text, or the array of MySQL's driver. It returns "" for an invalid value.
+func sqlstateOf(value reflect.Value) (text string) {
+	if value.Kind() == reflect.String {
+		text = value.String()
+	} else if value.Type() == reflect.TypeFor[[sqlstateLength]byte]() && value.CanInterface() {
+		letters := value.Interface().([sqlstateLength]byte)
+		text = string(letters[:])
+	}
+	if len(text) != sqlstateLength || strings.Trim(text, capitals+"0123456789") != "" {
+		return ""
+	}
+	return strings.Clone(text)
+}
+
+// readWriteErrors collects the errors inside one of MongoDB. A bulk write can have thousands, so
+// only the first of each code counts.
+func (r *reading) readWriteErrors(value reflect.Value) {
+	seen := map[float64]bool{}
+	for _, element := range elementsOf(value) {
+		code := codeField(element)
+		if !code.IsValid() || seen[numberOf(code)] || !element.CanInterface() {
+			continue
+		}
+		if err, ok := element.Interface().(error); ok {
+			seen[numberOf(code)], r.writeErrors = true, append(r.writeErrors, err)
+		}
+	}
+}
+
+// readCancellationReasons takes the codes of the failed parts of a transaction of DynamoDB.
+func (r *reading) readCancellationReasons(value reflect.Value) {
+	for _, reason := range elementsOf(value) {
+		if code := codeField(reason); code.Kind() == reflect.String && code.String() != "None" {
+			r.codes.add(code.String())
+		}
+	}
+}
+
+// elementsOf returns the values of a slice or a map, or else the value itself.
+func elementsOf(value reflect.Value) (elements []reflect.Value) {
+	switch value.Kind() {
+	case reflect.Slice:
+		for index := range value.Len() {
+			elements = append(elements, value.Index(index))
+		}
+	case reflect.Map:
+		for entry := value.MapRange(); entry.Next(); {
+			elements = append(elements, entry.Value())
+		}
+	default:
+		elements = append(elements, value)
+	}
+	return elements
+}
+
+// codeField returns an invalid value if the owner has no such field.
+func codeField(owner reflect.Value) reflect.Value {
+	if owner = content(owner); owner.Kind() == reflect.Struct {
+		for _, member := range shapeOf(owner.Type()).members {
+			if member.role == roleCode && member.field != nil {
+				return content(member.of(owner))
+			}
+		}
+	}
+	return reflect.Value{}
+}

@@ -1,0 +1,180 @@
+package outcome
+
+import (
+	"cmp"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	maxCodes   = 4
+	maxMembers = 8
+)
+
+var codeForm = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_.-]{0,63}$`)
+
+// Facts are what the dependency has said with a failure: "Facts" in docs/internals/protocol.md.
+// They never change, so failures can share them.
+type Facts struct {
+	// It is empty for a group.
+	chainFacts
+	members []chainFacts
+}
+
+var timeoutFacts = &Facts{chainFacts: chainFacts{timeout: true}}
+
+// chainFacts are the facts of an error with its causes.
+type chainFacts struct {
+	status, number   int
+	codes            codeList
+	sqlstate         string
+	types            typeList
+	timeout, network bool
+	retry            retryTime
+}
+
+// equals ignores the length of the time to retry.
+func (f chainFacts) equals(other chainFacts) bool {
+	f.retry.after = other.retry.after
+	return f == other
+}
+
+// repeats reports whether the facts say no more than the class.
+func (f chainFacts) repeats(class string) bool {
+	if statusClasses[f.status] == class {
+		f.status = 0
+	}
+	if f.codes == (codeList{class}) {
+		f.codes = codeList{}
+	}
+	return f == chainFacts{}
+}
+
+// A retryTime can be 0 and still be stated.
+type retryTime struct {
+	after    time.Duration
+	isStated bool
+}
+
+// A codeList has its empty places at the end.
+type codeList [maxCodes]string
+
+func (l *codeList) add(codes ...string) {
+	for _, code := range codes {
+		if free := slices.Index(l[:], ""); free >= 0 && !slices.Contains(l[:], code) && codeForm.MatchString(code) {
+			l[free] = strings.Clone(code) // It can be a part of a large body.
+		}
+	}
+}
+
+// A statement is what one error says, or an error together with its causes.
+type statement struct {
+	chainFacts
+	// The plain name of the type that has the status.
+	typeName string
+	// It has a code of gRPC or Connect, which takes the place of a status.
+	isRPC bool
+	// It is a cancellation or a rejection, and so says nothing about the dependency.
+	isAborted bool
+}
+
+func (s *statement) hasStatus() bool { return s.status != 0 || s.isRPC }
+
+func (s *statement) isAnswer() bool { return s.hasStatus() || s.sqlstate != "" }
+
+// around combines the statement of an error with that of its cause. The innermost answer is that of
+// the dependency. But SDKs spread one answer over several errors, with the same status or none.
+func (s *statement) around(inner statement) statement {
+	inner.timeout, inner.network = inner.timeout || s.timeout, inner.network || s.network
+	inner.number = cmp.Or(inner.number, s.number)
+	if !inner.hasStatus() {
+		inner.types = inner.types.with(s.types)
+	}
+	if !inner.isAnswer() || (s.status != 0 && s.status == inner.status) {
+		inner.codes.add(s.codes[:]...)
+		inner.status, inner.typeName, inner.isRPC = s.status, cmp.Or(inner.typeName, s.typeName), s.isRPC
+		inner.sqlstate = cmp.Or(inner.sqlstate, s.sqlstate)
+	} else if s.isAnswer() {
+		return inner
+	}
+	inner.retry = cmp.Or(inner.retry, s.retry)
+	return inner
+}
+
+// reported is the part of a whole chain's statement that the cluster gets.
+func (s *statement) reported(hidesCodes bool) chainFacts {
+	f := s.chainFacts
+	if s.hasStatus() {
+		f.types, f.number = "", 0
+	}
+	if s.typeName != "" {
+		f.codes[maxCodes-1] = ""
+		f.codes.add(s.typeName)
+	}
+	if hidesCodes {
+		f.codes = codeList{}
+	}
+	return f
+}
+
+// factsOf returns nil if the class, which the client has derived, is enough for the cluster.
+// With report.load, facts that repeat the class still carry the duration of the call.
+func factsOf(err error, found *findings, class string, hidesCodes bool, reportsLoad bool) *Facts {
+	if class == ClassTimeout || found.frozen != nil {
+		return nil
+	}
+	if err = withoutWrappers(err); reflect.TypeOf(err) == plainType {
+		return sentinelFacts(err.Error())
+	}
+	var f Facts
+	if response := found.ofTransport; response == nil {
+		f = searchFacts(err, found.grpcClass, hidesCodes)
+	} else if isStatus(response.StatusCode) {
+		f.status, f.retry = response.StatusCode, retryOfHeader(response.Header)
+	}
+	if f.members == nil && (f.chainFacts == chainFacts{network: f.network} || (!reportsLoad && f.repeats(class))) {
+		return nil
+	}
+	return &Facts{f.chainFacts, f.members}
+}
+
+// searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that text.
+func searchFacts(err error, grpcClass string, hidesCodes bool) Facts {
+	var s factSearch
+	chains := s.visit(err)
+	if !s.hasGroup {
+		if said := &chains[0]; !said.isAnswer() && grpcClass != "" {
+			said.codes, said.isRPC = codeList{grpcClass}, true
+		}
+		return Facts{chainFacts: chains[0].reported(hidesCodes)}
+	}
+	members := distinctMembers(chains, s.isExhausted(), hidesCodes)
+	if len(members) == 1 {
+		return Facts{chainFacts: members[0]}
+	}
+	return Facts{members: members}
+}
+
+// distinctMembers ends with an empty member, which means a failure, if any member is missing.
+func distinctMembers(chains []statement, isPartial bool, hidesCodes bool) (members []chainFacts) {
+	for _, said := range chains {
+		next := said.reported(hidesCodes)
+		switch index := slices.IndexFunc(members, next.equals); {
+		case said.isAborted:
+		case index >= 0:
+			members[index].retry.after = max(members[index].retry.after, next.retry.after)
+		case len(members) < maxMembers:
+			members = append(members, next)
+		default:
+			isPartial = true
+		}
+	}
+	if isPartial {
+		members = slices.DeleteFunc(members, chainFacts{}.equals)
+		members = append(members[:min(len(members), maxMembers-1)], chainFacts{})
+	}
+	return members
+}

@@ -1,0 +1,331 @@
+package outcome
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+const (
+	// A tree of errors can have a cycle.
+	maxInspected = 1000
+
+	grpcPrefix = "rpc error: code = "
+	// A status of gRPC that a wrapper hides is found if it begins in so much of the text.
+	maxWrapperBytes = 256
+)
+
+// findings are the first values of each kind in a tree of errors. errors.Is and errors.As would
+// allocate, or panic for a nil pointer.
+type findings struct {
+	text, typeName string
+	// It takes the place of text.
+	frozen *frozenError
+	// The class and the retry time of a Failure.
+	class      string
+	retryAfter time.Duration
+	// status is that of a method, and is a class. response can also be that of a field.
+	status, response int
+	// The type of the error that has the response.
+	responseType string
+	grpcClass    string
+	// The circuit of a RejectedError.
+	rejectedBy base.Name
+	// deadline is that of a context. timeout is any other.
+	deadline, timeout, cancelled, rejection, mistake bool
+	// The wait for a place of a pool has timed out. A dependency that hangs causes that, too.
+	poolTimeout bool
+	// The text can have the body of a response.
+	hasBody bool
+	// The response that a Transport counts as a failure.
+	ofTransport *http.Response
+
+	inspected int
+}
+
+const redisPoolTimeout = "redis: connection pool timeout"
+
+// mistakes are how the errors begin that a request causes by itself, and the refusals of a pool, a
+// limiter or a breaker of its process. The libraries have no types for them. The list lacks
+// gobreaker's "too many requests", because programs give that text to a response with 429.
+var mistakes = []string{
+	"net/http: invalid header field", "net/http: invalid trailer field", "net/http: invalid method",
+	"net/http: can't write control character", "http: invalid Host header", "http: no Host in request URL",
+	"http: nil Request.", "http: Request.", "http: ContentLength=", "unsupported protocol scheme",
+	"http2: request body larger than specified", "http2: invalid Host header",
+	"redis: connection pool exhausted", "redigo: connection pool exhausted", "rate: Wait(n=", "bulkhead full",
+	"circuit breaker is open", "circuit breaker open", "hystrix: circuit open", "hystrix: max concurrency",
+	"rpc error: code = Internal desc = header key ",
+	"rpc error: code = Internal desc = there is an empty key in the header",
+	"rpc error: code = Internal desc = grpc: error while marshaling",
+	"rpc error: code = ResourceExhausted desc = trying to send message larger than max",
+}
+
+// beginsMistake has the first bytes of the mistakes, so that most texts need no comparison.
+var beginsMistake = func() (first [256]bool) {
+	for _, mistake := range mistakes {
+		first[mistake[0]] = true
+	}
+	first[redisPoolTimeout[0]] = true
+	return first
+}()
+
+// The types of errors.New and fmt.Errorf have no name, and say nothing but their texts.
+var plainType, wrapperType = reflect.TypeOf(errors.New("")), reflect.TypeOf(fmt.Errorf("%w", base.ErrRejected))
+
+// A sentence is an error of fmt.Errorf with several %w.
+var sentenceType = reflect.TypeOf(fmt.Errorf("%w: %w", base.ErrRejected, base.ErrRejected))
+
+// grpcClasses has the class for each name that grpc-go gives a code.
+var grpcClasses = map[string]string{
+	"Canceled": "CANCELLED", "Unknown": "UNKNOWN", "InvalidArgument": "INVALID_ARGUMENT",
+	"DeadlineExceeded": ClassTimeout, "NotFound": "NOT_FOUND", "AlreadyExists": "ALREADY_EXISTS",
+	"PermissionDenied": "PERMISSION_DENIED", "ResourceExhausted": "RESOURCE_EXHAUSTED",
+	"FailedPrecondition": "FAILED_PRECONDITION", "Aborted": "ABORTED", "OutOfRange": "OUT_OF_RANGE",
+	"Unimplemented": "UNIMPLEMENTED", "Internal": "INTERNAL", "Unavailable": "UNAVAILABLE",
+	"DataLoss": "DATA_LOSS", "Unauthenticated": "UNAUTHENTICATED",
+}
+
+// inspect fills empty findings. It allocates only for the methods of err or for a frozenError, and
+// survives their panics.
+func (f *findings) inspect(err error) {
+	if err == nil {
+		return
+	}
+	if frozen, leaf := freeze(err); frozen != nil {
+		f.frozen, f.typeName, f.mistake = frozen, "url.Error", frozen.request.Op == "parse"
+		if number, ok := leaf.(syscall.Errno); ok {
+			f.timeout = number.Timeout()
+		} else {
+			f.visit(leaf)
+		}
+		return
+	}
+	f.text = textOf(err)
+	f.visit(err)
+	// The text also survives a wrapper that hides the status.
+	if start := indexOfStatus(f.text[:min(len(f.text), maxWrapperBytes)]); start >= 0 && f.grpcClass == "" {
+		f.readStatus(f.text[start:])
+	}
+}
+
+// indexOfStatus looks for the rare byte of grpcPrefix, which is much faster than strings.Index.
+func indexOfStatus(text string) int {
+	for end := len(grpcPrefix) - 2; end < len(text); end++ {
+		skipped := strings.IndexByte(text[end:], '=')
+		if skipped < 0 {
+			break
+		}
+		end += skipped
+		if start := end + 2 - len(grpcPrefix); text[start] == grpcPrefix[0] && strings.HasPrefix(text[start:], grpcPrefix) {
+			return start
+		}
+	}
+	return -1
+}
+
+func inspect(err error) (found findings) {
+	found.inspect(err)
+	return found
+}
+
+// IsMistake reports whether the request itself or its process has caused the error.
+func IsMistake(err error) bool { return inspect(err).mistake }
+
+// IsTimeout reports whether the tree of the error has a timeout or a passed deadline.
+func IsTimeout(err error) bool {
+	found := inspect(err)
+	return found.timeout || found.deadline
+}
+
+// readStatus takes the text of a status, so it needs no import of grpc-go.
+func (f *findings) readStatus(text string) {
+	code, description, _ := strings.Cut(text[len(grpcPrefix):min(len(text), maxWrapperBytes)], " desc = ")
+	f.grpcClass = grpcClasses[code]
+	f.cancelled = f.cancelled || (code == "Canceled" && (strings.HasPrefix(description, "context canceled") ||
+		strings.HasPrefix(description, "grpc: the client connection is closing")))
+}
+
+// textOf is the name of the type if Error panics.
+func textOf(err error) (text string) {
+	defer func() {
+		if recover() != nil {
+			text = reflect.TypeOf(err).String()
+		}
+	}()
+	return err.Error()
+}
+
+func (f *findings) visit(err error) {
+	if err == nil || f.inspected >= maxInspected {
+		return
+	}
+	f.inspected++
+	switch reflect.TypeOf(err) {
+	case plainType:
+		f.cancelled = f.cancelled || err == context.Canceled
+		f.rejection = f.rejection || err == base.ErrRejected
+		f.readLeaf(err.Error())
+	case wrapperType:
+		f.visit(errors.Unwrap(err))
+	default:
+		f.visitForeign(err)
+	}
+}
+
+func (f *findings) visitForeign(err error) {
+	defer func() { _ = recover() }() // A method of err has panicked. The others still count.
+	switch reflect.TypeOf(err) {
+	case publicErrors.Failure:
+		class, retryAfter := publicErrors.ReadFailure(err)
+		if f.class == "" {
+			f.class = class
+		}
+		if f.retryAfter == 0 {
+			f.retryAfter = retryAfter
+		}
+	case publicErrors.Rejection:
+		f.rejectedBy = publicErrors.ReadRejection(err)
+		f.rejection = true
+	default:
+		if f.typeName == "" {
+			f.typeName = exportedName(err)
+		}
+	}
+	matcher, canMatch := err.(interface{ Is(error) bool })
+	is := func(target error) bool { return err == target || (canMatch && matcher.Is(target)) }
+	f.deadline = f.deadline || is(context.DeadlineExceeded)
+	f.cancelled = f.cancelled || is(context.Canceled)
+	f.rejection = f.rejection || is(base.ErrRejected)
+	if failed, ok := err.(*url.Error); ok && failed.Op == "parse" {
+		f.mistake = true
+	}
+	if timed, ok := err.(interface{ Timeout() bool }); ok && timed.Timeout() {
+		f.timeout = true
+	}
+	status := 0
+	if answer, ok := err.(interface{ StatusCode() int }); ok {
+		status = answer.StatusCode()
+	} else if answer, ok := err.(interface{ HTTPStatusCode() int }); ok {
+		status = answer.HTTPStatusCode()
+	}
+	f.status = cmp.Or(f.status, status)
+	if status = cmp.Or(status, statusField(err)); isStatus(status) {
+		if f.response == 0 {
+			f.response, f.responseType = status, exportedName(err)
+		}
+		f.hasBody = f.hasBody || !wrapsNetworkError(err)
+	}
+	switch wrapper := err.(type) {
+	case interface{ Unwrap() error }:
+		f.visit(wrapper.Unwrap())
+	case interface{ Unwrap() []error }:
+		f.visitGroup(wrapper.Unwrap(), reflect.TypeOf(err) == sentenceType)
+	default:
+		text := f.text
+		if f.inspected > 1 || f.frozen != nil {
+			text = err.Error()
+		}
+		f.readLeaf(text)
+	}
+}
+
+// visitGroup lets a mistake excuse no other error of its group. But in a sentence, an error that
+// does not involve the dependency is only the program's label for the mistake.
+func (f *findings) visitGroup(members []error, isSentence bool) {
+	before, others := f.mistake, make([]error, 0, 4)
+	for _, inner := range members {
+		f.mistake = false
+		if f.visit(inner); !f.mistake {
+			others = append(others, inner)
+		}
+	}
+	areLabels := func() bool { return isSentence && !f.poolTimeout && !slices.ContainsFunc(others, involvesDependency) }
+	f.mistake = before || (len(others) < len(members) && (len(others) == 0 || areLabels()))
+}
+
+// wrapsNetworkError reports whether an error with a status stands for a request without a response.
+func wrapsNetworkError(err error) bool {
+	defer func() { _ = recover() }()
+	for range maxInspected {
+		if err = errors.Unwrap(err); err == nil {
+			break
+		} else if _, ok := err.(*net.OpError); ok || err == context.DeadlineExceeded {
+			return true
+		}
+	}
+	return false
+}
+
+// statusField is the HTTP status that the errors of most SDKs have in a field, or 0.
+func statusField(err error) int {
+	value := reflect.Indirect(reflect.ValueOf(err))
+	if value.Kind() != reflect.Struct {
+		return 0
+	}
+	known, ok := statusPaths.Load(value.Type())
+	if !ok {
+		known = statusPath(value.Type())
+		statusPaths.Store(value.Type(), known)
+	}
+	if path := known.([]int); path != nil {
+		if field, err := value.FieldByIndexErr(path); err == nil && field.CanInt() {
+			return int(field.Int())
+		}
+	}
+	return 0
+}
+
+// statusPaths has the statusPath of each type so far.
+var statusPaths sync.Map
+
+func statusPath(t reflect.Type) []int {
+	_, hasBody := t.FieldByName("Body")
+	for _, field := range reflect.VisibleFields(t) {
+		if field.Type == reflect.TypeFor[*http.Response]() {
+			status, _ := field.Type.Elem().FieldByName("StatusCode")
+			return append(field.Index, status.Index...)
+		} else if field.Name == "StatusCode" || field.Name == "HTTPStatusCode" || (field.Name == "Code" && hasBody) {
+			return field.Index
+		}
+	}
+	return nil
+}
+
+func isStatus(status int) bool { return status >= 100 && status < len(statusClasses) }
+
+// readLeaf takes the text of an error that wraps no other.
+func (f *findings) readLeaf(text string) {
+	if text == "" || !beginsMistake[text[0]] {
+		return
+	}
+	f.mistake = f.mistake || slices.ContainsFunc(mistakes, func(start string) bool { return strings.HasPrefix(text, start) })
+	f.poolTimeout = f.poolTimeout || strings.HasPrefix(text, redisPoolTimeout)
+	if f.grpcClass == "" && strings.HasPrefix(text, grpcPrefix) {
+		f.readStatus(text)
+	}
+}
+
+// exportedName is such as "net.OpError". It is "" for the types of errors.New and fmt.Errorf.
+func exportedName(err error) string {
+	qualified := strings.TrimPrefix(reflect.TypeOf(err).String(), "*")
+	_, short, _ := strings.Cut(qualified, ".")
+	if first, _ := utf8.DecodeRuneInString(short); unicode.IsUpper(first) {
+		return qualified
+	}
+	return ""
+}

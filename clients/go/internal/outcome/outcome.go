@@ -1,0 +1,39 @@
+package outcome
+
+import (
+	"math"
+
+	"brama.example/brama.git/clients/go/internal/base"
+)
+
+// A Kind is that of an outcome. The first three are the codes of ReportItem.order.
+type Kind uint8
+
+const (
+	Succeeded Kind = iota
+	Failed
+	Slow
+	Ignored
+	Rejected
+)
+
+// An Outcome is the end of a call, or the moment at which it becomes slow.
+type Outcome struct {
+	Failure
+	Kind    Kind
+	WasSlow bool
+	// Its caller has cancelled the call, or its error is a rejection by its own circuit.
+	Cancelled, RejectedInside bool
+	// How long a failure with facts has run. It is 0 without report.load.
+	DurationMs uint32
+}
+
+// AddDuration lets the cluster find the timeout at which calls really fail.
+func (o *Outcome) AddDuration(admittedAt base.Instant) {
+	if o.Class == ClassTimeout {
+		o.Facts = timeoutFacts
+	}
+	if o.Facts != nil {
+		o.DurationMs = uint32(min(max(base.Now().Since(admittedAt).Milliseconds(), 1), math.MaxUint32))
+	}
+}

@@ -1,0 +1,245 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	"brama.example/brama.git/clients/go/internal/admission"
+	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
+	"brama.example/brama.git/clients/go/internal/transport"
+)
+
+// Options are what a runtime needs from its client.
+type Options struct {
+	Settings *base.Settings
+	Log      *base.Log
+	// Endpoints are in the order of a round. A standalone client has none.
+	Endpoints   []transport.Endpoint
+	Credentials transport.Credentials
+	// Service and Version describe the client to the nodes.
+	Service, Version string
+	// NewError makes the error that a rejected caller gets. It always returns the same type.
+	NewError func(admission.Rejection) error
+	// OnConnectivity follows each change between online and offline. It must not block, and can be nil.
+	OnConnectivity func(online bool)
+}
+
+// A Runtime has the gates of one client, and starts and ends the parts that serve them.
+type Runtime struct {
+	settings       *base.Settings
+	log            *base.Log
+	info           base.ClientInfo
+	stalls         base.Stalls
+	environment    admission.Environment
+	onConnectivity func(online bool)
+
+	nodes      *transport.Nodes
+	network    *transport.HTTP
+	router     *transport.Router
+	reporter   *reporter
+	requester  *requester
+	timekeeper *timekeeper
+	// It limits the concurrent requests of the program.
+	requesting chan struct{}
+
+	// The life of the goroutines.
+	ctx  context.Context
+	stop context.CancelCauseFunc
+	// It is closed when the last goroutine ends after stop.
+	done chan struct{}
+
+	// The client is standalone or closed.
+	alone     atomic.Bool
+	lastError atomic.Pointer[transport.Error]
+	// The instant of the last answer without a quorum since a watcher has connected, or 0.
+	noQuorumAt atomic.Int64
+	// These change only with applying held. The pointer to the id changes only with the id.
+	applying sync.Mutex
+	cluster  atomic.Pointer[string]
+	pace     atomic.Pointer[base.Pace]
+
+	// adding makes the creation of a gate one step.
+	adding   sync.Mutex
+	watchers []*watcher
+
+	mu         sync.RWMutex
+	gates      map[base.Name]*admission.Gate
+	goroutines int
+	// What onConnectivity was told last, or nil.
+	online          *bool
+	offlineWatchers map[*watcher]bool
+}
+
+// NewRuntime returns a runtime that sends no report and no registration before Start.
+func NewRuntime(options Options) *Runtime {
+	host, _ := os.Hostname() // The name is only for people.
+	rt := &Runtime{
+		settings: options.Settings, log: options.Log, onConnectivity: options.OnConnectivity,
+		info: base.ClientInfo{
+			Instance: base.RandomID(), Service: cmp.Or(options.Service, "go"), Host: cmp.Or(host, "unknown"),
+			Version: "go/" + options.Version, PID: os.Getpid(),
+		},
+		nodes: transport.NewNodes(options.Endpoints), timekeeper: &timekeeper{wake: base.NewSignal(), checks: map[*admission.Gate]base.Instant{}},
+		requesting: make(chan struct{}, transport.MaxRequests), done: make(chan struct{}),
+		gates: map[base.Name]*admission.Gate{}, offlineWatchers: map[*watcher]bool{},
+	}
+	rt.network = transport.NewHTTP(transport.HTTPOptions{
+		Nodes: rt.nodes, Credentials: options.Credentials, Log: rt.log, UserAgent: "brama-go/" + options.Version,
+		Redact: outcome.PublicReason, OnAttempt: rt.noteAttempt,
+	})
+	rt.router, rt.reporter, rt.requester = transport.NewRouter(rt.network, rt.CrowdDelay), newReporter(rt), newRequester(rt)
+	rt.environment = admission.Environment{
+		Settings: rt.settings, Stalls: &rt.stalls, Cluster: rt, Reporter: rt.reporter, Requester: rt.requester,
+		Timekeeper: rt.timekeeper, RejectionLog: admission.NewRejectionLog(rt.log, rt), NewError: options.NewError,
+	}
+	rt.ctx, rt.stop = context.WithCancelCause(context.Background())
+	rt.cluster.Store(new(string))
+	rt.pace.Store(&base.Pace{MaxShare: 1})
+	if rt.settings.Standalone {
+		rt.becomeAlone()
+	}
+	return rt
+}
+
+// Start begins the work in the background. A standalone client gets no goroutine.
+func (rt *Runtime) Start() {
+	rt.stalls.Start()
+	if !rt.settings.Standalone {
+		rt.Spawn(rt.log.Run)
+		rt.Spawn(rt.reporter.run)
+		rt.Spawn(rt.requester.run)
+		rt.Spawn(rt.timekeeper.run)
+	}
+}
+
+func (rt *Runtime) becomeAlone() {
+	rt.alone.Store(true)
+	rt.log.WriteDirectly()
+}
+
+// IsAlone reports whether the client is standalone or closed.
+func (rt *Runtime) IsAlone() bool { return rt.alone.Load() }
+
+// IsStopped reports whether ShutDown was called.
+func (rt *Runtime) IsStopped() bool { return rt.ctx.Err() != nil }
+
+// Life ends with ShutDown.
+func (rt *Runtime) Life() context.Context { return rt.ctx }
+
+// Ended is closed when the last goroutine has returned after ShutDown.
+func (rt *Runtime) Ended() <-chan struct{} { return rt.done }
+
+// ShutDown ends the connections and tells the goroutines to end. It must be called at most once.
+func (rt *Runtime) ShutDown() {
+	rt.network.Close()
+	rt.stalls.Stop()
+	rt.adding.Lock()
+	defer rt.adding.Unlock()
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	rt.becomeAlone()
+	if rt.stop(base.ErrClosed); rt.goroutines == 0 {
+		close(rt.done)
+	}
+}
+
+// Spawn runs work in a goroutine for which Close waits. It returns false after Close.
+func (rt *Runtime) Spawn(work func(context.Context)) bool {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if rt.ctx.Err() != nil {
+		return false
+	}
+	rt.goroutines++
+	go func() {
+		defer rt.onGoroutineEnd()
+		work(rt.ctx)
+	}()
+	return true
+}
+
+func (rt *Runtime) onGoroutineEnd() {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if rt.goroutines--; rt.goroutines == 0 && rt.ctx.Err() != nil {
+		close(rt.done)
+	}
+}
+
+func (rt *Runtime) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, rt.settings.Timeout)
+}
+
+// Limit is the context for a request of the program. It has a deadline, and ends with the client.
+func (rt *Runtime) Limit(parent context.Context) (context.Context, context.CancelFunc) {
+	timed, stopTimer := rt.WithTimeout(parent)
+	ctx, cancel := context.WithCancelCause(timed)
+	if rt.ctx.Err() != nil {
+		cancel(base.ErrClosed)
+	}
+	detach := context.AfterFunc(rt.ctx, func() { cancel(base.ErrClosed) })
+	return ctx, func() {
+		detach()
+		cancel(nil)
+		stopTimer()
+	}
+}
+
+func (rt *Runtime) findGate(circuit base.Name) *admission.Gate {
+	rt.mu.RLock()
+	defer rt.mu.RUnlock()
+	return rt.gates[circuit]
+}
+
+func (rt *Runtime) allGates() []*admission.Gate {
+	rt.mu.RLock()
+	defer rt.mu.RUnlock()
+	gates := make([]*admission.Gate, 0, len(rt.gates))
+	for _, g := range rt.gates {
+		gates = append(gates, g)
+	}
+	return gates
+}
+
+// AddGate returns the gate of a circuit that has none yet. It is registered and watched.
+func (rt *Runtime) AddGate(circuit base.Name, declared admission.Registration, onChange admission.StateListener) *admission.Gate {
+	rt.adding.Lock()
+	defer rt.adding.Unlock()
+	g := admission.NewGate(&rt.environment, circuit, declared, onChange)
+	rt.mu.Lock()
+	rt.gates[circuit] = g
+	rt.mu.Unlock()
+	if !rt.alone.Load() {
+		rt.connect(g)
+	}
+	return g
+}
+
+// connect needs adding held.
+func (rt *Runtime) connect(g *admission.Gate) {
+	if count := len(rt.watchers); count == 0 || !rt.watchers[count-1].add(g) {
+		w := &watcher{
+			runtime: rt, added: base.NewSignal(), route: rt.router.ForWatcher(),
+			offlineAt: base.Now().Add(rt.settings.UnreachableAfter),
+		}
+		w.search = newSearch(w)
+		w.add(g)
+		rt.watchers = append(rt.watchers, w)
+		rt.Spawn(w.run)
+		rt.Spawn(w.search.run)
+	}
+	rt.requester.Register(g)
+}
+
+func (rt *Runtime) identity() base.ClientInfo {
+	info := rt.info
+	info.Dropped = rt.reporter.dropped.Load()
+	return info
+}
