@@ -17,7 +17,7 @@ const bodyWaitLimit = time.Second
 // A download is the body of a response. It ends the call, unless the head has done so.
 type download struct {
 	io.ReadCloser
-	// It ends the context of Settings.Timeout, which also limits the body.
+	// cancel ends the context of Settings.Timeout, which also limits the body.
 	cancel func()
 
 	mu            sync.Mutex

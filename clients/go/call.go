@@ -134,7 +134,7 @@ func (c *Call) startLimit() {
 // Context is the context for the work of the call. It has the deadline of [Settings.Timeout], and
 // then it ends with the call. During a probe, calls of the same circuit that have this context are
 // admitted, and count in the totals only. During any other call of an adaptive circuit, they share
-// its place, so neither a limit nor shedding rejects them. That ends when three of them have
+// its slot, so neither a limit nor shedding rejects them. That ends when three of them have
 // failed, or when the cluster stops the fleet.
 func (c *Call) Context() context.Context { return c.ctx }
 

@@ -18,7 +18,7 @@ func (c *Client) startCallbacks() {
 	}
 }
 
-// announce runs with the lock of the gate held. Without a cluster, these changes are also the events.
+// announce runs with the lock of the gate held. Without a cluster, each change is an event.
 func (s *sharedCircuit) announce(from, to base.State, reason string) {
 	c := s.client
 	if c.runtime.IsStopped() {

@@ -104,7 +104,7 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	}, nil
 }
 
-// A number without a unit is nanoseconds, and so is caught.
+// isLimit refuses a number without a unit, which is a few nanoseconds.
 func isLimit(limit time.Duration) bool {
 	return limit == 0 || limit == Off || limit >= time.Millisecond
 }

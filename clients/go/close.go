@@ -58,7 +58,7 @@ func (c *Client) Close(ctx context.Context) (err error) {
 	}
 }
 
-// flushLast gives up early. Its error then matches end, as it would after the whole wait.
+// flushLast gives up when all nodes refuse. Its error then matches end, as after the whole wait.
 func (c *Client) flushLast(ctx context.Context, end error) error {
 	if c.runtime.IsAlone() {
 		return nil

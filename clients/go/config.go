@@ -166,7 +166,7 @@ func (c Config) complete() (Config, error) {
 	return c, base.ConfigError("OnUnreachable must be local, allow or reject, not %q", c.OnUnreachable)
 }
 
-// The command line, which reads the same variable, also knows these units.
+// shortUnits accepts the units that the command line knows for the same variable.
 var shortUnits = strings.NewReplacer(" ", "", "msec", "ms", "millis", "ms",
 	"seconds", "s", "second", "s", "secs", "s", "sec", "s", "minutes", "m", "minute", "m", "mins", "m", "min", "m")
 

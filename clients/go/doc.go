@@ -8,19 +8,17 @@
 // All types but [Call] are safe for use by several goroutines.
 package brama
 
-// The parts of the client follow the sections of docs/internals/protocol.md:
+// This package has the public types, and converts them for the packages below internal/. Each of
+// those imports only earlier ones of this list, which layers_test.go checks:
 //
-//	gate       decides about the calls of one circuit, and counts their outcomes
-//	breaker    decides for a gate without the cluster
-//	watcher    keeps the views of up to 1,000 gates current
-//	reporter   sends outcomes, exactly once
-//	registrar  registers circuits, and declares their policies
-//	network    makes the requests
-//	nodes      has the addresses of the endpoints, and knows which are down
-//	stallMeter measures the time in which the process does not run
+//	base       clock, stalls, log, settings, and the messages of the protocol
+//	outcome    turns an error or a result into outcome, class, reason and facts
+//	admission  decides about one circuit's calls, and counts them
+//	transport  connections, TLS, and the choice of a node. It imports only base
+//	session    watches views, sends reports, registers, and asks for permits
 //
-// Locks are taken in this order: Client.declaring or Client.applying, watcher.mu, gate.mu, and
-// then any one other.
+// Locks are taken in this order: Client.declaring or sharedCircuit.mu, Runtime.adding or
+// Runtime.applying, watcher.mu, Gate.mu, and then those that guard one list or queue.
 
 // Version is the version of this client.
 const Version = "0.12.0"

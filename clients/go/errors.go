@@ -39,7 +39,7 @@ type RejectedError struct {
 	Cause  Cause
 
 	retry admission.RetryHint
-	// What Brama says about its shedding.
+	// shedding is what the cluster says about its shedding.
 	shedding string
 }
 

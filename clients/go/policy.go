@@ -148,10 +148,11 @@ func (p Policy) encode() (base.Object, error) {
 	return e.fields, e.err
 }
 
-// A number without a unit is nanoseconds, and so is caught.
+// durationRule refuses a number without a unit, which is a few nanoseconds.
 const durationRule = "at least 1ms"
 
-// The last argument of each method is the value for Off, or nil if the option cannot be off.
+// A policyEncoder keeps the first error. The last argument of each method is the value for Off, or
+// nil if the option cannot be off.
 type policyEncoder struct {
 	fields base.Object
 	err    error
@@ -215,7 +216,7 @@ func (p Policy) offlineRules(rules admission.OfflineRules, standalone bool) admi
 	return rules
 }
 
-// clusterOnly are the encoded options that the local breaker lacks, unless they are off.
+// clusterOnly are the encoded options that the offline breaker lacks, unless they are off.
 func (p Policy) clusterOnly(encoded base.Object) (options []string) {
 	for option, value := range encoded {
 		switch option {

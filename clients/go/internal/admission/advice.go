@@ -12,7 +12,7 @@ const (
 	adviceGrace = time.Second
 )
 
-// A advice is a time to retry that grows while a probe runs: "Advice after the open period" in
+// An advice is a time to retry that grows while a probe runs: "Advice after the open period" in
 // docs/internals/protocol.md. It needs the gate's lock.
 type advice struct{ since, until base.Instant }
 

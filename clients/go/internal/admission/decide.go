@@ -19,10 +19,10 @@ type waitLimits struct{ view, hold, permit base.Instant }
 type caller struct {
 	waitLimits
 	askedAt base.Instant
-	// The limits of its wait for a probe of which it is a sibling, and whether it is in that wait.
+	// The limits of the call's wait as the sibling of a probe, and whether it is in that wait.
 	overdueAt, giveUpAt base.Instant
 	awaitsProbe         bool
-	// The call inside which it has begun, or nil.
+	// The call inside which this call has begun, or nil.
 	outer *outerCall
 }
 
@@ -58,30 +58,38 @@ func newWaitLimits(ctx context.Context, timeout, longest time.Duration, now base
 }
 
 // Admit decides about a call, and fills its empty ticket. Copies of that would slow each call.
-// The error is a *RejectedError, or that of ctx.
+// timeout limits the call, or is 0. The error comes from Environment.NewError, or is that of ctx.
+//
+// Admit has step 1 of "Decide" in docs/internals/protocol.md, which needs no lock, and the waits.
+// The fast paths around step 1 are cached results of the list. refresh keeps them current.
 func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) error {
 	now, stalls := base.Now(), g.env.Stalls
 	t.askedAt, t.AdmittedAt, t.stalled, t.successes = now, now, stalls.Before(now), g.allSuccesses.Load()
 	if stalls.LatestPause() != g.lastPause.Load() {
 		g.update(func(base.Instant) {})
 	}
+	// A cached result: step 9.
 	if t.grant = g.fast.Load(); t.grant != nil {
 		if g.load.isCounted() {
 			g.takeSlot(ctx, t, g.outerOf(ctx), timeout)
 		}
 		return nil
 	}
+	// 1. Inside a probe.
 	outer := g.outerOf(ctx)
 	if outer != nil && outer.isProbe {
 		t.grant = nestedGrant
 		return nil
-	} else if now < base.Instant(g.fastRejectionUntil.Load()) {
+	}
+	// A cached result: step 5.
+	if now < base.Instant(g.fastRejectionUntil.Load()) {
 		g.rejections.Add(1)
 		return g.fastRejection.Load().(error)
 	}
 	call := newCaller(ctx, timeout, g.env.Settings.AcquireTimeout, outer, now)
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	// A cached result: step 9, for a call that is timed.
 	if g.quiet != nil {
 		g.start(ctx, t, g.quiet, outer, timeout)
 		return nil
@@ -99,7 +107,7 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 			return nil
 		} else if waitUntil == 0 {
 			if hasAwaitedProbe {
-				t.AdmittedAt = t.askedAt // Its wait has timed this rejection, so that time shows no cause.
+				t.AdmittedAt = t.askedAt // The wait has delayed this rejection, so its time proves nothing.
 			}
 			return g.countRejection(now)
 		}
@@ -110,34 +118,39 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 		err := ctx.Err()
 		g.mu.Lock()
 		if now = base.Now(); call.awaitsProbe && now >= call.giveUpAt && g.state != base.StateClosed {
-			// The circuit has used up its time, so it gets its fallback, and no error of ctx.
+			// The wait has used up the call's time, so the call gets a rejection, and no error of
+			// ctx.
 			g.rejectBesideProbe(now)
 			return g.countRejection(now)
 		} else if err != nil {
 			return err
 		} else if call.awaitsProbe {
-			// It is decided again, and can need a permit of its own.
+			// The call is decided again, and can need a permit of its own.
 			call.awaitsProbe, call.permit = false, min(waitUntil, now.Add(g.env.Settings.AcquireTimeout))
 		}
 		t.AdmittedAt, t.stalled, t.successes = now, stalls.Before(now), g.allSuccesses.Load()
 	}
 }
 
-// decide returns a grant, or the time until which the call waits for a change, or neither after
-// it has set g.rejection.
+// decide follows the list of "Decide" from step 2 on. It returns a grant, or the time until which
+// the call waits for a change, or neither after it has set g.rejection.
 func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 	v := &g.view
+	// 2. View. refresh lets a heard mode take its place.
 	if until := g.awaitView(now, call); now < until {
 		return nil, until
 	}
 	g.refresh(now)
 	switch {
+	// 3. Offline breaker.
 	case g.breaker != nil:
 		return g.decideLocally(now, call)
+	// 4. Hold.
 	case g.holdUntil != base.Never && now < call.hold:
 		return nil, min(call.hold, g.holdUntil)
 	case g.holdUntil != base.Never:
 		return g.reject(causeHold, g.holdReason, RetryHint{pause: retrySoon})
+	// 5. Open.
 	case v.admit == base.AdmitNone:
 		cause, fastUntil := causeState, g.own.probeAt
 		if v.modeUntil != 0 {
@@ -151,14 +164,18 @@ func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 			g.fastRejectionUntil.Store(int64(min(fastUntil, v.retryAt)))
 		}
 		return nil, 0
+	// 6. Half-open.
 	case v.admit == base.AdmitAsk:
 		return g.decideProbe(now, call)
+	// 7. Shedding and limit.
 	case v.shedding != nil && call.outer.sharesSlot():
 		return g.current, 0
 	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
 		return g.reject(causeShedding, v.rejection.Reason, RetryHint{pause: g.backlog.push(&v.rejection, now)})
+	// 8. Ramp. A view with shedding has none.
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
 		return g.reject(causeRamp, "the circuit has just closed", RetryHint{pause: retrySoon})
 	}
+	// 9. Admit.
 	return g.current, 0
 }

@@ -1,3 +1,7 @@
+// Package admission decides about the calls of one circuit, and counts them.
+//
+// It knows no socket, and starts no goroutine. A Gate reaches the cluster and the work in the
+// background only through the interfaces of its Environment.
 package admission
 
 import (
@@ -7,19 +11,19 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// A Gate decides about the calls of one circuit in one process: "Decide" in
-// docs/internals/protocol.md. admit.go has the waits of the calls, gate_count.go their ends, and
-// gate_sync.go what concerns the cluster.
+// A Gate is all that one process knows about one circuit. decide.go admits its calls, recorder.go
+// counts their ends, and sync.go has what concerns the cluster.
 //
-// The first methods of each file take the lock. The others need it held.
+// The exported methods and update take the lock if they need it. The others need it held, unless
+// their comments say otherwise.
 type Gate struct {
 	env  *Environment
 	name base.Name
-	// Set while calls need neither a decision nor timing. Then admission takes no lock.
+	// fast is set while calls need neither a decision nor timing. Then admission takes no lock.
 	fast atomic.Pointer[grant]
 	// While the cluster rejects all calls, each gets the error in fastRejection without the lock,
-	// until the instant fastRejectionUntil. Later ones count for own or advice. That instant is 0 in
-	// all other states.
+	// until the instant fastRejectionUntil. Later calls count for the own breaker or the advice.
+	// That instant is 0 in all other states.
 	fastRejection      atomic.Value
 	fastRejectionUntil atomic.Int64
 	// The rejected calls that are in no item yet.
@@ -34,22 +38,23 @@ type Gate struct {
 	allSuccesses atomic.Uint64
 	// The grant of ordinary calls.
 	current *grant
-	// Set to current while calls need no decision, and successes only need counting.
+	// quiet is current while calls need no decision, and successes only need counting.
 	quiet *grant
 	// The successes of the quiet grant that are in no item yet, and the time of the first.
 	successes      uint64
 	successesSince base.Instant
-	// How many of them can wait, and the probability that one is picked.
+	// room limits those successes. share is the probability that a success is sampled.
 	room  uint64
 	share float64
-	// Whether calls need no decision, and the fast path of their ends after a failure.
+	// steady says that calls need no decision. streak is the fast path of their ends after a
+	// failure.
 	steady bool
 	streak streak
 
 	view      view
 	report    base.Reporting
 	streamed  bool         // A stream has sent report, and still runs.
-	offlineAt base.Instant // never while there is a stream.
+	offlineAt base.Instant // Never while there is a stream.
 	// After a pause of the process, calls wait for a new stream until this time.
 	staleUntil   base.Instant
 	settledPause *base.Pause
@@ -73,7 +78,7 @@ type Gate struct {
 	heard        heardMode
 	offlineCalls offlineCalls
 
-	holdUntil  base.Instant // never without a hold.
+	holdUntil  base.Instant // Never without a hold.
 	holdReason string
 	holdSent   bool
 
@@ -84,7 +89,7 @@ type Gate struct {
 	answers   uint64 // The requests for a permit that have ended.
 	permit    *grant // Granted, and not yet taken by a call.
 	askAt     base.Instant
-	// When this circuit alone goes offline, because those requests get no answer. Otherwise never.
+	// When this circuit alone goes offline, because those requests get no answer, or Never.
 	unansweredAt base.Instant
 	// The probes with a permit of the current generation.
 	probes *probes
@@ -96,7 +101,8 @@ type Gate struct {
 	unregistered   bool
 	registerAt     base.Instant
 	awaitViewUntil base.Instant
-	// The cluster has answered a registration that follows the deployment. Only the first one counts.
+	// The cluster has answered a registration that follows the deployment. Only the first one
+	// counts.
 	hasFollowed bool
 	// The last view of the cluster was that of a missing circuit.
 	wasMissing bool
@@ -140,6 +146,7 @@ func (g *Gate) Name() base.Name { return g.name }
 // needs no lock.
 func (g *Gate) ReportsLoad() bool { return g.load.isCounted() }
 
+// CurrentState is the state by which the gate decides now.
 func (g *Gate) CurrentState() base.State {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -3,14 +3,14 @@ package admission
 import "brama.example/brama.git/clients/go/internal/base"
 
 // A heardMode is what the nodes without a quorum have said about the mode of a circuit, if that is
-// newer than its view.
+// newer than its view: "Modes without a quorum" in docs/internals/protocol.md.
 type heardMode struct {
-	// It is "" until such a node has answered.
+	// cluster is "" until such a node has answered.
 	cluster  string
 	revision uint64
 	// Only the fields that withModeOf takes count.
 	view view
-	// The gate's view does not have it yet.
+	// The gate's view does not have the mode yet.
 	isPending bool
 	// The client has found no quorum in time for a call.
 	isDue bool
@@ -18,6 +18,7 @@ type heardMode struct {
 	isFinal bool
 }
 
+// HearMode takes the view of a node without a quorum. Only its mode can come to decide.
 func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
 	g.update(func(now base.Instant) {
 		h := &g.heard
@@ -33,6 +34,7 @@ func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
 	})
 }
 
+// OnNoQuorum says that each node has answered without a quorum, or has failed.
 func (g *Gate) OnNoQuorum() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -48,8 +50,6 @@ func (g *Gate) LacksView() bool {
 	defer g.mu.Unlock()
 	return g.view.missing() || base.Now() < g.staleUntil
 }
-
-// All further methods need the lock.
 
 // awaitView returns until when the call waits for a view.
 func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {

@@ -11,23 +11,23 @@ import (
 )
 
 // A call inside a probe of the same circuit needs no permit, and one inside a call that counts as
-// running needs no place. If it were rejected, the outer call could never succeed.
+// running needs no slot. If it were rejected, the outer call could never succeed.
 
 const (
-	// So many attempts of a loop of retries share the place of their outer call.
+	// So many attempts of a loop of retries share the slot of their outer call.
 	maxInnerFailures = 3
 	outerEnded       = 1 << 30
 )
 
-// An outerCall is a probe, or a call with a place of its own. It is the context of its work. Each
+// An outerCall is a probe, or a call with a slot of its own. It is the context of its work. Each
 // call of an adaptive circuit allocates one, so it is kept at 32 bytes.
 type outerCall struct {
 	context.Context
 	terms   *sharingTerms
 	isProbe bool
-	// Whether its goroutine is marked. That takes microseconds, so it needs a probe or shedding.
+	// Whether the goroutine of the call is marked. That is slow, so it needs a probe or shedding.
 	hasGoroutine bool
-	// The failures of its inner calls, or at least outerEnded after its end.
+	// The failures of the inner calls, or at least outerEnded after the end of this call.
 	progress atomic.Int32
 }
 
@@ -53,6 +53,7 @@ func (g *Gate) renewTerms(isNewGeneration, isDown bool) {
 // The value of an outerKey in a context is the innermost *outerCall of that gate.
 type outerKey struct{ gate *Gate }
 
+// Value implements context.Context.
 func (o *outerCall) Value(key any) any {
 	if key == (outerKey{o.terms.gate}) {
 		return o
@@ -62,7 +63,7 @@ func (o *outerCall) Value(key any) any {
 
 func (o *outerCall) isRunning() bool { return o != nil && o.progress.Load() < outerEnded }
 
-// sharesSlot reports whether the calls inside o share its place now. It needs no lock.
+// sharesSlot reports whether the calls inside o share its slot now. It needs no lock.
 func (o *outerCall) sharesSlot() bool {
 	return o != nil && o.progress.Load() < o.terms.maxFailures.Load()
 }

@@ -18,7 +18,7 @@ const (
 	timedSuccesses, timeEvery = 1024, 16
 )
 
-// A cohort counts the calls that began in one turn. Those that never end are forgotten with it.
+// A cohort counts the calls that began in one span. Those that never end are forgotten with it.
 type cohort struct {
 	began atomic.Int64
 	ended int64
@@ -34,7 +34,7 @@ type load struct {
 	old                     *cohort
 	limit                   base.ViewLimit
 	cohortBeganAt, filledAt base.Instant
-	// rounding decides whether the fraction of limit.Running is a place.
+	// rounding decides whether the fraction of limit.Running is a slot.
 	rounding, tokens  float64
 	successes         uint64 // Since the last report.
 	success, timedOut time.Duration
@@ -51,13 +51,14 @@ func (l *load) follow(counts bool, limit *base.ViewLimit, now base.Instant) {
 	l.running(now)
 	l.fill(now)
 	l.limit = *cmp.Or(limit, &base.ViewLimit{})
-	// A shorter turn must not forget the calls that have just begun.
+	// A shorter span must not forget the calls that have just begun.
 	l.cohortBeganAt = max(l.cohortBeganAt, now.Add(-l.cohortSpan()))
 }
 
 // isCounted reports whether the view has report.load, as that of an adaptive circuit does.
 func (l *load) isCounted() bool { return l.young.Load() != nil }
 
+// cohortSpan is how long one cohort takes new calls.
 func (l *load) cohortSpan() time.Duration {
 	return cmp.Or(l.limit.MaxCall.Duration(), maxCallWithoutLimit)
 }

@@ -9,20 +9,21 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// A offlineBreaker decides for a gate without the cluster: "Offline" in docs/internals/protocol.md.
+// An offlineBreaker decides for a gate without the cluster: "Offline" in
+// docs/internals/protocol.md.
 type offlineBreaker struct {
 	state  base.State
 	reason string
 	// When the next probe can begin.
 	retryAt base.Instant
-	// The probe that has the only place, until retryAt.
+	// The one probe that may run, until retryAt.
 	probe *grant
-	// Set while it is half-open.
+	// probes is set while the breaker is half-open.
 	probes *probes
 	// The probes of the last half-open period. Their rule for siblings lasts until it closes.
 	earlier *probes
 	window  window
-	// A view, a hold or a suspension has opened it, and it has not closed since.
+	// A view, a hold or a suspension has opened the breaker, and it has not closed since.
 	inherited bool
 }
 

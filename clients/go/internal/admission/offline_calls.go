@@ -7,8 +7,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// A offlineCalls is what a circuit has seen of its dependency while it was offline. The cluster can
-// count it as a probe. All methods of this file need the gate's lock.
+// offlineCalls are what a circuit has seen of its dependency while it was offline. The cluster can
+// count them as a probe: "Report an offline probe" in docs/internals/protocol.md.
 type offlineCalls struct {
 	// When the last successful probe began, and when the last failure ended. 0: there was none.
 	probeAt, failureAt base.Instant

@@ -121,7 +121,7 @@ type item struct {
 	hasSlow        bool
 	lastFailure    outcome.Failure
 	facts          outcome.FactEntries
-	// With results.Failures: the count of the hold to which they belong.
+	// The count of the hold to which the failures of the item belong.
 	rule string
 	// No further outcome belongs into the item.
 	complete bool

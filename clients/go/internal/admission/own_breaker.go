@@ -10,7 +10,7 @@ import (
 // The pause after a failed probe, while a breaker of this process would admit calls.
 const shortPause = 5 * time.Second
 
-// An ownBreaker knows when a breaker of this process alone would probe: "Offline" in
+// An ownBreaker knows when a breaker of this process alone would probe: "After a failed probe" in
 // docs/internals/protocol.md. It follows the calls since the last success, as if the rejected ones
 // had failed. Its zero value is closed.
 type ownBreaker struct {

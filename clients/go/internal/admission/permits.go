@@ -11,8 +11,8 @@ import (
 const (
 	// The shortest pause after a request that has brought no permit.
 	minAskPause = 20 * time.Millisecond
-	// The pause between requests for a permit while the circuit is offline, because these requests get
-	// no answer.
+	// The pause between requests for a permit while the circuit is offline, because these requests
+	// get no answer.
 	unansweredPause = time.Second
 	// A permit waits so long for a call. Meanwhile no other process can use it.
 	permitWaitLimit = time.Second

@@ -12,7 +12,7 @@ import (
 const (
 	// A call that begins before a probe is this old is its sibling.
 	siblingAge = 100 * time.Millisecond
-	// For so long, a probe makes its siblings wait, and keeps its place in a local breaker.
+	// For so long, a probe makes its siblings wait, and is the only probe of an offline breaker.
 	probeWaitLimit = 30 * time.Second
 	// So many overdue siblings of one probe pass without a permit.
 	maxOverdue = 8
@@ -37,19 +37,19 @@ type probes struct {
 
 type ownProbe struct {
 	grant *grant
-	// endedAt is never while it runs.
+	// endedAt is Never while the probe runs.
 	began, endedAt base.Instant
-	// Its overdue siblings that have passed.
+	// The overdue siblings of the probe that have passed.
 	passed int
 	// The last rejection of a sibling that has reached its caller as an error, or 0.
 	rejectedAt base.Instant
-	// Its siblings wait, because it follows the last late round.
+	// The siblings of the probe wait, because it follows the last late round.
 	isTrial bool
-	// It has waited for another probe, so its caller can be about to give up anyway.
+	// The probe has waited for another probe, so its caller can be about to give up anyway.
 	hasAwaitedProbe bool
 	// A probe that ran at the same time has counted their round.
 	isRoundCounted bool
-	// sent says that its outcome is in the batch in flight.
+	// sent says that the outcome of the probe is in the batch in flight.
 	hasRejectedSibling, sent bool
 }
 

@@ -96,7 +96,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	return o.Kind
 }
 
-// shareOf is the probability that a call which ends so is picked, if the node asks for a share.
+// shareOf is the probability that a call which ends so is sampled, if the node asks for a share.
 func (g *Gate) shareOf(k outcome.Kind) float64 {
 	if k == outcome.Failed && g.report.FailureFactor > 1 {
 		return g.share * g.report.FailureFactor
@@ -104,8 +104,8 @@ func (g *Gate) shareOf(k outcome.Kind) float64 {
 	return g.share
 }
 
-// countResult counts a success or a failure, which is picked if the random draw is below its share.
-// It returns the item of an ordinary call.
+// countResult counts a success or a failure, which is sampled if the random draw is below its
+// share. It returns the item of an ordinary call.
 func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now base.Instant) *item {
 	report, isFailure := &g.report, o.Kind == outcome.Failed
 	sampled := report.Share == nil || draw < g.shareOf(o.Kind) || granted.permit != ""
@@ -123,7 +123,7 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 		g.own = ownBreaker{}
 	}
 	b := g.breaker
-	// The success of a probe counts also after it has lost its place.
+	// The success of a probe counts also after another probe has replaced it.
 	if b.owns(granted) && (b.probe == granted || !isFailure) {
 		g.endLocalProbe(o, now)
 		return nil
@@ -232,7 +232,7 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	return i
 }
 
-// keepFailure needs a cluster. Without one, no report would ever take the text away.
+// keepFailure keeps the text only with a cluster. Without one, no report would ever take it away.
 func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
 	if !g.env.Settings.Standalone {
 		i.lastFailure = o.Failure

@@ -18,8 +18,8 @@ type Registration struct {
 	Metadata map[string]string
 	// Follows says that the policy follows the deployment.
 	Follows, IsAdaptive bool
-	// Classes and OfflineRules decide while the cluster does not have the circuit. OfflineRules puts
-	// the declared policy over the defaults.
+	// Classes and OfflineRules decide while the cluster does not have the circuit. OfflineRules
+	// puts the declared policy over the defaults.
 	Classes      map[string]base.ClassRule
 	OfflineRules func(defaults OfflineRules) OfflineRules
 }
@@ -55,7 +55,7 @@ func (g *Gate) Wanted() base.WantedCircuit {
 	return entry
 }
 
-// registerMessage needs the lock held. Client.sync adds the age of the process.
+// registerMessage needs the lock held. The session adds the age of the process.
 func (g *Gate) registerMessage() *base.CircuitRegistration {
 	r := &g.registration
 	return &base.CircuitRegistration{
@@ -81,6 +81,7 @@ func (g *Gate) awaitRegistration(now base.Instant) base.Instant {
 	return g.awaitViewUntil
 }
 
+// OnFollowed says that the cluster has answered a registration that follows the deployment.
 func (g *Gate) OnFollowed() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

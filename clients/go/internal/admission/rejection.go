@@ -75,7 +75,8 @@ func (g *Gate) reject(cause Cause, reason string, retry RetryHint) (*grant, base
 	return g.rejectIn(g.state, cause, reason, retry)
 }
 
-// rejectIn allocates only if the error differs from the last one.
+// rejectIn sets g.rejection, and returns the results of decide for it. It allocates only if the
+// rejection differs from the last one.
 func (g *Gate) rejectIn(state base.State, cause Cause, reason string, retry RetryHint) (*grant, base.Instant) {
 	next := Rejection{Circuit: g.name, State: state, Cause: cause, Reason: reason, Retry: retry}
 	switch {
@@ -105,7 +106,7 @@ func (g *Gate) awaitRampEnd(now base.Instant) {
 	}
 }
 
-// countRejection needs the lock.
+// countRejection counts the call that reject has refused, and returns its error.
 func (g *Gate) countRejection(now base.Instant) error {
 	g.rejections.Add(1)
 	if cause := g.rejection.Cause; cause != causeForced && cause != causeRamp && cause != causeShedding {

@@ -11,7 +11,7 @@ import (
 )
 
 // This file decides whether the rejections of siblings cancel probes, so that siblings must wait:
-// "Siblings" in docs/internals/protocol.md.
+// "Probes" in docs/internals/protocol.md.
 
 const (
 	// A cancellation within this time after the rejection of a sibling is blamed on that rejection.
@@ -20,7 +20,8 @@ const (
 	maxLateRounds = 3
 )
 
-// A cancellation is the moment at which the context of a probe ends. The work can return much later.
+// A cancellation is the moment at which the context of a probe ends. The work can return much
+// later.
 type cancellation struct {
 	at   atomic.Int64 // 0 before that moment.
 	stop func() bool

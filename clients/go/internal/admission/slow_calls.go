@@ -7,8 +7,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// timedCalls are the running calls that can still become slow. Their slots are used again, so a
-// call allocates nothing. A call that never ends leaves its slot when it becomes slow.
+// timedCalls are the running calls that can still become slow. Their entries are used again, so a
+// call allocates nothing. A call that never ends leaves its entry when it becomes slow.
 type timedCalls struct {
 	entries []timedCall
 	free    []int
@@ -18,7 +18,7 @@ type timedCalls struct {
 }
 
 type timedCall struct {
-	serial uint64 // 0 in a free slot.
+	serial uint64 // 0 in a free entry.
 	// The sum of the stalls is left out of this time, so that no call is slow by one.
 	slowAt base.Instant
 	grant  *grant

@@ -57,13 +57,13 @@ func (g *Gate) Age(items []TakenItem) {
 	}
 }
 
-// OnReported follows the answer to the items of the last take.
+// OnReported follows the answer to the items of the last Take.
 func (g *Gate) OnReported() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	hadProbe, hadHold := g.probes.onReported(), g.holdSent
 	if hadProbe {
-		g.askAt = 0 // The place of that probe is free.
+		g.askAt = 0 // The cluster can give the permit of that probe again.
 	}
 	if hadHold {
 		g.endHold()
@@ -73,6 +73,7 @@ func (g *Gate) OnReported() {
 	}
 }
 
+// SetOfflineAt sets the time from which the offline breaker decides. It is Never with a stream.
 func (g *Gate) SetOfflineAt(at base.Instant) {
 	g.update(func(base.Instant) {
 		g.offlineAt, g.streamed = at, g.streamed && at == base.Never
@@ -90,6 +91,7 @@ func (g *Gate) OnPolled() { g.update(func(base.Instant) { g.staleUntil = 0 }) }
 // OnUnreachable lets waiting calls decide again, because no node can be reached.
 func (g *Gate) OnUnreachable() { g.update(func(base.Instant) {}) }
 
+// OnNewCluster forgets the generations and revisions of a cluster that was replaced.
 func (g *Gate) OnNewCluster() {
 	g.update(func(now base.Instant) {
 		// The view still decides, but its generation means nothing in the new cluster.
@@ -101,6 +103,7 @@ func (g *Gate) OnNewCluster() {
 	})
 }
 
+// OnView takes the view of a node with a quorum, unless the gate has a newer one.
 func (g *Gate) OnView(message *base.CircuitView, fromStream bool) {
 	g.update(func(now base.Instant) {
 		if fromStream {

@@ -11,7 +11,8 @@ import (
 const (
 	// Less lost time than this excuses no timeout.
 	leastLostTime = 10 * time.Millisecond
-	// A timeout is excused if the wait exceeds a tenth of the call, or the wait and the stalls half.
+	// A timeout is excused if the wait exceeds a tenth of the call, or the wait and the stalls
+	// half.
 	waitPart, stallPart = 10, 2
 )
 
@@ -19,14 +20,14 @@ const (
 type Ticket struct {
 	*grant
 	timer     timerID
-	cohort    *cohort    // nil unless the call counts as running, or sharedPlace.
-	outer     *outerCall // nil unless the calls inside this one share its place or its permit.
-	slotOwner *outerCall // nil unless this call shares the place of another.
-	// Between these, the call has waited for the client. A rejection takes the place of the admission.
+	cohort    *cohort    // nil unless the call counts as running, or sharedSlot.
+	outer     *outerCall // nil unless the calls inside this one share its slot or its permit.
+	slotOwner *outerCall // nil unless this call shares the slot of another.
+	// The call has waited for the client between these. AdmittedAt is also the time of a rejection.
 	askedAt, AdmittedAt base.Instant
-	// The sum of the stalls of the process at admittedAt.
+	// The sum of the stalls of the process at AdmittedAt.
 	stalled time.Duration
-	// The successes of the gate at admittedAt.
+	// The successes of the gate at AdmittedAt.
 	successes uint64
 }
 
@@ -70,7 +71,7 @@ func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *oute
 	}
 }
 
-// takeSlot counts an admitted call as running, unless it shares the place of outer. A shared place
+// takeSlot counts an admitted call as running, unless it shares the slot of outer. A shared slot
 // is not passed on, so that it ends with the call that owns it.
 func (g *Gate) takeSlot(ctx context.Context, t *Ticket, outer *outerCall, timeout time.Duration) {
 	if outer.sharesSlot() {
@@ -88,9 +89,9 @@ type grant struct {
 	// Calls of an earlier epoch count in the totals only. See beginEpoch.
 	epoch  uint64
 	permit string
-	// It belongs to a probe that has not ended.
+	// The grant belongs to a probe that has not ended.
 	probing atomic.Bool
-	// It is set when a probe begins.
+	// period has the probes of the same half-open period. It is nil for other calls.
 	period       *probes
 	cancellation cancellation
 }

@@ -32,11 +32,11 @@ type view struct {
 	slow       time.Duration
 	classes    map[string]base.ClassRule
 	offline    OfflineRules
-	// Of a missing circuit: the rules below its own policy.
+	// The rules below the declared policy of a missing circuit.
 	defaults OfflineRules
 }
 
-// OfflineRules are those of a breaker. failures and rate are off if they are 0.
+// OfflineRules are the rules of an offline breaker. Failures and Rate are off if they are 0.
 type OfflineRules struct {
 	Failures, MinCalls int
 	Rate               float64
@@ -45,7 +45,7 @@ type OfflineRules struct {
 
 var builtInRules = OfflineRules{Failures: 5, MinCalls: 20, Window: 10 * time.Second, Open: time.Minute}
 
-// newView uses own only if the cluster does not have the circuit.
+// newView uses the registration only if the cluster does not have the circuit.
 func newView(message *base.CircuitView, own *Registration, now base.Instant) view {
 	rules := builtInRules
 	if sent := message.Offline; sent != nil {

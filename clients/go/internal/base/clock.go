@@ -13,16 +13,17 @@ type Instant int64
 const (
 	Never   = Instant(math.MaxInt64)
 	Forever = time.Duration(math.MaxInt64)
-	// The instant of clockStart. The fake time of testing/synctest begins decades before it.
+	// ClockOrigin is the instant of clockStart. Fake time, as in testing/synctest, begins decades
+	// earlier.
 	ClockOrigin = Instant(100 * 365 * 24 * time.Hour)
 )
 
 var clockStart = time.Now()
 
-// Now is half as expensive as time.Now, which also reads the wall clock.
+// Now reads the clock. It is half as expensive as time.Now, which also reads the wall clock.
 func Now() Instant { return ClockOrigin + Instant(time.Since(clockStart)) }
 
-// Add saturates at never.
+// Add saturates at Never.
 func (t Instant) Add(d time.Duration) Instant {
 	if d > 0 && t > Never-Instant(d) {
 		return Never
@@ -30,6 +31,7 @@ func (t Instant) Add(d time.Duration) Instant {
 	return t + Instant(d)
 }
 
+// Since is negative if earlier is the later instant.
 func (t Instant) Since(earlier Instant) time.Duration { return time.Duration(t - earlier) }
 
 // Jitter is d times a random factor between low and high.
@@ -56,8 +58,10 @@ func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 // A Signal wakes one goroutine. It is kept until that goroutine waits.
 type Signal chan struct{}
 
+// NewSignal returns a signal that has not been sent.
 func NewSignal() Signal { return make(Signal, 1) }
 
+// Send never blocks.
 func (s Signal) Send() {
 	select {
 	case s <- struct{}{}:
@@ -68,6 +72,7 @@ func (s Signal) Send() {
 // A Broadcast wakes all goroutines that wait now. Its owner's lock protects it.
 type Broadcast struct{ next chan struct{} }
 
+// Channel is closed by the next Send.
 func (b *Broadcast) Channel() <-chan struct{} {
 	if b.next == nil {
 		b.next = make(chan struct{})
@@ -75,6 +80,7 @@ func (b *Broadcast) Channel() <-chan struct{} {
 	return b.next
 }
 
+// Send wakes the goroutines that have called Channel since the last Send.
 func (b *Broadcast) Send() {
 	if b.next != nil {
 		close(b.next)

@@ -16,8 +16,10 @@ type Mailbox[T any] struct {
 	full   bool
 }
 
+// NewMailbox returns an empty mailbox.
 func NewMailbox[T any]() *Mailbox[T] { return &Mailbox[T]{wake: NewSignal()} }
 
+// Put never blocks. It drops the value if MailboxSize values wait.
 func (m *Mailbox[T]) Put(value T) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

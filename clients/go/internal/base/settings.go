@@ -1,3 +1,7 @@
+// Package base has what all other packages of the client need: the clock, the stalls of the
+// process, the log, the settings, and the messages of the protocol.
+//
+// It does not know how a circuit decides, and it imports no other package of the client.
 package base
 
 import "time"

@@ -14,11 +14,12 @@ const (
 	shortestPause = 3 * time.Second
 )
 
-// A Stalls measures the time in which the process does not run. It has a timer and no
-// goroutine, so a standalone client has none either.
+// Stalls measures the time in which the process does not run: "Lost time" in
+// docs/internals/protocol.md. It has a timer and no goroutine, so a standalone client has none
+// either.
 type Stalls struct {
-	lastTick  atomic.Int64 // An instant, or 0 while the meter does not run.
-	total     atomic.Int64 // A duration.
+	lastTick  atomic.Int64 // The instant of the last tick, or 0 while no timer runs.
+	total     atomic.Int64 // The sum of all stalls, in nanoseconds.
 	lastPause atomic.Pointer[Pause]
 
 	mu    sync.Mutex
@@ -28,6 +29,7 @@ type Stalls struct {
 // A Pause is a time in which the process did not run. Each has an address of its own.
 type Pause struct{ length time.Duration }
 
+// Start begins the measurement. Until then there are no stalls.
 func (m *Stalls) Start() {
 	// Fake time has no stalls, and ticks would hide a deadlock from testing/synctest.
 	if Now() < ClockOrigin {
@@ -46,6 +48,7 @@ func (m *Stalls) Start() {
 	})
 }
 
+// Stop ends the measurement. The sum so far stays.
 func (m *Stalls) Stop() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

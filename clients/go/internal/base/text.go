@@ -21,7 +21,7 @@ func Escaped(text string) string {
 	return safe.String()
 }
 
-// WithoutControls also makes valid UTF-8.
+// WithoutControls replaces each control character with a space, and makes valid UTF-8.
 func WithoutControls(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {

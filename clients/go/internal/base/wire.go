@@ -8,10 +8,13 @@ import (
 	"time"
 )
 
-// The messages of fleet.proto and events.proto, as far as the client needs them.
+// The messages of fleet.proto and events.proto, as far as the client needs them: "Encoding" in
+// docs/internals/protocol.md. Those files document the fields.
 
+// An Object is a JSON object.
 type Object = map[string]any
 
+// A Name identifies a circuit. Scope can be empty.
 type Name struct {
 	Scope      string `json:"scope,omitempty"`
 	Identifier string `json:"identifier"`
@@ -20,6 +23,7 @@ type Name struct {
 // String is for logs and the texts of errors.
 func (n Name) String() string { return Escaped(n.Joined()) }
 
+// Joined is "scope / identifier", with all its characters as they are.
 func (n Name) Joined() string {
 	if n.Scope == "" {
 		return n.Identifier
@@ -37,8 +41,10 @@ const (
 	StateOpen     State = "open"
 )
 
+// Millis is a duration in milliseconds.
 type Millis uint64
 
+// Duration saturates at the longest duration.
 func (m Millis) Duration() time.Duration {
 	return time.Duration(min(m, Millis(Forever/time.Millisecond))) * time.Millisecond
 }
@@ -83,7 +89,7 @@ type CircuitRegistration struct {
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	Follow     bool              `json:"follow,omitempty"`
 	ProcessAge Millis            `json:"process_age_ms,omitempty"`
-	// Whether Policy has this option, which needs feature level 8.
+	// Adaptive says that Policy has this option, which needs feature level 8. It is not sent.
 	Adaptive bool `json:"-"`
 }
 
@@ -168,9 +174,10 @@ type Summary struct {
 	TrailingFailures uint64 `json:"trailing_failures,omitempty"`
 }
 
-// Calls are those that count for rates.
+// Calls counts the calls that count for rates.
 func (s *Summary) Calls() uint64 { return s.Successes + s.Failures + s.Slow }
 
+// Total counts all calls, also the ignored and the rejected ones.
 func (s *Summary) Total() uint64 { return s.Calls() + s.Ignored + s.Rejected }
 
 type Sample struct {
@@ -323,7 +330,7 @@ type EventFields struct {
 	NewState                         State `json:"new_state"`
 }
 
-// Encode takes only values that JSON can express: Policy.encode lets no NaN pass.
+// Encode takes only values that JSON can express: package brama lets no NaN into a policy.
 func Encode(message any) []byte {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
@@ -334,6 +341,7 @@ func Encode(message any) []byte {
 	return bytes.TrimSpace(text.Bytes())
 }
 
+// RandomID has 128 random bits, as 32 hexadecimal digits.
 func RandomID() string {
 	var id [16]byte
 	if _, err := rand.Read(id[:]); err != nil {

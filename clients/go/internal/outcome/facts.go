@@ -19,7 +19,7 @@ var codeForm = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_.-]{0,63}$`)
 // Facts are what the dependency has said with a failure: "Facts" in docs/internals/protocol.md.
 // They never change, so failures can share them.
 type Facts struct {
-	// It is empty for a group.
+	// A group has only members, so its chainFacts are empty.
 	chainFacts
 	members []chainFacts
 }
@@ -59,7 +59,7 @@ type retryTime struct {
 	isStated bool
 }
 
-// A codeList has its empty places at the end.
+// A codeList has its empty entries at the end.
 type codeList [maxCodes]string
 
 func (l *codeList) add(codes ...string) {
@@ -75,9 +75,9 @@ type statement struct {
 	chainFacts
 	// The plain name of the type that has the status.
 	typeName string
-	// It has a code of gRPC or Connect, which takes the place of a status.
+	// The error has a code of gRPC or Connect, which takes the place of a status.
 	isRPC bool
-	// It is a cancellation or a rejection, and so says nothing about the dependency.
+	// The error is a cancellation or a rejection, and so says nothing about the dependency.
 	isAborted bool
 }
 
@@ -141,7 +141,8 @@ func factsOf(err error, found *findings, class string, hidesCodes bool, reportsL
 	return &Facts{f.chainFacts, f.members}
 }
 
-// searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that text.
+// searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that
+// text.
 func searchFacts(err error, grpcClass string, hidesCodes bool) Facts {
 	var s factSearch
 	chains := s.visit(err)

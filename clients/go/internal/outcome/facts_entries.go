@@ -25,10 +25,12 @@ func (e FactEntries) indexOf(f *Failure) int {
 	})
 }
 
+// HasRoomFor reports whether Add would count the facts of the failure, or it has none.
 func (e FactEntries) HasRoomFor(f *Failure) bool {
 	return f.Facts == nil || len(e) < maxFactEntries || e.indexOf(f) >= 0
 }
 
+// Add counts a failure that has facts. It drops new facts if all entries are taken.
 func (e *FactEntries) Add(f *Failure, durationMs uint32) {
 	entry := factEntry{f.Facts, f.Class, 1, durationMs}
 	if index := e.indexOf(f); index >= 0 {

@@ -64,13 +64,13 @@ func plainName(name string) string {
 // A shape says where the values of a type can have facts.
 type shape struct {
 	members []member
-	// Its Code is a status. That of other types can be one of SMTP, a database or a process.
+	// The Code of the type is an HTTP status. Otherwise it can be of SMTP, a database or a process.
 	isAboutHTTP bool
 	isGRPC      bool
-	// Its Code can be a SQLSTATE.
+	// The type has a field Severity, so its Code can be a SQLSTATE.
 	hasSeverity bool
 	types       typeList
-	// It is nil unless the type has facts outside its members.
+	// readDriver is nil unless the type has facts outside its members.
 	readDriver func(error, statement) statement
 }
 
@@ -162,7 +162,7 @@ func (s *shape) addFields(t reflect.Type) {
 		s.isAboutHTTP = s.isAboutHTTP || isStatusText || slices.Contains([]string{"body", "header", "headers"}, name)
 		s.hasSeverity = s.hasSeverity || name == "severity"
 		if field.Anonymous && roles[name] == roleWriteErrors {
-			continue // It is a base, whose fields are visible.
+			continue // The field is an embedded base, whose fields are visible.
 		}
 		if field.Type == reflect.TypeFor[*http.Response]() {
 			s.members = append(s.members, member{role: rolePart, field: field.Index, valueType: field.Type})

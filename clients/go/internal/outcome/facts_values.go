@@ -34,11 +34,11 @@ var rpcNames = func() map[string]bool {
 type reading struct {
 	statement
 	search *factSearch
-	// It serves if no header has a time.
+	// retryOfField serves if no header has a time.
 	retryOfField retryTime
 	// The least specific code: Google has INVALID_ARGUMENT there for an invalid key.
 	state string
-	// The errors that it has in fields or getters.
+	// The errors that the error has in fields or getters.
 	cause       error
 	writeErrors []error
 }

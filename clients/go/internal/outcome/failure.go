@@ -16,19 +16,19 @@ const (
 )
 
 // A Failure describes a failed call to the fleet. Few reasons are ever sent, so each keeps its
-// secrets and its length until publicReason. It is a text, because an error can change, and its
+// secrets and its length until PublicReason. It is a text, because an error can change, and its
 // methods must not run in another goroutine.
 type Failure struct {
 	Reason, Class string
-	frozen        *frozenError // It takes the place of reason.
+	frozen        *frozenError // If it is set, it has the text in place of Reason.
 	RetryAfter    time.Duration
-	// The name of a type. It takes the place of class if the circuit has a rule for it, and does
-	// not ignore class.
+	// TypeClass is the name of a type. It replaces Class if the circuit has a rule for it, and does
+	// not ignore Class.
 	TypeClass string
 	Facts     *Facts // nil if the class says all.
 }
 
-// Text still has its secrets.
+// Text is the reason, which still has its secrets.
 func (f *Failure) Text() string {
 	if f.frozen != nil {
 		return f.frozen.request.Error()

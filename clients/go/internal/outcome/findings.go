@@ -33,21 +33,21 @@ const (
 // allocate, or panic for a nil pointer.
 type findings struct {
 	text, typeName string
-	// It takes the place of text.
+	// If frozen is set, it has the text.
 	frozen *frozenError
 	// The class and the retry time of a Failure.
 	class      string
 	retryAfter time.Duration
-	// status is that of a method, and is a class. response can also be that of a field.
+	// status comes from a method of an error, and is a class. response can also come from a field.
 	status, response int
 	// The type of the error that has the response.
 	responseType string
 	grpcClass    string
 	// The circuit of a RejectedError.
 	rejectedBy base.Name
-	// deadline is that of a context. timeout is any other.
+	// deadline means the deadline of a context, and timeout means any other time limit.
 	deadline, timeout, cancelled, rejection, mistake bool
-	// The wait for a place of a pool has timed out. A dependency that hangs causes that, too.
+	// The wait for a connection of a pool has timed out. A dependency that hangs causes that, too.
 	poolTimeout bool
 	// The text can have the body of a response.
 	hasBody bool

@@ -1,3 +1,8 @@
+// Package outcome turns the error or the result of a call into its outcome, class, reason and
+// facts.
+//
+// It does not know the state of a circuit. It reads the errors and responses of the packages net
+// and net/http, but it opens no connection.
 package outcome
 
 import (
@@ -6,7 +11,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// A Kind is that of an outcome. The first three are the codes of ReportItem.order.
+// A Kind says as what a call counts. The first three are the codes of ReportItem.order.
 type Kind uint8
 
 const (
@@ -22,13 +27,14 @@ type Outcome struct {
 	Failure
 	Kind    Kind
 	WasSlow bool
-	// Its caller has cancelled the call, or its error is a rejection by its own circuit.
+	// The caller has cancelled the call, or its error is a rejection by its own circuit.
 	Cancelled, RejectedInside bool
 	// How long a failure with facts has run. It is 0 without report.load.
 	DurationMs uint32
 }
 
-// AddDuration lets the cluster find the timeout at which calls really fail.
+// AddDuration notes how long a failure with facts has run, so that the cluster can find the timeout
+// at which calls really fail.
 func (o *Outcome) AddDuration(admittedAt base.Instant) {
 	if o.Class == ClassTimeout {
 		o.Facts = timeoutFacts

@@ -12,7 +12,8 @@ import (
 type OwnErrors struct {
 	// Failure and Rejection are the pointer types of brama.Failure and brama.RejectedError.
 	Failure, Rejection reflect.Type
-	// ReadFailure and ReadRejection get only errors of their type. They can panic for a nil pointer.
+	// ReadFailure and ReadRejection get only errors of their type. They can panic for a nil
+	// pointer.
 	ReadFailure   func(error) (class string, retryAfter time.Duration)
 	ReadRejection func(error) (circuit base.Name)
 }

@@ -12,7 +12,7 @@ func retryOfHeader(header http.Header) retryTime {
 	return cmp.Or(parseRetry(header.Get("Retry-After-Ms"), time.Millisecond), standardRetry(header))
 }
 
-// standardRetry reads only Retry-After.
+// standardRetry reads only Retry-After, as seconds or as a date.
 func standardRetry(header http.Header) retryTime {
 	text := header.Get("Retry-After")
 	if seconds := parseRetry(text, time.Second); seconds.isStated || text == "" {

@@ -35,7 +35,7 @@ type resultType struct {
 	of      reflect.Type
 	warning string
 	applies func(result any) bool
-	// It is false for a harmless type, and after the warning.
+	// canWarn is false for a harmless type, and after the warning.
 	canWarn atomic.Bool
 }
 

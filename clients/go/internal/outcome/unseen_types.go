@@ -51,8 +51,8 @@ func isStream(t reflect.Type) bool {
 	return (receives && strings.Contains(plainTypeName(t), "Stream")) || has(t.MethodByName("CloseSend"))
 }
 
-// isLazyQuery knows the rows of database/sql and pgx, whose errors wait for Scan, and the queries of
-// builders such as bun and ent.
+// isLazyQuery knows the rows of database/sql and pgx, whose errors wait for Scan, and the queries
+// of builders such as bun and ent.
 func isLazyQuery(t reflect.Type) bool {
 	scan, canScan := t.MethodByName("Scan")
 	if !canScan || scan.Type.NumIn() < 2 {

@@ -35,8 +35,10 @@ func (rt *Runtime) AwaitAllDown(ctx context.Context, since base.Instant) {
 // MaxShare limits the share of calls that a gate samples, from 0 to 1.
 func (rt *Runtime) MaxShare() float64 { return rt.pace.Load().MaxShare }
 
+// ClusterID is "" until a node with a quorum has answered.
 func (rt *Runtime) ClusterID() string { return *rt.cluster.Load() }
 
+// ReportInterval is that of the settings, or a longer one that the cluster asks for.
 func (rt *Runtime) ReportInterval() time.Duration {
 	return max(rt.settings.ReportInterval, rt.pace.Load().Report.Duration())
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // retry repeats attempt on the nodes until it succeeds, fails for good, or ctx ends. ctx comes
-// from limit.
+// from Limit.
 func (rt *Runtime) retry(ctx context.Context, repeatable bool, attempt func(transport.Node) *transport.Error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -18,7 +18,7 @@ type feed struct {
 	*transport.Stream
 	first    *base.SyncResponse
 	circuits int
-	// It ends the context that it was opened with.
+	// cancel ends the context that the stream was opened with.
 	cancel context.CancelFunc
 }
 
@@ -80,7 +80,7 @@ func (s *feed) close() {
 // A replacement opens the next stream while the current one works, and then ends the current one.
 type replacement struct {
 	cancel context.CancelFunc
-	// It is closed after at most one stream.
+	// opened is closed after at most one stream.
 	opened chan *feed
 }
 

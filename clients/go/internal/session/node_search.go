@@ -25,14 +25,15 @@ const (
 )
 
 // A nodeSearch reads views from further nodes while its watcher has no stream. It finds a node
-// with a quorum beside a silent one, or else the newest modes.
+// with a quorum beside a silent one, or else the newest modes: "A silent node" in
+// docs/internals/protocol.md.
 type nodeSearch struct {
 	watcher *watcher
 	wake    base.Signal
 
-	// Its holder takes no other lock.
+	// The holder of mu takes no other lock.
 	mu sync.Mutex
-	// The node of the watcher's attempt, and when that began by Client.runningTime.
+	// The node of the watcher's attempt, and when that began by Stalls.RunningTime.
 	inUse      transport.Node
 	inUseSince base.Instant
 	// The time after which a node is silent. It is 0 until a call needs a view.
@@ -42,10 +43,10 @@ type nodeSearch struct {
 	hasWinner bool
 }
 
-// An inquiry is one request of a search.
+// An inquiry is one request of a nodeSearch.
 type inquiry struct {
 	began base.Instant
-	// It names so many of the watcher's first gates.
+	// The request names so many of the watcher's first gates.
 	gates              int
 	running, hasQuorum bool
 }

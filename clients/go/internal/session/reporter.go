@@ -63,6 +63,7 @@ func newReporter(rt *Runtime) *reporter {
 	}
 }
 
+// Hurry asks for a report of g before its time.
 func (r *reporter) Hurry(g *admission.Gate, why admission.Urgency) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -92,12 +93,14 @@ func (r *reporter) ReportWithin(limit time.Duration, now base.Instant) {
 	}
 }
 
+// delayUntil holds back the reports that can wait.
 func (r *reporter) delayUntil(until base.Instant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.delayedUntil = until
 }
 
+// IsOwn reports whether this is the current or the previous session of the client.
 func (r *reporter) IsOwn(session string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -22,7 +22,7 @@ const (
 type requester struct {
 	runtime *Runtime
 	wake    base.Signal
-	// It limits the concurrent requests for permits.
+	// acquiring limits the concurrent requests for permits.
 	acquiring chan struct{}
 
 	mu     sync.Mutex

@@ -1,3 +1,7 @@
+// Package session connects the gates of a client to the cluster. It watches views, sends reports,
+// registers circuits, and asks for permits.
+//
+// It does not know how a program guards its work.
 package session
 
 import (
@@ -24,7 +28,8 @@ type Options struct {
 	Service, Version string
 	// NewError makes the error that a rejected caller gets. It always returns the same type.
 	NewError func(admission.Rejection) error
-	// OnConnectivity follows each change between online and offline. It must not block, and can be nil.
+	// OnConnectivity follows each change between online and offline. It must not block, and can be
+	// nil.
 	OnConnectivity func(online bool)
 }
 
@@ -43,13 +48,13 @@ type Runtime struct {
 	reporter   *reporter
 	requester  *requester
 	timekeeper *timekeeper
-	// It limits the concurrent requests of the program.
+	// requesting limits the concurrent requests of the program.
 	requesting chan struct{}
 
 	// The life of the goroutines.
 	ctx  context.Context
 	stop context.CancelCauseFunc
-	// It is closed when the last goroutine ends after stop.
+	// done is closed when the last goroutine ends after stop.
 	done chan struct{}
 
 	// The client is standalone or closed.
@@ -170,6 +175,7 @@ func (rt *Runtime) onGoroutineEnd() {
 	}
 }
 
+// WithTimeout adds Settings.Timeout to a context without a deadline.
 func (rt *Runtime) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)

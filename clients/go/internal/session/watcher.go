@@ -20,7 +20,7 @@ const (
 )
 
 // A watcher keeps the views of some circuits current: "Watch" in docs/internals/protocol.md.
-// watch.go opens its streams, and poll.go works without them.
+// feed.go opens its streams, and poller.go works without them.
 type watcher struct {
 	runtime *Runtime
 	added   base.Signal
@@ -35,7 +35,7 @@ type watcher struct {
 	mu        sync.Mutex
 	gates     []*admission.Gate
 	size      int
-	offlineAt base.Instant // never while there is a stream.
+	offlineAt base.Instant // Never while there is a stream.
 }
 
 // add reports whether the watcher had room.

@@ -11,7 +11,8 @@ import (
 
 const (
 	idleLimit = 30 * time.Second
-	// maxRequests limits the concurrent requests of the program, so that a client has few connections.
+	// maxRequests limits the concurrent requests of the program, so that a client has few
+	// connections.
 	MaxRequests = 8
 	idlePerNode = MaxRequests
 )
@@ -76,6 +77,7 @@ func (n *HTTP) keepIdle(node Node, conn *connection) {
 	}
 }
 
+// Close closes the idle connections. Later requests keep none open.
 func (n *HTTP) Close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

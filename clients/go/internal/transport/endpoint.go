@@ -8,6 +8,7 @@ import (
 	"strconv"
 )
 
+// An Endpoint is one entry of the program's list of nodes. Address is host:port.
 type Endpoint struct {
 	Host, Address string
 	TLS           bool
@@ -15,6 +16,8 @@ type Endpoint struct {
 
 var endpointForm = regexp.MustCompile(`^(?:(https?)://)?([^\s/?#@]+)/?$`)
 
+// ParseEndpoint takes host:port, or a URL with http or https and no path. It returns false for any
+// other text.
 func ParseEndpoint(text string) (Endpoint, bool) {
 	parts := endpointForm.FindStringSubmatch(text)
 	if parts == nil {

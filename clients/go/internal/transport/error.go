@@ -12,7 +12,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// A Error says that a node has refused a request, or has not answered. brama.ClusterError has
+// An Error says that a node has refused a request, or has not answered. brama.ClusterError has
 // the same fields, and documents them.
 type Error struct {
 	Node, Reason string
@@ -58,6 +58,7 @@ func EntryRefusal(at Node, refused *base.EntryError) *Error {
 	return &Error{Node: at.Address, Reason: refused.Reason, Err: errors.New(refused.Message)}
 }
 
+// NoQuorum is the error of a node that has answered without a quorum.
 func NoQuorum(at Node) *Error {
 	return &Error{Node: at.Address, Reason: reasonNoLeader, Err: errors.New("the node has no quorum")}
 }

@@ -1,3 +1,7 @@
+// Package transport has the connections to the nodes, with TLS and tokens, and chooses the node for
+// each attempt.
+//
+// It knows no circuits, and imports only package base.
 package transport
 
 import (
@@ -15,20 +19,20 @@ import (
 
 const maxResponse = 32 << 20
 
-// The HTTP makes HTTP/1.1 requests, each in the goroutine of its caller. An http.Transport has
+// HTTP makes HTTP/1.1 requests, each in the goroutine of its caller. An http.Transport has
 // goroutines for which Close could not wait, and does not tell whether a request was sent.
 type HTTP struct {
 	HTTPOptions
 
 	mu sync.Mutex
-	// It is nil after close.
+	// idle is nil after Close.
 	idle map[Node][]*connection
-	// These serve while a file is being replaced.
+	// The last valid token and certificates serve while their file is being replaced.
 	lastToken string
 	lastTLS   *tls.Config
 }
 
-// HTTPOptions are what a network needs from its client. All fields are required.
+// HTTPOptions are what HTTP needs from its client. All fields are required.
 type HTTPOptions struct {
 	Nodes       *Nodes
 	Credentials Credentials
@@ -45,7 +49,7 @@ func NewHTTP(options HTTPOptions) *HTTP {
 	return &HTTP{HTTPOptions: options, idle: map[Node][]*connection{}}
 }
 
-// A Request has no body if body is nil.
+// A Request has no body if Body is nil.
 type Request struct {
 	Method, Path string
 	Body         []byte

@@ -24,11 +24,12 @@ const (
 // A Node is one address of an endpoint.
 type Node struct {
 	Endpoint
-	// It is ip:port, or "" while the name has no address.
+	// socket is ip:port, or "" while the name has no address.
 	socket string
 }
 
-// Nodes are the addresses of all endpoints, and what the latest attempts have shown about them.
+// Nodes are the addresses of all endpoints, and what the latest attempts have shown about them:
+// "Choose a node" in docs/internals/protocol.md.
 type Nodes struct {
 	unreachable atomic.Bool
 
@@ -39,7 +40,7 @@ type Nodes struct {
 
 type nodeEntry struct {
 	Endpoint
-	// There is at least one, which can be "".
+	// An entry has at least one socket, which can be "".
 	sockets []string
 	// When the latest attempt on a socket began, if it has not reached the node.
 	downAt map[string]base.Instant
@@ -70,7 +71,7 @@ func (n *Nodes) add(e Endpoint) {
 	n.entries = append(n.entries, entry)
 }
 
-// The list of entries does not change after the start, so this needs no lock.
+// indexOf needs no lock, because the list of entries does not change after the start.
 func (n *Nodes) indexOf(at Node) int {
 	return slices.IndexFunc(n.entries, func(entry *nodeEntry) bool { return entry.Endpoint == at.Endpoint })
 }
@@ -147,7 +148,7 @@ func lookUp(ctx context.Context, e Endpoint, limit time.Duration) (sockets []str
 	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", e.Host)
 	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] })
 	slices.SortStableFunc(found, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
-	_, port, _ := net.SplitHostPort(e.Address) // parseEndpoint has joined them.
+	_, port, _ := net.SplitHostPort(e.Address) // ParseEndpoint has joined them.
 	for _, address := range found {
 		if socket := net.JoinHostPort(address.Unmap().String(), port); !slices.Contains(sockets, socket) {
 			sockets = append(sockets, socket)

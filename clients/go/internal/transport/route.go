@@ -22,7 +22,7 @@ type Route struct {
 	// The route of a request begins at the node of the stream. In a crowd it stays there.
 	followsStream bool
 	token         string
-	// It ends a pause, and can be nil.
+	// Wake ends a pause, and can be nil.
 	Wake base.Signal
 	// The last move that the route knows. With nil, it follows none.
 	move *move
@@ -34,7 +34,7 @@ func (r *Route) Restart() { r.failures = 0 }
 // SkipMoves makes the route follow only the moves from now on.
 func (r *Route) SkipMoves() { r.move = r.router.move.Load() }
 
-// Node is that of the next attempt. It can wait for the lookup of a name.
+// Node returns the node of the next attempt. It can wait for the lookup of a name.
 func (r *Route) Node(ctx context.Context) Node {
 	if r.HasMoved() {
 		r.move = r.router.move.Load()

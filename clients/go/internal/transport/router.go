@@ -52,11 +52,12 @@ func (r *Router) SetStreamNode(at Node) { r.streamNode.Store(&at) }
 // Attempts that still wait for another node then end, and their routes continue at this one.
 type move struct {
 	to Node
-	// It ends with the next move.
+	// lasts ends with the next move.
 	lasts context.Context
 	end   context.CancelFunc
 }
 
+// MoveTo makes all routes continue at the node, and ends their attempts on other nodes.
 func (r *Router) MoveTo(at Node) {
 	next := &move{to: at}
 	next.lasts, next.end = context.WithCancel(context.Background())

@@ -73,9 +73,10 @@ func (s *Stream) Next(silentAt base.Instant) ([]byte, *Error) {
 	return nil, Broken(s.Node, cmp.Or(s.lines.Err(), io.EOF))
 }
 
-// EndAt makes next fail from that time on. Any goroutine can call it.
+// EndAt makes Next fail from that time on. Any goroutine can call it.
 func (s *Stream) EndAt(at base.Instant) { s.setDeadline(&s.endsAt, at) }
 
+// HasEnded reports whether the time of EndAt has come.
 func (s *Stream) HasEnded(now base.Instant) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,6 +91,7 @@ func (s *Stream) setDeadline(field *base.Instant, at base.Instant) {
 	_ = s.conn.SetDeadline(time.Now().Add(min(s.silentAt, s.endsAt).Since(base.Now())))
 }
 
+// Close closes the connection. It must be called once.
 func (s *Stream) Close() {
 	s.release()
 	s.conn.close()
