@@ -5,9 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"strings"
 	"sync"
@@ -291,4 +294,39 @@ func (b *lockedBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.text.String()
+}
+
+// An errorLog passes on the errors in the attributes of its records.
+type errorLog struct {
+	slog.Handler
+	errs chan error
+}
+
+func (l errorLog) Handle(_ context.Context, record slog.Record) error {
+	record.Attrs(func(attribute slog.Attr) bool {
+		if err, isError := attribute.Value.Any().(error); isError {
+			select {
+			case l.errs <- err:
+			default:
+			}
+		}
+		return true
+	})
+	return nil
+}
+
+func TestEachErrorOfANodeHasThePublicType(t *testing.T) {
+	refusing := httptest.NewServer(http.NotFoundHandler())
+	defer refusing.Close()
+	log := errorLog{silent.Handler(), make(chan error, 1)}
+	client := newClient(t, Config{Endpoints: []string{refusing.URL}, Timeout: waitLimit, Logger: slog.New(log)})
+	circuit := client.MustCircuit(Settings{Name: "pay"})
+	_, ofStatus := circuit.Status(background)
+	_, ofSubscribe := client.Subscribe(background, Filter{}, func(Event) {})
+	for _, err := range []error{
+		ofStatus, ofSubscribe, circuit.Register(background), circuit.Open(background, "", 0), circuit.Reset(background, ""),
+		client.Health().LastError, receive(t, log.errs),
+	} {
+		equal(t, fmt.Sprintf("%T", err), "*brama.ClusterError")
+	}
 }
