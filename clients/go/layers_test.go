@@ -84,8 +84,8 @@ func TestEachRoomKnowsOnlyWhatIsBelowIt(t *testing.T) {
 			return err
 		}
 		files[filepath.Dir(path)]++
-		// The driver of the conformance suite is a program above the public API.
-		if parts := strings.Split(filepath.ToSlash(path), "/"); parts[0] == "internal" && parts[1] != "driver" {
+		// The driver of the conformance suite and the generator of the reference are programs.
+		if parts := strings.Split(filepath.ToSlash(path), "/"); parts[0] == "internal" && parts[1] != "driver" && parts[1] != "reference" {
 			if r, isRoom := rooms[parts[1]]; isRoom {
 				r.check(t, path)
 			} else {
