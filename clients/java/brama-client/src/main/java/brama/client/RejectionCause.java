@@ -1,6 +1,5 @@
 package brama.client;
 
-
 /**
  * What has stopped a call, in a {@link RejectedException}. Serialized exceptions have the name of
  * this type, so it stays in this package. It has one constant for each {@code RejectionKind}.

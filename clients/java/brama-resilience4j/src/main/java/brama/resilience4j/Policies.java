@@ -95,14 +95,14 @@ final class Policies {
   private Policy whileHalfOpen(Policy policy) {
     int permitted = config.getPermittedNumberOfCallsInHalfOpenState();
     int probes = limit("permittedNumberOfCallsInHalfOpenState", permitted, 1, 1000);
-    int counted = Math.min(probes, config.getMinimumNumberOfCalls());
+    int deciding = Math.min(probes, config.getMinimumNumberOfCalls());
     int failures =
         share(config.getFailureRateThreshold())
-            .multiply(BigDecimal.valueOf(counted))
+            .multiply(BigDecimal.valueOf(deciding))
             .setScale(0, RoundingMode.CEILING)
             .intValue();
     if (limitsSlowCalls()
-        && counted > 1
+        && deciding > 1
         && config.getSlowCallRateThreshold() != config.getFailureRateThreshold()) {
       warn.accept("slowCallRateThreshold does not apply to probes: a slow probe has failed");
     }
@@ -110,7 +110,7 @@ final class Policies {
         policy
             .halfOpenMaxProbes(probes)
             .halfOpenFailures(failures)
-            .halfOpenSuccesses(counted - failures + 1);
+            .halfOpenSuccesses(deciding - failures + 1);
     Duration timeout = config.getMaxWaitDurationInHalfOpenState();
     if (timeout.compareTo(SHORTEST) < 0) {
       return counted;
