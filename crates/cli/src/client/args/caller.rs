@@ -1,7 +1,7 @@
 //! Who runs a command that changes circuits. The events of the changes say so.
 
 use clap::Args;
-use nix::unistd::{User, getuid};
+use nix::unistd::{User, gethostname, getuid};
 
 /// The option of all commands that change circuits.
 #[derive(Args, Clone, Debug)]
@@ -26,6 +26,5 @@ fn user_name() -> Option<String> {
 
 /// Where the request comes from: `brama@` and the name of this host.
 pub(crate) fn origin() -> Option<String> {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-    Some(format!("brama@{}", host.trim()))
+    Some(format!("brama@{}", gethostname().ok()?.to_string_lossy()))
 }
