@@ -51,7 +51,7 @@ use crate::server::request_stats::RequestStats;
 use crate::server::{self, GrpcService, Services, accept};
 use crate::system_clock::SystemClock;
 use crate::tasks::backups::Schedule;
-use crate::tasks::controller::{Control, Tuning};
+use crate::tasks::controller::Control;
 use crate::tasks::departures::Departures;
 use crate::tasks::rollouts::Rollouts;
 use crate::tasks::{timers, webhooks};
@@ -229,7 +229,7 @@ impl Node {
         };
         let (set_quorum, quorum) = watch::channel(false);
         let notifier = EventNotifier::new();
-        let control = Control::new(replica.clone(), Tuning::default());
+        let control = Control::new(replica.clone(), config.tuning);
         // It stops with the timers, after the calls in flight.
         let (fleet, serve_fleet) = Fleet::new(
             replica.clone(),

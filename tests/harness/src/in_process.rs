@@ -10,6 +10,7 @@ use std::time::Duration;
 use brama_node::Node;
 use brama_node::config::{Config, Override, Sources, load};
 use brama_node::lifecycle::StartError;
+use brama_node::tasks::controller::Tuning;
 use tempfile::TempDir;
 
 use crate::certificates::Certificates;
@@ -41,6 +42,8 @@ pub struct Options {
     pub peer_links: bool,
     /// `security.mode` of all nodes. `None`: they have no `[security]`.
     pub security: Option<&'static str>,
+    /// The numbers of the controller. A test lengthens a timer that it would otherwise race.
+    pub tuning: Tuning,
 }
 
 impl Default for Options {
@@ -54,6 +57,7 @@ impl Default for Options {
             links: false,
             peer_links: false,
             security: None,
+            tuning: Tuning::default(),
         }
     }
 }
@@ -263,7 +267,10 @@ impl Member {
         };
         let loaded = load(&sources).unwrap_or_else(|error| panic!("{error}"));
         Self {
-            config: loaded.config,
+            config: Config {
+                tuning: options.tuning,
+                ..loaded.config
+            },
             node: None,
             link: options.links.then(|| Link::to(spec.client)),
             spec,

@@ -34,6 +34,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use brama_control::Tuning;
 use brama_core::command::Bootstrap;
 use brama_core::limits::Limits;
 use brama_core::policy::{GlobalOptions, Policy};
@@ -74,6 +75,8 @@ pub struct Config {
     pub history: HistoryConfig,
     /// `[webhooks]`
     pub webhooks: WebhooksConfig,
+    /// The numbers of the controller. No key sets them: tests change them to lengthen its timers.
+    pub tuning: Tuning,
 }
 
 /// `[node]`: this node's identity and addresses.

@@ -48,6 +48,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         security,
         history,
         webhooks,
+        tuning: _,
     } = config;
     let file = |path: fn(&SecurityConfig) -> &PathBuf| Some(path(security.as_ref()?).display().to_string());
     let public = security

@@ -40,6 +40,7 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
     }
     let history = validator.history(&raw.history)?;
     Ok(Config {
+        tuning: brama_control::Tuning::default(),
         backup: validator.backup(raw.backup, &history)?,
         node,
         cluster,

@@ -23,6 +23,7 @@ mod protocol;
 pub(crate) mod request_body;
 pub(crate) mod request_stats;
 mod spare;
+pub(crate) mod test_timers;
 pub(crate) mod upload;
 mod write_coalescing;
 

@@ -10,6 +10,8 @@ use hyper::body::Incoming;
 use tokio::time::Sleep;
 use tonic::Status;
 
+use super::test_timers::lengthened;
+
 /// How long the node waits for a body; see [`Timeout`].
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -61,7 +63,7 @@ impl Body for RequestBody {
         }
         let sleep = self
             .sleep
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_TIMEOUT)));
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(lengthened(BODY_TIMEOUT))));
         ready!(sleep.as_mut().poll(cx));
         let text = format!("the request is incomplete, and nothing more arrived for {BODY_TIMEOUT:?}");
         Poll::Ready(Some(Err(Status::deadline_exceeded(text))))

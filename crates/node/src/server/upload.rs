@@ -11,11 +11,12 @@ use bytes::Bytes;
 use tokio::time::{Instant, Sleep};
 
 use super::budget::{OverBudget, Reservation};
+use super::test_timers::lengthened;
 
 /// A message up to this size does not count, and always arrives. Its connection takes more.
 const FREE_BYTES: usize = 4096;
 /// How long a message may take while memory is scarce.
-const PATIENCE: Duration = Duration::from_secs(2);
+const MAX_TIME_IF_SCARCE: Duration = Duration::from_secs(2);
 
 /// The beginning of a message.
 #[derive(Default)]
@@ -53,7 +54,7 @@ impl Upload {
         if bytes > FREE_BYTES {
             reservation.receive(bytes)?;
             self.check
-                .get_or_insert_with(|| Box::pin(tokio::time::sleep(PATIENCE)));
+                .get_or_insert_with(|| Box::pin(tokio::time::sleep(lengthened(MAX_TIME_IF_SCARCE))));
         }
         Ok(())
     }
@@ -78,7 +79,7 @@ impl Upload {
             if reservation.is_receiving_scarce() {
                 return Poll::Ready(OverBudget);
             }
-            check.as_mut().reset(Instant::now() + PATIENCE);
+            check.as_mut().reset(Instant::now() + MAX_TIME_IF_SCARCE);
         }
     }
 
@@ -118,9 +119,9 @@ mod tests {
             let refusal = poll_fn(|cx| upload.poll_give_way(cx, &reservation));
             timeout(time, refusal).await.is_ok()
         };
-        assert!(!gives_way(100 * PATIENCE).await);
+        assert!(!gives_way(100 * MAX_TIME_IF_SCARCE).await);
         let _others: Vec<_> = std::iter::from_fn(begin).collect();
-        assert!(gives_way(2 * PATIENCE).await);
+        assert!(gives_way(2 * MAX_TIME_IF_SCARCE).await);
         let small = Upload::default().append(&[0; 100_000], usize::MAX, &mut part.reservation());
         assert_eq!(small, Ok(()));
     }

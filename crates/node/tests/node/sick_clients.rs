@@ -1,5 +1,7 @@
 //! What nodes tell a client whose failures are its own. The tests of the core cover the rules.
 
+use brama_harness::in_process::Options;
+use brama_node::tasks::controller::Tuning;
 use brama_proto::v1;
 use brama_proto::v1::fleet_client::FleetClient;
 use serde_json::{Value, json};
@@ -121,52 +123,48 @@ async fn every_node_and_sync_name_a_suspect() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_client_gets_its_pauses_and_operators_see_why() {
-    let cluster = TestCluster::three(&[]).await;
+/// Three nodes with the circuit `a`, whose client 1 needs one more failure to be stopped.
+async fn before_a_stop(tuning: Tuning) -> (TestCluster, usize, Replica, Replica) {
+    let options = Options {
+        nodes: 3,
+        tuning,
+        ..Options::default()
+    };
+    let cluster = TestCluster::new(options).await;
     cluster.register(0, &name("a"), v1::Policy::default()).await;
     let leader = cluster.leader().await;
-    let follower = (leader + 1) % 3;
     let (mut sick, mut healthy) = (Replica::new(1), Replica::new(2));
     sick.report(&cluster, leader, calls("failure", 4)).await;
     healthy.report(&cluster, leader, calls("success", 1)).await;
+    (cluster, leader, sick, healthy)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_client_is_told_so_and_operators_see_why() {
+    // The pause outlasts the test.
+    let tuning = Tuning {
+        first_pause_ms: 60_000,
+        ..Tuning::default()
+    };
+    let (cluster, leader, mut sick, healthy) = before_a_stop(tuning).await;
+    let follower = (leader + 1) % 3;
     let mut stream = watch(&cluster, leader, &sick.session()).await;
     let view = sick.report(&cluster, leader, calls("failure", 1)).await;
     assert_eq!(
         (&view["admit"], &view["suspension"]["reason"]),
         (&json!("all"), &json!("no route"))
     );
-    assert!(
-        view["suspension"]["remaining_ms"].as_u64().unwrap() < 1000,
-        "{view}"
-    );
     let first = view_with(&mut stream, |view| view.suspension.is_some()).await;
     assert_eq!(first.report.unwrap().every_ms, 500);
     assert!(healthy.sync(&cluster, leader, json!({})).await["views"][0]["suspension"].is_null());
 
-    let callers = send(
-        cluster.address(follower),
-        "GET",
-        "/v1/circuits/a/callers",
-        &[],
-        "",
-    );
     cluster.revision(follower).await;
-    let stopped = &callers.await.json()["failing"][0];
+    let path = "/v1/circuits/a/callers";
+    let callers = send(cluster.address(follower), "GET", path, &[], "").await;
+    let stopped = &callers.json()["failing"][0];
     let shown = ["/host", "/suspect", "/stop/rule/kind"].map(|field| stopped.pointer(field).cloned());
     assert_eq!(json!(shown), json!(["web-1", true, "max_attempts"]), "{stopped}");
 
-    // Its probes can arrive at any node.
-    within("the next pause", async {
-        while sick.report(&cluster, follower, own_probe("failure")).await["suspension"]["revision"]
-            == view["suspension"]["revision"]
-        {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    })
-    .await;
-    let revision = |view: &v1::CircuitView| view.suspension.as_ref().map(|suspension| suspension.revision);
-    view_with(&mut stream, |next| revision(next) > revision(&first)).await;
     sick.report(&cluster, follower, own_probe("success")).await;
     cluster.revision(follower).await;
     let recovered = &sick.sync(&cluster, follower, json!({})).await["views"][0];
@@ -174,6 +172,30 @@ async fn a_stopped_client_gets_its_pauses_and_operators_see_why() {
     assert!(recovered["suspension"].is_null(), "{recovered}");
     let last = view_with(&mut stream, |view| view.suspension.is_none()).await;
     assert_eq!((last.admit(), last.report.unwrap().every_ms), (v1::Admit::All, 0));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_client_gets_a_short_pause_and_the_next_one_on_any_node() {
+    let (cluster, leader, mut sick, _) = before_a_stop(Tuning::default()).await;
+    let mut stream = watch(&cluster, leader, &sick.session()).await;
+    let first = sick.report(&cluster, leader, calls("failure", 1)).await["suspension"].clone();
+    assert!(first["remaining_ms"].as_u64().unwrap() < 1000, "{first}");
+
+    let first_revision = first["revision"].as_u64().unwrap();
+    within("the next pause", async {
+        let follower = (leader + 1) % 3;
+        loop {
+            let view = sick.report(&cluster, follower, own_probe("failure")).await;
+            if view["suspension"]["revision"].as_u64() > Some(first_revision) {
+                break;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+    let revision = |view: &v1::CircuitView| view.suspension.as_ref().map(|suspension| suspension.revision);
+    view_with(&mut stream, |next| revision(next) > Some(first_revision)).await;
     cluster.stop().await;
 }
 

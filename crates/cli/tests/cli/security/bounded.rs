@@ -20,8 +20,10 @@ use crate::support::wire::{field, framed};
 const BYTES: usize = 1_040_000;
 const GRPC: &str = "application/grpc";
 
+/// A node for which no upload of a test is too slow, even on a busy machine.
 fn plain_node() -> Site {
     let mut site = Site::init(1);
+    site.timer_factor = 30;
     site.remove_security(1);
     site.sh("rm admin.token");
     site.start(&[1]);

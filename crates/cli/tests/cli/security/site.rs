@@ -59,6 +59,8 @@ pub(crate) struct Site {
     processes: BTreeMap<String, Child>,
     /// For the nodes that start from now on. With the default, node 1 leads until it hands over.
     pub(crate) election_timeout: ElectionTimeout,
+    /// The nodes that start from now on multiply the timers of requests by this.
+    pub(crate) timer_factor: u32,
 }
 
 impl Site {
@@ -68,6 +70,7 @@ impl Site {
             ports: [(); 4].map(|()| [(); 2].map(|()| Port::reserve().unwrap())),
             processes: BTreeMap::new(),
             election_timeout: ElectionTimeout::Long,
+            timer_factor: 1,
         }
     }
 
@@ -151,6 +154,7 @@ impl Site {
             )
             .envs([
                 ("no_proxy", "*"),
+                ("TIMER_FACTOR", &self.timer_factor.to_string()),
                 ("BRAMA_TIMEOUT", COMMAND_TIMEOUT),
                 ("BRAMA_ENDPOINTS", &self.endpoints()),
             ]);

@@ -12,6 +12,7 @@ use tonic::Status;
 
 use crate::errors;
 use crate::server::overloaded::RETRY_AFTER;
+use crate::server::test_timers::lengthened;
 
 /// How long a file waits for others. The budget of requests keeps the queue short.
 const MAX_WAIT: Duration = Duration::from_secs(10);
@@ -29,7 +30,7 @@ pub(super) struct Turn(MutexGuard<'static, Option<mpsc::Sender<Job>>>);
 impl Turn {
     /// Waits until the earlier files are done.
     pub(super) async fn wait() -> Result<Self, Status> {
-        let thread = tokio::time::timeout(MAX_WAIT, THREAD.lock()).await;
+        let thread = tokio::time::timeout(lengthened(MAX_WAIT), THREAD.lock()).await;
         thread.map(Self).map_err(|_| {
             let text = "this node is busy with other policy files; nothing was changed";
             errors::overloaded(text, RETRY_AFTER)
