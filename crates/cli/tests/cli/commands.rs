@@ -549,13 +549,16 @@ fn top_shows_the_nodes_and_the_circuits_that_are_not_closed() {
     );
 
     // `script` gives the command a terminal.
+    if Command::new("script").arg("--version").output().is_err() {
+        return brama_harness::skip("script, of util-linux, is missing");
+    }
     let command = format!(
-        "stty rows 40 columns 120; exec {} top --endpoints {}",
-        env!("CARGO_BIN_EXE_brama"),
+        "stty rows 40 columns 120; exec \"$PROGRAM\" top --endpoints {}",
         cluster.endpoints[0]
     );
     let mut terminal = Command::new("script")
         .args(["--quiet", "--return", "--command", &command, "/dev/null"])
+        .env("PROGRAM", env!("CARGO_BIN_EXE_brama"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

@@ -35,7 +35,8 @@ fn subscribe(endpoint: &str) -> Option<TcpStream> {
 
 #[test]
 fn full_nodes_write_snapshots_take_peers_back_and_serve_metrics() {
-    let folder = tempfile::tempdir().unwrap();
+    // The usual folder for temporary files can be mounted with `noexec`.
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let binary = folder.path().join("brama");
     let script = format!(
         "#!/bin/sh\nulimit -n {DESCRIPTORS}\nexec '{}' \"$@\"\n",

@@ -222,13 +222,14 @@ fn an_unreachable_cluster_exits_with_6_and_a_hint() {
 
 #[test]
 fn a_closed_standard_output_is_not_an_error() {
-    let script = format!(
-        "set -o pipefail; {} config show --config {}/../../config/node1.toml | head -1",
-        env!("CARGO_BIN_EXE_brama"),
-        env!("CARGO_MANIFEST_DIR")
-    );
+    let script = r#"set -o pipefail; "$0" config show --config "$1/../../config/node1.toml" | head -1"#;
     let output = Command::new("bash")
-        .args(["-c", &script])
+        .args([
+            "-c",
+            script,
+            env!("CARGO_BIN_EXE_brama"),
+            env!("CARGO_MANIFEST_DIR"),
+        ])
         .output()
         .expect("bash runs");
     assert_eq!(output.status.code(), Some(0));

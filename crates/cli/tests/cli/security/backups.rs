@@ -219,7 +219,7 @@ fn a_cluster_of_an_old_backup_registers_a_circuit_without_a_newer_option_and_say
         env!("CARGO_MANIFEST_DIR"),
         "/../../tests/conformance/level-7.backup"
     );
-    site.sh(&format!("brama restore {backup} --config node1.toml"));
+    site.sh(&format!("brama restore '{backup}' --config node1.toml"));
     site.serve(1);
     site.wait_for_log("node1", "ready: the state is recovered");
     let sync = r#"{"circuits": [{"name": {"identifier": "pay"},

@@ -9,6 +9,9 @@ const REFUSED: &str = "refuse the previous certificate";
 #[test]
 fn short_certificates_with_traditional_keys_work_and_warn_in_their_last_quarter() {
     let mut site = Site::init(1);
+    if !site.has("openssl") || !site.has("curl") {
+        return;
+    }
     site.start(&[1]);
     site.sh("brama token create job --role observe --certificate");
     for (key, label) in [
