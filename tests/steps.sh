@@ -1,6 +1,10 @@
 # The steps of scripts/test. `step` in scripts/steps.sh explains the options.
 
 cores=$(nproc)
+# The standard steps have a fixed seed, so that they give each user the same result. The steps
+# `random-*` draw a new one for each run, unless BRAMA_SEED repeats an earlier one.
+fixed_seed=1
+seed=${BRAMA_SEED:-$((RANDOM << 15 | RANDOM))}
 
 # `clients_but [LANGUAGE..]`: prints the folders of all other clients. The program `brama` uses the
 # Rust client only for `dev --demo`.
@@ -46,9 +50,10 @@ step setup build-node compile_programs brama
 
 step standard format scripts/lint --format
 needs=build-tests step standard lints scripts/lint --clippy
-needs=build-tests step standard crates env BRAMA_INSTALL=no scripts/run-tests $((3 * cores)) '^product '
+needs=build-tests step standard crates \
+  env BRAMA_INSTALL=no PROPTEST_RNG_SEED=$fixed_seed scripts/run-tests $((3 * cores)) '^product '
 # Beside the other tests, the minute would have a third of the faults.
-needs=build-faults step standard faults env BRAMA_INSTALL=no BUILD=debug scripts/faults --minutes 1 --seed "$SRANDOM"
+needs=build-faults step standard faults env BRAMA_INSTALL=no BUILD=debug scripts/faults --minutes 1 --seed $fixed_seed
 
 # The extended steps run in three lanes. This one builds, lints, and runs tests without deadlines,
 # at a low priority. What other lanes need comes first.
@@ -61,6 +66,8 @@ step computing build-old-node build_old_node
 for_rust="$pages $(clients_but rust)"
 needs=build-tool-tests ignores=$for_rust \
   step computing simulations env BRAMA_TEST_TIMEOUT=1h scripts/run-tests "$cores" '^computing '
+needs=build-tests step computing random-properties env PROPTEST_RNG_SEED="$seed" scripts/run-tests "$cores" \
+  '^product crates/(core:|history:|client:lib (outcome|session::cache)|raft:lib (consistency|storage::state_store))'
 ignores=$for_rust step computing doc-examples debug_cargo test --doc --quiet
 # New vulnerabilities become known without a change of the inputs, so this is never reused.
 step computing dependencies scripts/supply-chain
@@ -91,6 +98,7 @@ needs=build-services after="typescript-lints elixir-lints" ignores=$pages node_s
 needs="build-node build-tool-tests" ignores=$for_rust node_step scenarios tests_with_programs $((2 * cores)) '^waiting '
 needs="build-faults build-old-node" ignores=$for_rust \
   node_step upgrade env BUILD=debug scripts/faults upgrade --seconds 1 --seed 1
+needs=build-faults node_step random-faults env BUILD=debug scripts/faults --minutes 1 --seed "$seed"
 needs="build-node build-old-node" ignores="$notes $(clients_but python)" node_step procedures tests/procedures/run 2 3
 needs=build-services ignores=$for_rust node_step rust-sdks tests/sdks/run rust
 for language in python typescript go elixir java; do
