@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"sync/atomic"
 	"time"
 
 	"brama.example/brama.git/clients/go/internal/base"
@@ -16,14 +17,15 @@ type Environment struct {
 	Requester    Requester
 	Timekeeper   Timekeeper
 	RejectionLog *RejectionLog
+	// Alone says that the client is standalone or closed. The end of a call can read it four times,
+	// so it is no method of Cluster.
+	Alone *atomic.Bool
 	// NewError makes the error that a rejected caller gets. It always returns the same type.
 	NewError func(Rejection) error
 }
 
 // A Cluster is what the client knows about its cluster now.
 type Cluster interface {
-	// IsAlone reports whether the client is standalone or closed.
-	IsAlone() bool
 	// IsUnreachable reports whether each node has refused its latest attempt.
 	IsUnreachable() bool
 	// LacksQuorum reports whether a node has lately answered without a quorum.

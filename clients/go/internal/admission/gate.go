@@ -132,7 +132,7 @@ func NewGate(env *Environment, circuit base.Name, declared Registration, onChang
 		probes: &probes{}, holdUntil: base.Never, unansweredAt: base.Never,
 		state: base.StateClosed, settledPause: env.Stalls.LatestPause(),
 	}
-	if !env.Cluster.IsAlone() {
+	if !env.Alone.Load() {
 		g.offlineAt = base.Now().Add(env.Settings.UnreachableAfter)
 	}
 	g.terms.Store(&sharingTerms{gate: g})

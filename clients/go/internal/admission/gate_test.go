@@ -16,11 +16,9 @@ import (
 
 // A fakeClient is all parts of an environment. It sends no report, and grants one permit.
 type fakeClient struct {
-	isAlone bool
 	permits atomic.Int32
 }
 
-func (c *fakeClient) IsAlone() bool                          { return c.isAlone }
 func (*fakeClient) IsUnreachable() bool                      { return false }
 func (*fakeClient) LacksQuorum(base.Instant) bool            { return false }
 func (*fakeClient) ClusterID() string                        { return "cluster" }
@@ -58,12 +56,13 @@ type refusal struct{ Rejection }
 func (r *refusal) Error() string { return string(r.Cause) }
 
 func newEnvironment(standalone bool, log io.Writer) *Environment {
-	client := &fakeClient{isAlone: standalone}
+	client, alone := &fakeClient{}, &atomic.Bool{}
+	alone.Store(standalone)
 	return &Environment{
 		Settings: &base.Settings{
 			Standalone: standalone, OnUnreachable: base.UnreachableLocal, AcquireTimeout: waitLimit, UnreachableAfter: time.Hour,
 		},
-		Stalls: &base.Stalls{}, Cluster: client, Reporter: client, Requester: client, Timekeeper: client,
+		Stalls: &base.Stalls{}, Alone: alone, Cluster: client, Reporter: client, Requester: client, Timekeeper: client,
 		RejectionLog: NewRejectionLog(base.NewLog(slog.New(slog.NewTextHandler(log, nil)), nil), client),
 		NewError:     func(r Rejection) error { return &refusal{r} },
 	}

@@ -73,7 +73,7 @@ func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {
 // awaitsMode reports whether the circuit is new, and a node without a quorum can tell its mode.
 // Its first calls then wait even while the client is offline.
 func (g *Gate) awaitsMode(now base.Instant) bool {
-	return g.heard.cluster == "" && g.view.revision == 0 && !g.env.Cluster.IsAlone() && g.env.Cluster.LacksQuorum(now)
+	return g.heard.cluster == "" && g.view.revision == 0 && !g.env.Alone.Load() && g.env.Cluster.LacksQuorum(now)
 }
 
 // obeyHeardMode puts the heard mode, or its absence, into the view once no quorum is in reach.

@@ -74,7 +74,7 @@ func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Insta
 }
 
 func (g *Gate) localChoice() base.Unreachable {
-	if g.suspended || g.env.Cluster.IsAlone() {
+	if g.suspended || g.env.Alone.Load() {
 		return base.UnreachableLocal
 	}
 	return g.env.Settings.OnUnreachable

@@ -206,7 +206,7 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	// Late calls between current ones would use up the items.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
 	i, rule := &w.old, g.view.ruleOf(o.Class)
-	if !g.env.Cluster.IsAlone() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
+	if !g.env.Alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
 		w.makeRoomFor(&o.Failure)
 		i = w.itemFor(granted, o.Kind, rule, now)
 	}
@@ -256,7 +256,7 @@ func (g *Gate) settle(now base.Instant) {
 	if p := g.env.Stalls.PauseBefore(now); p != g.settledPause {
 		// The calls that run now count in the totals only. Those that have ended stay as they are.
 		g.settledPause, g.current = p, &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
-		if !g.env.Cluster.IsAlone() {
+		if !g.env.Alone.Load() {
 			g.staleUntil = now.Add(g.env.Settings.AcquireTimeout)
 			g.endHold()
 		}

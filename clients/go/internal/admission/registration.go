@@ -28,7 +28,7 @@ type Registration struct {
 func (g *Gate) Declare(declared Registration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if declared.Follows && !g.registration.Follows && !g.env.Cluster.IsAlone() {
+	if declared.Follows && !g.registration.Follows && !g.env.Alone.Load() {
 		g.env.Requester.Register(g)
 	}
 	if g.registration = declared; g.view.missing() {

@@ -99,7 +99,7 @@ func NewRuntime(options Options) *Runtime {
 	rt.router, rt.reporter, rt.requester = transport.NewRouter(rt.network, rt.CrowdDelay), newReporter(rt), newRequester(rt)
 	rt.environment = admission.Environment{
 		Settings: rt.settings, Stalls: &rt.stalls, Cluster: rt, Reporter: rt.reporter, Requester: rt.requester,
-		Timekeeper: rt.timekeeper, RejectionLog: admission.NewRejectionLog(rt.log, rt), NewError: options.NewError,
+		Timekeeper: rt.timekeeper, RejectionLog: admission.NewRejectionLog(rt.log, rt), Alone: &rt.alone, NewError: options.NewError,
 	}
 	rt.ctx, rt.stop = context.WithCancelCause(context.Background())
 	rt.cluster.Store(new(string))
