@@ -32,7 +32,7 @@ jobs:
       # The steps of a job share their builds. A test requires each step of .ci/run here.
       matrix:
         include:
-          - { job: crates, steps: format lints crates faults programs }
+          - { job: crates, steps: format lints crates faults programs random-properties random-faults }
           - { job: tools, steps: scenarios simulations doc-examples tool-lints }
           - { job: upgrade, steps: upgrade procedures }
           - { job: interfaces, steps: manual grpc openapi dashboard monitoring chart }
