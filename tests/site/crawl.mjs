@@ -32,6 +32,8 @@ export async function crawl(starts) {
     for (const element of document.querySelectorAll("a[href], link[href], [src]")) {
       // rustdoc copies the comments of other crates' traits, whose relative links are not ours.
       if (element.closest(":is(#blanket-implementations-list, #trait-implementations-list) .docblock")) continue;
+      // It also names a script with a trait's implementors, which it omits if there are none.
+      if (element.matches("script[src*='trait.impl/']")) continue;
       const target = new URL(element.getAttribute("href") ?? element.getAttribute("src") ?? "", file);
       if (target.origin === location.origin) links.push({ page: file, target });
     }
