@@ -3,7 +3,6 @@
 is_installed() {
   case $1 in
     dnsmasq-base) command -v dnsmasq ;;
-    etcd-server) command -v etcd ;;
     iproute2) command -v ip ;;
     libnginx-mod-http-echo) [ -e /usr/lib/nginx/modules/ngx_http_echo_module.so ] ;;
     nftables) command -v nft ;;

@@ -1,4 +1,4 @@
-# What `scripts/bench servers` and `check` share. For `source`, after scripts/common.sh.
+# What `scripts/bench` and `check` share. For `source`, after scripts/common.sh.
 
 # The toolchain of the Go client turns downloads off. The libraries here need them, and Go 1.25.
 proxy=${GOPROXY:-}

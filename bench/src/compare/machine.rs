@@ -26,7 +26,7 @@ impl Machine {
     pub(crate) fn look(data: &Path) -> anyhow::Result<Self> {
         let brama = brama_harness::processes::find_binary()?;
         let etcd = first_line(Command::new("etcd").arg("--version"))
-            .context("etcd is not installed (Debian: apt-get install etcd-server)")?;
+            .context("etcd is not on the PATH; scripts/bench builds it")?;
         let version = first_line(Command::new(&brama).arg("--version"))
             .with_context(|| format!("cannot run {}", brama.display()))?;
         // Only known in a checkout of the sources, as with scripts/bench.
