@@ -21,29 +21,16 @@ defmodule Brama.Session.Requester do
   @spec sync(map(), integer(), Lanes.lane()) :: HTTP.result()
   def sync(fields, until, lane \\ :commands) do
     timeout = ceil(0.9 * min(Clock.left(until) + 1, Requests.attempt_timeout()))
-
-    log_warning(
-      Requests.request(
-        "POST",
-        @sync,
-        envelope(Map.put(fields, :timeout_ms, timeout)),
-        until,
-        lane
-      )
-    )
+    request = envelope(Map.put(fields, :timeout_ms, timeout))
+    log_warning(Requests.request("POST", @sync, request, until, lane))
   end
 
   @spec sync_once(map()) :: HTTP.result()
-  def sync_once(fields),
-    do:
-      log_warning(
-        Requests.attempt(
-          "POST",
-          @sync,
-          envelope(fields),
-          Clock.deadline(Requests.attempt_timeout())
-        )
-      )
+  def sync_once(fields) do
+    request = envelope(fields)
+    until = Clock.deadline(Requests.attempt_timeout())
+    log_warning(Requests.attempt("POST", @sync, request, until))
+  end
 
   defp log_warning(result) do
     with {:ok, %{"warning" => text}} when is_binary(text) <- result,
