@@ -1,49 +1,50 @@
 //! The programs of `scripts/demo`, in one binary.
 //!
 //! Without a subcommand, the binary is the runner. It starts all other programs as processes: three
-//! nodes (`brama serve`), an upstream service, nine replicas that call it, and three subscribers.
-//! Then it plays the scenario, checks the results and prints a summary. The other programs are
-//! hidden subcommands. They exit when their standard input is closed, so none outlives the runner.
+//! nodes (`brama serve`), three subscribers, and for each fleet an upstream service and the
+//! replicas that call it. Then it plays a scenario, prints a summary and checks the results. The
+//! scenarios are [`adaptive`] and [`open_circuit`]. The other programs are hidden subcommands. They
+//! exit when their standard input is closed, so none outlives the runner.
 
-mod checks;
+mod activity;
+mod adaptive;
+mod check;
 #[expect(unreachable_pub, reason = "the harness exports it")]
 #[path = "../../../tests/harness/src/closed_pipe.rs"]
 mod closed_pipe;
+mod cluster;
+mod fleet;
 mod messages;
+mod node_config;
+mod open_circuit;
 mod processes;
 mod replica;
 mod runner;
-mod scenario;
+mod stage;
 mod subscriber;
-mod summary;
 mod terminal;
 mod updates;
 mod upstream;
 mod upstream_client;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Shows how nine replicas of a service share one circuit breaker while their upstream fails
+/// Shows how the replicas of a service share one circuit breaker while their upstream fails
 #[derive(Parser, Debug)]
-#[command(name = "brama-demo", version)]
+#[command(name = "brama-demo", version, args_override_self = true)]
 struct Demo {
     #[command(subcommand)]
     role: Option<Role>,
-    /// Path of the binary `brama`
-    #[arg(long, default_value = "target/debug/brama")]
-    brama: PathBuf,
-    /// Directory with node1.toml, node2.toml and node3.toml
-    #[arg(long, default_value = "config")]
-    config: PathBuf,
+    #[command(flatten)]
+    runner: runner::Args,
 }
 
 #[derive(Subcommand, Debug)]
 enum Role {
     #[command(hide = true)]
-    Upstream,
+    Upstream(upstream::Args),
     #[command(hide = true)]
     Replica(replica::Args),
     #[command(hide = true)]
@@ -56,17 +57,18 @@ fn main() -> ExitCode {
 
 fn run() -> ExitCode {
     let demo = Demo::parse();
-    let runtime = match tokio::runtime::Runtime::new() {
+    // The demo has dozens of these processes, and one thread is enough for each.
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("cannot start threads: {error}");
+            eprintln!("cannot start the runtime: {error}");
             return ExitCode::FAILURE;
         }
     };
     let code = runtime.block_on(async {
         let result = match demo.role {
-            None => return runner::run(&demo.brama, &demo.config).await,
-            Some(Role::Upstream) => upstream::run().await,
+            None => return runner::run(&demo.runner).await,
+            Some(Role::Upstream(args)) => upstream::run(args).await,
             Some(Role::Replica(args)) => replica::run(args).await,
             Some(Role::Subscriber(args)) => subscriber::run(args).await,
         };

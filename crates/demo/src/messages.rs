@@ -1,4 +1,5 @@
-//! The messages of the other processes to the runner: JSON on standard output, one object per line.
+//! The messages between the runner and the other processes. Those to the runner are JSON on
+//! standard output, one object per line.
 
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -29,19 +30,43 @@ pub(crate) struct UpstreamRequest {
     pub(crate) failed: bool,
 }
 
-/// The calls of a replica so far, by result.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CallCounts {
-    pub(crate) succeeded: u64,
-    pub(crate) failed: u64,
-    /// Not made, because the circuit rejected them.
-    pub(crate) rejected: u64,
-    /// Not made, because the client could not find out whether the circuit allows them.
-    pub(crate) cluster_errors: u64,
-    /// Not made, because too many earlier calls were still running.
-    pub(crate) skipped: u64,
-    /// Reports that the cluster will never acknowledge.
-    pub(crate) lost_reports: u64,
+/// What is wrong with an upstream.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Fault {
+    /// The calls of this replica get a 401.
+    ExpiredKey { replica: usize },
+    /// All calls get a 503.
+    Outage,
+    /// The work on a call takes this many times as long.
+    Slow { factor: u32 },
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum ReplicaMessage {
+    /// A request has ended.
+    Ended(Call),
+    /// The last message. The cluster will never acknowledge `lost_reports` of the reports.
+    Stopped { lost_reports: u64 },
+}
+
+/// The guarded call that a replica has tried for one of its requests.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Call {
+    /// When the request was due. On a busy machine, the call begins later.
+    pub(crate) due_at: Micros,
+    /// When the replica asked its guard.
+    pub(crate) began_at: Micros,
+    pub(crate) ended_at: Micros,
+    pub(crate) outcome: Outcome,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Answered,
+    /// The upstream has returned an error, or no response in time.
+    Failed,
+    /// The guard has not admitted the call.
+    Rejected,
 }
 
 /// An event that a subscriber received. Events of single successes and failures are not sent.
@@ -50,17 +75,33 @@ pub(crate) struct CircuitEvent {
     pub(crate) revision: u64,
     /// Cluster time.
     pub(crate) time: Micros,
-    pub(crate) kind: String,
+    /// Such as `circuit_opened` or `shedding_started`.
+    pub(crate) name: String,
     pub(crate) expires_at: Option<Micros>,
+    /// The hosts of the replicas that the event suspends.
+    pub(crate) suspects: Vec<String>,
+    /// Set if the event begins, changes or ends a shedding.
+    pub(crate) shedding: Option<Shedding>,
 }
 
-/// Sends a message to the runner. Returns false if the runner no longer reads.
-pub(crate) fn send(message: &impl Serialize) -> bool {
-    let Ok(text) = serde_json::to_string(message) else {
-        return false;
-    };
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{text}").and_then(|()| out.flush()).is_ok()
+/// How an adaptive circuit sheds calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Shedding {
+    /// It has stopped the fleet for an outage.
+    Stop,
+    /// It limits the calls for an overload.
+    Limit,
+    /// It has ended both.
+    Ended,
+}
+
+/// Sends a message to the runner. Ignores errors: if the runner has exited, it has also closed
+/// standard input, which ends this process.
+pub(crate) fn send(message: &impl Serialize) {
+    if let Ok(text) = serde_json::to_string(message) {
+        let mut out = std::io::stdout().lock();
+        let _ = writeln!(out, "{text}").and_then(|()| out.flush());
+    }
 }
 
 /// Waits until the runner exits, or closes standard input to stop this process.

@@ -1,17 +1,23 @@
 //! The processes that the runner starts. Dropping a handle kills its process.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
+use std::process::{ExitStatus, Stdio};
 
 use anyhow::{Context, bail};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-/// How long a process may take to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+/// A command that runs `brama`, without the variables that the user has set for other nodes.
+pub(crate) fn brama_command(brama: &Path) -> Command {
+    let mut command = Command::new(brama);
+    for (key, _) in std::env::vars_os().filter(|(key, _)| key.to_string_lossy().starts_with("BRAMA_")) {
+        command.env_remove(key);
+    }
+    command
+}
 
 /// A node, started as a user would: `brama serve --config config/nodeN.toml`.
 pub(crate) struct NodeProcess {
@@ -26,12 +32,11 @@ impl NodeProcess {
     /// Does not start the node yet. It will run in `directory`, because the data directory in its
     /// configuration is relative.
     pub(crate) fn new(number: usize, brama: &Path, config: &Path, directory: &Path) -> Self {
-        let config = config.join(format!("node{number}.toml"));
         Self {
             number,
             child: None,
             brama: brama.to_owned(),
-            config,
+            config: config.to_owned(),
             directory: directory.to_owned(),
         }
     }
@@ -41,11 +46,7 @@ impl NodeProcess {
         let path = self.directory.join(format!("node{}.log", self.number));
         let log = File::options().create(true).append(true).open(&path);
         let log = log.with_context(|| format!("cannot write {}", path.display()))?;
-        let mut command = Command::new(&self.brama);
-        // Variables for the user's own nodes must not change these.
-        for (key, _) in std::env::vars_os().filter(|(key, _)| key.to_string_lossy().starts_with("BRAMA_")) {
-            command.env_remove(key);
-        }
+        let mut command = brama_command(&self.brama);
         command
             .arg("serve")
             .arg("--config")
@@ -94,7 +95,7 @@ impl WorkerProcess {
     /// Starts the process. The reader returns its messages.
     pub(crate) fn start(
         name: &str,
-        args: &[String],
+        args: &[impl AsRef<OsStr>],
         directory: &Path,
     ) -> anyhow::Result<(Self, MessageReader)> {
         let path = directory.join(format!("{name}.log"));
@@ -128,12 +129,23 @@ impl WorkerProcess {
     /// Stops the process and waits for its end.
     pub(crate) async fn stop(&mut self) -> anyhow::Result<()> {
         self.request_stop();
-        match tokio::time::timeout(STOP_TIMEOUT, self.child.wait()).await {
-            Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => bail!("{} exited with {status}; see {}.log", self.name, self.name),
-            Ok(Err(error)) => Err(error).context("cannot wait for a process"),
-            Err(_) => bail!("{} did not stop within {STOP_TIMEOUT:?}", self.name),
+        let status = self.child.wait().await.context("cannot wait for a process")?;
+        self.require_success(status)
+    }
+
+    /// Returns an error if the process has exited with one.
+    pub(crate) fn check(&mut self) -> anyhow::Result<()> {
+        match self.child.try_wait()? {
+            Some(status) => self.require_success(status),
+            None => Ok(()),
         }
+    }
+
+    fn require_success(&self, status: ExitStatus) -> anyhow::Result<()> {
+        if !status.success() {
+            bail!("{0} exited with {status}; see {0}.log", self.name);
+        }
+        Ok(())
     }
 }
 

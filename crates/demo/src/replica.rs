@@ -1,115 +1,135 @@
-//! A replica of a service: calls the upstream about 50 times a second through the circuit.
+//! A replica of a service. For each of its requests, it makes a guarded call of the upstream.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use axum::body::Body;
 use axum::http::{Method, Request, Uri};
-use brama_client::{CallError, Circuit, Client};
+use brama_client::{CallError, Circuit, Client, Policy};
 use http_body_util::BodyExt;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::messages::{CallCounts, send, stdin_closed};
+use crate::messages::{Call, Micros, Outcome, ReplicaMessage, now, send, stdin_closed};
 
-const CALL_INTERVAL: Duration = Duration::from_millis(20);
-/// Limits the calls that wait for the cluster during an election, which takes about a second.
-const MAX_CONCURRENT_CALLS: usize = 100;
+pub(crate) const CIRCUIT: &str = "payment_api";
 /// A call that takes longer has failed.
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long running calls have to end when the replica stops.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-const SEND_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The consecutive failures that open the breaker of a replica without a cluster.
+pub(crate) const OWN_MAX_ATTEMPTS: u32 = 5;
+/// The open period of that breaker. bench/README.md compares Brama with the same one. The usual
+/// default of a minute would keep the breaker open for the rest of the demo.
+pub(crate) const OWN_EXPIRY: Duration = Duration::from_secs(3);
+/// Limits the running calls after a stall of the machine. Further requests wait for their turn.
+const MAX_CONCURRENT_CALLS: u32 = 100;
 
 /// `brama-demo replica`
 #[derive(clap::Args, Debug)]
 pub(crate) struct Args {
+    /// From 0
     #[arg(long)]
     number: usize,
-    /// The nodes. The client uses the first one as long as it responds
+    /// The nodes. The client uses the first one as long as it responds. Without nodes, the replica
+    /// has a breaker of its own
     #[arg(long, value_delimiter = ',')]
     endpoints: Vec<String>,
     #[arg(long)]
     upstream: String,
+    /// The mean number of requests in a second
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
+    /// Replicas with the same origin, number and rate have their requests at the same times
     #[arg(long)]
-    circuit: String,
+    origin: Micros,
 }
 
 type Http = hyper_util::client::legacy::Client<HttpConnector, Body>;
 
-#[derive(Default)]
-struct Counters {
-    succeeded: AtomicU64,
-    failed: AtomicU64,
-    rejected: AtomicU64,
-    cluster_errors: AtomicU64,
-    skipped: AtomicU64,
+/// The name under which the cluster knows a replica.
+pub(crate) fn host(number: usize) -> String {
+    format!("replica-{}", number + 1)
 }
 
 /// Makes calls until standard input is closed. Then sends the remaining reports.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
-    let client = Client::builder()
-        .endpoints(args.endpoints)
-        .begin_with_first()
-        .connect_lazy()?;
-    let circuit = client.circuit(args.circuit);
+    let client = connect(&args).await?;
     let uri: Uri = format!("http://{}/pay?replica={}", args.upstream, args.number).parse()?;
-    let http: Http = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build_http();
-    let counters = Arc::new(Counters::default());
-
-    let running = Arc::new(Semaphore::new(MAX_CONCURRENT_CALLS));
-    let calling = make_calls(circuit, &http, &uri, &counters, &running);
+    let running = Arc::new(Semaphore::new(MAX_CONCURRENT_CALLS as usize));
     tokio::select! {
-        () = calling => {}
-        () = send_counts(&client, &counters) => {}
+        result = make_calls(&args, client.circuit(CIRCUIT), uri, &running) => result?,
         () = stdin_closed() => {}
     }
     // Wait for the running calls, so that each one is counted.
-    let all = u32::try_from(MAX_CONCURRENT_CALLS)?;
-    let _permits = tokio::time::timeout(STOP_TIMEOUT, running.acquire_many(all))
-        .await
-        .context("some calls did not end")??;
-    let sent = client.flush().await;
-    send(&counters.read(&client));
-    sent.context("some reports could not be sent")
+    let _permits = running.acquire_many(MAX_CONCURRENT_CALLS).await?;
+    client.flush().await.context("some reports could not be sent")?;
+    let reports = client.report_stats();
+    send(&ReplicaMessage::Stopped {
+        lost_reports: reports.dropped + reports.unknown + reports.refused + reports.not_found,
+    });
+    Ok(())
 }
 
-async fn make_calls(
-    circuit: Circuit,
-    http: &Http,
-    uri: &Uri,
-    counters: &Arc<Counters>,
-    running: &Arc<Semaphore>,
-) {
-    // A delay that differs between replicas, so that they do not all call at the same moment.
-    tokio::time::sleep(CALL_INTERVAL.mul_f64(f64::from(std::process::id() % 10) / 10.0)).await;
-    let mut ticks = tokio::time::interval_at(Instant::now(), CALL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    loop {
-        ticks.tick().await;
-        let Ok(permit) = running.clone().try_acquire_owned() else {
-            counters.skipped.fetch_add(1, Ordering::Relaxed);
-            continue;
-        };
-        let (circuit, http, uri, counters) = (circuit.clone(), http.clone(), uri.clone(), counters.clone());
+async fn connect(args: &Args) -> anyhow::Result<Client> {
+    let builder = Client::builder().actor("checkout").origin(host(args.number));
+    if !args.endpoints.is_empty() {
+        let builder = builder.standalone(false).endpoints(&args.endpoints);
+        // The timeout is that of the last reports. It outlasts elections on a busy machine.
+        let builder = builder.begin_with_first().timeout(Duration::from_secs(60));
+        return Ok(builder.connect_lazy()?);
+    }
+    // The circuit of a standalone client is an ordinary breaker: closed, open, and one probe.
+    let client = builder.standalone(true).connect_lazy()?;
+    let policy = Policy {
+        max_attempts: Some(OWN_MAX_ATTEMPTS),
+        ..Policy::new().expiry(OWN_EXPIRY)
+    };
+    client.circuit(CIRCUIT).register(policy).await?;
+    Ok(client)
+}
+
+async fn make_calls(args: &Args, circuit: Circuit, uri: Uri, running: &Arc<Semaphore>) -> anyhow::Result<()> {
+    let http: Http = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build_http();
+    let started_at = now();
+    for due_at in request_times(args).skip_while(|due_at| *due_at < started_at) {
+        tokio::time::sleep(Duration::from_micros(due_at.saturating_sub(now()))).await;
+        let permit = running.clone().acquire_owned().await?;
+        let (circuit, http, uri) = (circuit.clone(), http.clone(), uri.clone());
         tokio::spawn(async move {
-            let counter = match circuit.call(pay(http, uri)).await {
-                Ok(()) => &counters.succeeded,
-                Err(CallError::Rejected { .. }) => &counters.rejected,
-                Err(CallError::Inner(_)) => &counters.failed,
+            let began_at = now();
+            let outcome = match circuit.call_within(CALL_TIMEOUT, pay(http, uri)).await {
+                Ok(()) => Outcome::Answered,
+                Err(CallError::Inner(_)) => Outcome::Failed,
+                Err(CallError::Rejected { .. }) => Outcome::Rejected,
                 Err(CallError::Cluster(error)) => {
                     eprintln!("{error}");
-                    &counters.cluster_errors
+                    Outcome::Rejected
                 }
             };
-            counter.fetch_add(1, Ordering::Relaxed);
+            send(&ReplicaMessage::Ended(Call {
+                due_at,
+                began_at,
+                ended_at: now(),
+                outcome,
+            }));
             drop(permit);
         });
     }
+    Ok(())
+}
+
+/// The times of a Poisson process, like those of independent customers.
+fn request_times(args: &Args) -> impl Iterator<Item = Micros> {
+    let mut random = SmallRng::seed_from_u64(args.origin.wrapping_add(args.number as u64));
+    let mean_pause = 1e6 / f64::from(args.rate);
+    std::iter::successors(Some(args.origin), move |previous| {
+        let pause = -mean_pause * (1.0 - random.random::<f64>()).ln();
+        Some(previous + pause as Micros)
+    })
+    .skip(1)
 }
 
 async fn pay(http: Http, uri: Uri) -> anyhow::Result<()> {
@@ -117,9 +137,7 @@ async fn pay(http: Http, uri: Uri) -> anyhow::Result<()> {
         .method(Method::POST)
         .uri(uri)
         .body(Body::empty())?;
-    let response = tokio::time::timeout(CALL_TIMEOUT, http.request(request))
-        .await
-        .context("no response in time")??;
+    let response = http.request(request).await?;
     let status = response.status();
     // Read the whole body, so that the connection can be reused.
     let body = response.into_body().collect().await?.to_bytes();
@@ -127,29 +145,4 @@ async fn pay(http: Http, uri: Uri) -> anyhow::Result<()> {
         bail!("{status}: {}", String::from_utf8_lossy(&body));
     }
     Ok(())
-}
-
-async fn send_counts(client: &Client, counters: &Counters) {
-    let mut ticks = tokio::time::interval(SEND_INTERVAL);
-    loop {
-        ticks.tick().await;
-        if !send(&counters.read(client)) {
-            return;
-        }
-    }
-}
-
-impl Counters {
-    fn read(&self, client: &Client) -> CallCounts {
-        let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let reports = client.report_stats();
-        CallCounts {
-            succeeded: get(&self.succeeded),
-            failed: get(&self.failed),
-            rejected: get(&self.rejected),
-            cluster_errors: get(&self.cluster_errors),
-            skipped: get(&self.skipped),
-            lost_reports: reports.dropped + reports.unknown + reports.refused + reports.not_found,
-        }
-    }
 }

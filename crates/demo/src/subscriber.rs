@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use brama_client::{Client, ClientEvent, Event, EventKind, Events, From, Subscription};
+use brama_client::{Client, ClientEvent, Event, EventSubkind, Events, From, SheddingCause, Subscription};
 use futures::StreamExt;
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
 
-use crate::messages::{CircuitEvent, send, stdin_closed};
+use crate::messages::{CircuitEvent, Shedding, send, stdin_closed};
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -27,8 +27,9 @@ pub(crate) struct Args {
 /// Runs until standard input is closed.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let client = Client::builder()
+        .standalone(false)
         .endpoints([args.endpoint])
-        .timeout(Duration::from_secs(20))
+        .timeout(Duration::from_secs(60))
         .connect_lazy()?;
     let events = client.subscribe(Subscription::new().from(From::Oldest)).await?;
     let file = File::create(&args.log)
@@ -50,8 +51,9 @@ async fn write_events(mut events: Events, log: &mut BufWriter<File>) -> anyhow::
             Ok(None) => return Ok(()),
             Ok(Some(Ok(ClientEvent::Event { event, .. }))) => {
                 // Every field is written, so that equal files mean equal events.
-                log.write_all(format!("{event:?}\n").as_bytes()).await?;
-                if !matches!(event.kind, EventKind::Success | EventKind::Failure) {
+                log.write_all(format!("{} {event:?}\n", event.revision).as_bytes())
+                    .await?;
+                if !event.is_report() {
                     log.flush().await?;
                     send(&to_message(&event));
                 }
@@ -63,10 +65,26 @@ async fn write_events(mut events: Events, log: &mut BufWriter<File>) -> anyhow::
 }
 
 fn to_message(event: &Event) -> CircuitEvent {
+    let suspects = event.details.iter().flat_map(|details| &details.suspect_clients);
     CircuitEvent {
         revision: event.revision,
         time: event.time.as_micros(),
-        kind: event.kind.name().to_owned(),
+        name: event.type_name().to_owned(),
         expires_at: event.expires_at.map(brama_client::ClusterTime::as_micros),
+        suspects: suspects.map(|(_, client)| client.host.to_string()).collect(),
+        shedding: shedding_after(event),
+    }
+}
+
+fn shedding_after(event: &Event) -> Option<Shedding> {
+    match event.subkind? {
+        EventSubkind::SheddingStarted | EventSubkind::SheddingChanged => {
+            Some(match event.details.as_ref()?.shedding.as_ref()?.cause {
+                SheddingCause::Outage => Shedding::Stop,
+                _ => Shedding::Limit,
+            })
+        }
+        EventSubkind::SheddingEnded => Some(Shedding::Ended),
+        _ => None,
     }
 }

@@ -54,12 +54,49 @@ impl Terminal {
         }
     }
 
+    /// Prints the title of a scenario, and the lines that introduce it.
+    pub(crate) fn print_title(&self, title: &str, lines: &[&str]) {
+        self.print_heading(title);
+        for line in lines {
+            self.print(format!("  {line}").trim_end());
+        }
+        self.print("");
+    }
+
+    pub(crate) fn print_heading(&self, text: &str) {
+        self.print(&format!("\n  {}", self.paint(Colour::Bold, text)));
+    }
+
     /// Prints a step of the scenario, with the time since the start.
     pub(crate) fn print_step(&self, colour: Colour, symbol: char, text: &str) {
-        let time = format!("{:5.1}s", self.started.elapsed().as_secs_f64());
-        let time = self.paint(Colour::Dim, &time);
-        let symbol = self.paint(colour, &symbol.to_string());
-        self.print(&format!("  {time}  {symbol}  {text}"));
+        let time = format!("{:5.1}s ", self.started.elapsed().as_secs_f64());
+        self.print_after(&time, colour, symbol, text);
+    }
+
+    /// Prints a text after a symbol.
+    pub(crate) fn print_item(&self, colour: Colour, symbol: char, text: &str) {
+        self.print_after("", colour, symbol, text);
+    }
+
+    /// On a terminal, a long text continues below its first word.
+    fn print_after(&self, margin: &str, colour: Colour, symbol: char, text: &str) {
+        let indent = margin.len() + 5;
+        let lines = match self.columns() {
+            Some(columns) => wrap(text, columns.saturating_sub(indent)),
+            None => vec![text.to_owned()],
+        };
+        let text = lines.join(&format!("\n{:indent$}", ""));
+        let (margin, symbol) = (
+            self.paint(Colour::Dim, margin),
+            self.paint(colour, &symbol.to_string()),
+        );
+        self.print(&format!("  {margin}{symbol}  {text}"));
+    }
+
+    /// The width of the terminal; `None` if the output is no terminal, or has no known width.
+    fn columns(&self) -> Option<usize> {
+        let (columns, _) = self.interactive.then(crossterm::terminal::size)?.ok()?;
+        (columns > 0).then_some(columns.into())
     }
 
     /// Prints a line above the status line.
@@ -73,7 +110,8 @@ impl Terminal {
 
     pub(crate) fn set_status(&mut self, text: String) {
         if self.interactive {
-            self.status = text;
+            // A line that wraps cannot be overwritten, so the terminal cuts this one off instead.
+            self.status = format!("\x1b[?7l{text}\x1b[?7h");
             self.write(&format!("\r\x1b[2K{}", self.status));
         }
     }
@@ -90,4 +128,25 @@ impl Terminal {
         let mut out = std::io::stdout().lock();
         let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
     }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        self.clear_status();
+    }
+}
+
+/// Splits a text into lines of at most `width` characters. A longer word gets a line of its own.
+fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < width => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
 }

@@ -8,19 +8,24 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::messages::{CallCounts, CircuitEvent};
+use crate::messages::{CircuitEvent, ReplicaMessage};
 use crate::processes::MessageReader;
 
 /// How often the nodes are asked for their role.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A killed node refuses connections at once, so only a busy machine needs this time.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Nodes and replicas are numbered from 0.
+/// Nodes, fleets and replicas are numbered from 0.
 pub(crate) enum Update {
     /// The subscriber of this node received an event.
     Event(usize, CircuitEvent),
-    /// The calls of this replica so far.
-    Calls(usize, CallCounts),
+    /// A replica has sent a message.
+    Replica {
+        fleet: usize,
+        replica: usize,
+        message: ReplicaMessage,
+    },
     /// The leader changed.
     Leader(Option<usize>),
     /// The scenario cannot continue.
@@ -52,8 +57,15 @@ pub(crate) async fn watch_leader(endpoints: Vec<String>, updates: mpsc::Sender<U
         Some(endpoint.connect_timeout(STATUS_TIMEOUT).connect_lazy())
     };
     let channels: Vec<Channel> = endpoints.into_iter().filter_map(channel).collect();
-    let mut known = None;
+    let mut known: Option<usize> = None;
     loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // While the leader stays, the other nodes need no requests.
+        if let Some(leader) = known
+            && leader_term(channels[leader].clone()).await.is_some()
+        {
+            continue;
+        }
         let terms = futures::future::join_all(channels.iter().cloned().map(leader_term)).await;
         // An old leader may not know yet that it was replaced, so the highest term counts.
         let leaders = terms
@@ -67,7 +79,6 @@ pub(crate) async fn watch_leader(endpoints: Vec<String>, updates: mpsc::Sender<U
                 return;
             }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

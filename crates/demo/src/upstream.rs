@@ -1,28 +1,40 @@
-//! The upstream service: an HTTP server that can be switched to fail, and records every request.
+//! The upstream service: an HTTP server with a pool of workers, which records every request.
+//!
+//! Like most real servers, it has no limit for its queue, and it also works on a request whose
+//! caller has given up. Its work is a sleep, so an overload costs no processor time.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
+use axum::{Json, Router};
 use serde::Deserialize;
 use tokio::net::TcpListener;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
-use crate::messages::{Listening, UpstreamRequest, now, send, stdin_closed};
+use crate::messages::{Fault, Listening, Micros, UpstreamRequest, now, send, stdin_closed};
 
-/// The duration of a request. The calls of a replica overlap, as in a real service.
-const RESPONSE_TIME: Duration = Duration::from_millis(30);
 /// The demo sends about 10,000 requests.
 const MAX_RECORDED: usize = 200_000;
 
-#[derive(Default)]
+/// `brama-demo upstream`
+#[derive(clap::Args, Debug)]
+pub(crate) struct Args {
+    /// The requests on which the server works at a time
+    #[arg(long)]
+    workers: usize,
+    /// How long a worker needs for a request, in milliseconds
+    #[arg(long)]
+    work_ms: u64,
+}
+
 struct Upstream {
-    failing: AtomicBool,
+    workers: Semaphore,
+    work: Duration,
+    fault: Mutex<Option<Fault>>,
     requests: Mutex<Vec<UpstreamRequest>>,
 }
 
@@ -31,22 +43,25 @@ struct Caller {
     replica: usize,
 }
 
-#[derive(Deserialize)]
-struct Mode {
-    failing: bool,
-}
+type Response = (StatusCode, &'static str);
 
 /// Serves until standard input is closed.
-pub(crate) async fn run() -> anyhow::Result<()> {
+pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", 0))
         .await
         .context("no free port for the upstream")?;
     let address = listener.local_addr()?.to_string();
+    let upstream = Upstream {
+        workers: Semaphore::new(args.workers),
+        work: Duration::from_millis(args.work_ms),
+        fault: Mutex::default(),
+        requests: Mutex::default(),
+    };
     let routes = Router::new()
         .route("/pay", post(pay))
-        .route("/mode", post(set_mode))
+        .route("/fault", post(set_fault))
         .route("/requests", get(requests))
-        .with_state(Arc::new(Upstream::default()));
+        .with_state(Arc::new(upstream));
     send(&Listening { address });
     axum::serve(listener, routes)
         .with_graceful_shutdown(stdin_closed())
@@ -54,36 +69,53 @@ pub(crate) async fn run() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn pay(
-    State(upstream): State<Arc<Upstream>>,
-    Query(caller): Query<Caller>,
-) -> (StatusCode, &'static str) {
-    let received_at = now();
-    // The mode at arrival decides, because the summary assigns requests to phases by their arrival.
-    let failed = upstream.failing.load(Ordering::SeqCst);
-    tokio::time::sleep(RESPONSE_TIME).await;
-    let mut requests = upstream.requests.lock().await;
-    if requests.len() < MAX_RECORDED {
-        requests.push(UpstreamRequest {
-            replica: caller.replica,
-            received_at,
-            responded_at: now(),
-            failed,
-        });
+async fn pay(State(upstream): State<Arc<Upstream>>, Query(caller): Query<Caller>) -> Response {
+    // The task outlives this handler, which ends when its caller disconnects.
+    let response = tokio::spawn(async move { upstream.serve(caller.replica).await }).await;
+    response.unwrap_or((StatusCode::INTERNAL_SERVER_ERROR, "the worker has died"))
+}
+
+impl Upstream {
+    async fn serve(&self, replica: usize) -> Response {
+        let received_at = now();
+        // The fault at arrival decides, because summaries assign requests to phases by arrival.
+        let response = match *self.fault.lock().await {
+            Some(Fault::Outage) => (StatusCode::SERVICE_UNAVAILABLE, "payments are unavailable"),
+            Some(Fault::ExpiredKey { replica: sick }) if sick == replica => {
+                (StatusCode::UNAUTHORIZED, "the key has expired")
+            }
+            _ => (StatusCode::OK, "paid"),
+        };
+        self.work().await;
+        let mut requests = self.requests.lock().await;
+        if requests.len() < MAX_RECORDED {
+            requests.push(UpstreamRequest {
+                replica,
+                received_at,
+                responded_at: now(),
+                failed: !response.0.is_success(),
+            });
+        }
+        response
     }
-    if failed {
-        (StatusCode::SERVICE_UNAVAILABLE, "payments are unavailable")
-    } else {
-        (StatusCode::OK, "paid")
+
+    /// Waits for a worker, in the order of arrival, and keeps it busy.
+    async fn work(&self) {
+        let _worker = self.workers.acquire().await;
+        let factor = match *self.fault.lock().await {
+            Some(Fault::Slow { factor }) => factor,
+            _ => 1,
+        };
+        tokio::time::sleep(self.work * factor).await;
     }
 }
 
-/// Changes the mode and returns the time of the change.
-async fn set_mode(State(upstream): State<Arc<Upstream>>, Query(mode): Query<Mode>) -> String {
-    upstream.failing.store(mode.failing, Ordering::SeqCst);
-    now().to_string()
+/// Changes the fault, and returns the time of the change.
+async fn set_fault(State(upstream): State<Arc<Upstream>>, Json(fault): Json<Option<Fault>>) -> Json<Micros> {
+    *upstream.fault.lock().await = fault;
+    Json(now())
 }
 
-async fn requests(State(upstream): State<Arc<Upstream>>) -> axum::Json<Vec<UpstreamRequest>> {
-    axum::Json(upstream.requests.lock().await.clone())
+async fn requests(State(upstream): State<Arc<Upstream>>) -> Json<Vec<UpstreamRequest>> {
+    Json(upstream.requests.lock().await.clone())
 }

@@ -25,7 +25,15 @@ fn help_names_the_flags() {
     let help = demo(&["--help"]);
     let text = String::from_utf8_lossy(&help.stdout);
     assert!(help.status.success(), "{text}");
-    for flag in ["--brama", "--config"] {
+    for flag in [
+        "--brama",
+        "--config",
+        "--scenario",
+        "open-circuit",
+        "--replicas",
+        "--brief",
+        "--time-limit",
+    ] {
         assert!(text.contains(flag), "{text}");
     }
 }

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use anyhow::Context;
 use brama_client::Totals;
 
+use super::{MAX_ATTEMPTS, REPLICAS, millis};
+use crate::check::Check;
 use crate::messages::{CircuitEvent, Micros, UpstreamRequest};
-use crate::scenario::{MAX_ATTEMPTS, REPLICAS, millis};
 
 /// The longest time from the failure that opens the circuit to a replica's last request.
 const MAX_STOP_DELAY: Micros = 1_000_000;
@@ -16,59 +17,53 @@ const MAX_HALF_OPEN_DELAY: Micros = 250_000;
 /// A probe may arrive this much before the half-open event, whose time is cluster time.
 const CLOCK_MARGIN: Micros = 100_000;
 
-#[derive(Debug, Default)]
-pub(crate) struct Observations {
+#[derive(Debug)]
+pub(super) struct Observations {
     /// When the upstream began to fail.
-    pub(crate) failing_from: Micros,
+    pub(super) failing_from: Micros,
     /// When the leader was killed.
-    pub(crate) killed_at: Micros,
+    pub(super) killed_at: Micros,
     /// All requests that reached the upstream.
-    pub(crate) requests: Vec<UpstreamRequest>,
+    pub(super) requests: Vec<UpstreamRequest>,
     /// All events but those of single successes and failures, in order.
-    pub(crate) events: Vec<CircuitEvent>,
+    pub(super) events: Vec<CircuitEvent>,
     /// The totals of the circuit after the last call.
-    pub(crate) totals: Option<Totals>,
-    pub(crate) lost_reports: u64,
+    pub(super) totals: Totals,
+    pub(super) lost_reports: u64,
     /// The event log of each subscriber.
-    pub(crate) logs: Vec<String>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Check {
-    pub(crate) passed: bool,
-    pub(crate) text: String,
+    pub(super) logs: Vec<String>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Results {
-    pub(crate) phases: Vec<Phase>,
-    pub(crate) stop_delays: StopDelays,
+pub(super) struct Results {
+    pub(super) phases: Vec<Phase>,
+    pub(super) stop_delays: StopDelays,
     /// Events in each log.
-    pub(crate) events: usize,
-    pub(crate) logs_equal: bool,
-    pub(crate) checks: Vec<Check>,
+    pub(super) events: usize,
+    pub(super) logs_equal: bool,
+    pub(super) checks: Vec<Check>,
 }
 
 /// The requests that reached the upstream in a part of the scenario.
 #[derive(Debug)]
-pub(crate) struct Phase {
-    pub(crate) name: &'static str,
-    pub(crate) duration: Micros,
-    pub(crate) succeeded: usize,
-    pub(crate) failed: usize,
-    pub(crate) replicas: usize,
+pub(super) struct Phase {
+    pub(super) name: &'static str,
+    pub(super) duration: Micros,
+    pub(super) succeeded: usize,
+    pub(super) failed: usize,
+    pub(super) replicas: usize,
 }
 
 /// For each replica, the time from the failure that opened the circuit to its last request. Sorted.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StopDelays(Vec<Micros>);
+pub(super) struct StopDelays(Vec<Micros>);
 
 impl StopDelays {
-    pub(crate) fn median(&self) -> Micros {
+    pub(super) fn median(&self) -> Micros {
         self.0.get(self.0.len() / 2).copied().unwrap_or(0)
     }
 
-    pub(crate) fn max(&self) -> Micros {
+    pub(super) fn max(&self) -> Micros {
         self.0.last().copied().unwrap_or(0)
     }
 }
@@ -77,7 +72,7 @@ impl StopDelays {
 ///
 /// The circuit is taken to open at the earliest possible moment: when the upstream has sent
 /// [`MAX_ATTEMPTS`] failures.
-pub(crate) fn stop_delays(requests: &[UpstreamRequest], failing_from: Micros, until: Micros) -> StopDelays {
+pub(super) fn stop_delays(requests: &[UpstreamRequest], failing_from: Micros, until: Micros) -> StopDelays {
     let requests: Vec<&UpstreamRequest> = requests
         .iter()
         .filter(|request| request.received_at < until)
@@ -110,12 +105,12 @@ pub(crate) fn stop_delays(requests: &[UpstreamRequest], failing_from: Micros, un
 ///
 /// # Errors
 /// An event of the scenario is missing.
-pub(crate) fn check(observations: &Observations) -> anyhow::Result<Results> {
+pub(super) fn check(observations: &Observations) -> anyhow::Result<Results> {
     let mut events = observations.events.iter();
-    let mut next = |kind: &str| {
+    let mut next = |name: &str| {
         events
-            .find(|event| event.kind == kind)
-            .with_context(|| format!("no subscriber received the event {kind}"))
+            .find(|event| event.name == name)
+            .with_context(|| format!("no subscriber received the event {name}"))
     };
     let opened = next("circuit_opened")?;
     let half_opened = next("circuit_half_opened")?;
@@ -164,11 +159,11 @@ pub(crate) fn check(observations: &Observations) -> anyhow::Result<Results> {
     let permits = observations
         .events
         .iter()
-        .filter(|event| event.kind == "probe_granted")
+        .filter(|event| event.name == "probe_granted")
         .count();
     let logs_equal = observations.logs.iter().all(|log| log == &observations.logs[0]);
     let events = observations.logs.first().map_or(0, |log| log.lines().count());
-    let totals = observations.totals.unwrap_or_default();
+    let totals = observations.totals;
     let successes = count(&observations.requests, false);
     let failures = count(&observations.requests, true);
 

@@ -1,33 +1,17 @@
-//! Prints the summary at the end of the demo: requests by phase, measurements and checks.
+//! Prints the summary at the end of the scenario: requests by phase, and measurements.
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use crate::checks::Results;
-use crate::scenario::millis;
-use crate::terminal::{Colour, Terminal};
+use super::checks::Results;
+use super::millis;
+use crate::terminal::Terminal;
 
-pub(crate) fn print(terminal: &Terminal, results: &Results) {
+pub(super) fn print(terminal: &Terminal, results: &Results) {
     terminal.print("\n  Requests that reached the payment API:");
     let tables = [phases(results), measurements(results)];
     for line in tables.iter().flat_map(|table| table.lines()) {
         terminal.print(&format!("  {line}"));
     }
-    terminal.print("");
-    for check in &results.checks {
-        let symbol = if check.passed {
-            terminal.paint(Colour::Green, "✓")
-        } else {
-            terminal.paint(Colour::Red, "✗")
-        };
-        terminal.print(&format!("  {symbol}  {}", check.text));
-    }
-    terminal.print("");
-    let total = results.checks.len();
-    let failed = results.checks.iter().filter(|check| !check.passed).count();
-    terminal.print(&match failed {
-        0 => terminal.paint(Colour::Bold, &format!("  all {total} checks passed")),
-        _ => terminal.paint(Colour::Red, &format!("  {failed} of {total} checks failed")),
-    });
 }
 
 fn phases(results: &Results) -> String {
