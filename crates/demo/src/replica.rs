@@ -27,6 +27,9 @@ pub(crate) const OWN_EXPIRY: Duration = Duration::from_secs(3);
 /// Limits the running calls after a stall of the machine. Further requests wait for their turn.
 const MAX_CONCURRENT_CALLS: u32 = 100;
 
+/// On a busy machine, an election can outlast the timeout of one attempt to send the last reports.
+const FLUSH_ATTEMPTS: u32 = 10;
+
 /// `brama-demo replica`
 #[derive(clap::Args, Debug)]
 pub(crate) struct Args {
@@ -65,7 +68,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     }
     // Wait for the running calls, so that each one is counted.
     let _permits = running.acquire_many(MAX_CONCURRENT_CALLS).await?;
-    client.flush().await.context("some reports could not be sent")?;
+    flush(&client).await?;
     let reports = client.report_stats();
     send(&ReplicaMessage::Stopped {
         lost_reports: reports.dropped + reports.unknown + reports.refused + reports.not_found,
@@ -73,13 +76,20 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn flush(client: &Client) -> anyhow::Result<()> {
+    for _ in 1..FLUSH_ATTEMPTS {
+        if client.flush().await.is_ok() {
+            return Ok(());
+        }
+    }
+    client.flush().await.context("some reports could not be sent")
+}
+
 async fn connect(args: &Args) -> anyhow::Result<Client> {
     let builder = Client::builder().actor("checkout").origin(host(args.number));
     if !args.endpoints.is_empty() {
         let builder = builder.standalone(false).endpoints(&args.endpoints);
-        // The timeout is that of the last reports. It outlasts elections on a busy machine.
-        let builder = builder.begin_with_first().timeout(Duration::from_secs(60));
-        return Ok(builder.connect_lazy()?);
+        return Ok(builder.begin_with_first().connect_lazy()?);
     }
     // The circuit of a standalone client is an ordinary breaker: closed, open, and one probe.
     let client = builder.standalone(true).connect_lazy()?;
