@@ -14,9 +14,9 @@
 //! | limited | free | `unused` | the rate is well above the demand |
 //! | limited | free | `costs_successes`, `no_evidence` | the limit fails the check (`check.rs`) |
 //!
-//! Each sign of too much load moves the rate by a law of its own:
+//! Each sign of too much load moves the rate by a formula of its own:
 //!
-//! | sign | law |
+//! | sign | formula |
 //! | --- | --- |
 //! | the latency keeps rising | calls take half of their timeout (`queue.rs`) |
 //! | calls get a 429, or suddenly most fail | a few calls are refused (`refusals.rs`) |
@@ -52,7 +52,7 @@ use brama_core::status::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Sheddi
 use self::check::{Trial, Waits};
 use self::demand::Demand;
 use self::limit::Limit;
-use self::numbers::PICKS;
+use self::numbers::QUICK_SAMPLES;
 use self::outage::Outage;
 use self::rate_limit::RateLimit;
 use self::refusals::Refusal;
@@ -60,7 +60,7 @@ use self::stop::Refused;
 use self::streak::Streaks;
 use self::tally::{Cancelled, Tally};
 use self::traffic::Traffic;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::load::ClientLoad;
 use crate::{Reason, Rule};
 
@@ -134,7 +134,7 @@ enum Phase {
 /// The rate for the clients that obey only a share, and the limit of all others.
 type Admitted = (f64, RunningLimit);
 
-/// The measurements by which the laws decide.
+/// The measurements by which the formulas decide.
 #[derive(Clone, Copy)]
 struct Fleet<'a> {
     traffic: &'a Traffic,
@@ -151,11 +151,11 @@ fn after(at: ClusterTime, seconds: f64) -> ClusterTime {
 }
 
 impl Adaptive {
-    /// Counts the calls of a report. Returns whether the circuit must be judged.
+    /// Counts the calls of a report. Returns whether the circuit must be evaluated.
     pub(crate) fn count(
         &mut self,
         calls: &ReportedCalls,
-        more: &AdaptiveCalls,
+        details: &AdaptiveCalls,
         mut reporter: Option<Reporter>,
         clients: usize,
         at: ClusterTime,
@@ -163,17 +163,17 @@ impl Adaptive {
         let last = reporter.as_ref().and_then(|reporter| reporter.reported_at);
         let (from, gap) = (last.unwrap_or(at), last.map(|last| seconds(last, at)));
         let begun = (reporter.as_mut()).map_or(0.0, |reporter| {
-            reporter.load.count(calls, more, gap, self.traffic.latency)
+            reporter.load.count(calls, details, gap, self.traffic.latency)
         });
-        self.rate_limit.count(calls, more, at);
-        let new = Tally::of(calls, more, begun, seconds(self.traffic.reported_at, at));
+        self.rate_limit.count(calls, details, at);
+        let new = Tally::of(calls, details, begun, seconds(self.traffic.reported_at, at));
         // A dead dependency fails the calls that are usually ignored too. The trickle must be sized
         // for the time after it, when only some calls can show the recovery.
         if !self.is_stopped() {
             self.traffic.count_ignored(&new, calls.is_late);
-            last.inspect(|_| self.refused.count(&new, more, from, at));
+            last.inspect(|_| self.refused.count(&new, details, from, at));
         }
-        let has_trouble = (self.traffic).count(calls, more, reporter, clients, self.is_free(), at);
+        let has_trouble = (self.traffic).count(calls, details, reporter, clients, self.is_free(), at);
         // On a follower, the phase can have a limit that nobody applies.
         if self.is_free() || !self.applied.is_some_and(|shed| shed.shedding.rejects_calls()) {
             self.streaks.count(&new, self.traffic.report_lag(clients), at);
@@ -186,7 +186,7 @@ impl Adaptive {
             }
             // Until the stop is applied, the calls from before it are not late.
             Phase::Stopped(_) if !self.applied.is_some_and(|shed| shed.is_stopped) => true,
-            Phase::Stopped(outage) => outage.count(calls, more, &new, from, at),
+            Phase::Stopped(outage) => outage.count(calls, details, &new, from, at),
         }
     }
 
@@ -236,29 +236,32 @@ impl Adaptive {
                 f64::from(streak.is_some_and(|streak| now < streak.since.plus_ms(MAX_PAUSE_MS)))
             }
             Phase::Limited(limit, _) if limit.is_recovering() => 0.0,
-            Phase::Limited(..) => self.traffic.last(self.latency(), PICKS, now).failure_rate(),
+            Phase::Limited(..) => self
+                .traffic
+                .last(self.latency(), QUICK_SAMPLES, now)
+                .failure_rate(),
             Phase::Stopped(_) => 1.0,
         }
     }
 
     /// Adds the actions of an adaptive circuit that is closed.
-    pub(crate) fn judge(&mut self, judge: &mut Judge) {
-        self.follow(judge);
-        if self.pending.is_none() && !judge.opens_for_single_client() {
-            let demand = Demand::of(judge, &self.traffic);
-            let reason = self.next(judge, &demand).map(|(phase, reason)| {
+    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation) {
+        self.follow(evaluation);
+        if self.pending.is_none() && !evaluation.opens_for_single_client() {
+            let demand = Demand::of(evaluation, &self.traffic);
+            let reason = self.next(evaluation, &demand).map(|(phase, reason)| {
                 self.phase = phase;
                 reason
             });
-            let (shed, at) = (self.admit(judge, &demand), judge.now);
+            let (shed, at) = (self.admit(evaluation, &demand), evaluation.now);
             if !are_alike(shed, self.applied) {
                 let reason = reason.unwrap_or_else(|| self.usual_reason(&demand, at));
                 self.pending = Some(Box::new(Pending { shed, reason, at }));
             }
         }
         let half_lease = |end: ClusterTime| end.as_micros().saturating_sub(1000 * LEASE_MS / 2);
-        let renewed = (judge.circuit.shed)
-            .filter(|(_, end)| judge.has_come(ClusterTime::from_micros(half_lease(*end))));
+        let renewed = (evaluation.circuit.shed)
+            .filter(|(_, end)| evaluation.has_come(ClusterTime::from_micros(half_lease(*end))));
         let (shed, reason) = match (self.pending.as_deref(), renewed) {
             (Some(pending), _) => (pending.shed, pending.reason.clone()),
             (None, Some((shed, _))) => (Some(shed), Rule::Renew.with([("share", shed.shedding.share())])),
@@ -266,13 +269,13 @@ impl Adaptive {
         };
         let lease_ms = LEASE_MS;
         let action = shed.map_or(Action::EndShedding, |shed| Action::Shed { shed, lease_ms });
-        judge.act(action, reason);
+        evaluation.act(action, reason);
     }
 
     /// Continues from the replicated decision if that is not its own: another controller or an
     /// operator has made it, or the own decision was never applied.
-    fn follow(&mut self, judge: &Judge) {
-        let (applied, now) = (judge.circuit.shed.map(|(shed, _)| shed), judge.now);
+    fn follow(&mut self, evaluation: &Evaluation) {
+        let (applied, now) = (evaluation.circuit.shed.map(|(shed, _)| shed), evaluation.now);
         let before = std::mem::replace(&mut self.applied, applied);
         let has_changed = before != applied;
         let own = (self.pending).take_if(|own| has_changed || own.at.plus_ms(PENDING_MS) <= now);
@@ -284,7 +287,7 @@ impl Adaptive {
             return;
         };
         // Below feature level 11, a decision loses its wait.
-        let is_lost = !judge.circuit.stores_waits && !shed.shedding.rejects_calls();
+        let is_lost = !evaluation.circuit.stores_waits && !shed.shedding.rejects_calls();
         let own_wait = own.as_ref().and_then(|own| own.shed?.wait).filter(|_| is_lost);
         if let (None, Some(wait)) = (before.and_then(|shed| shed.wait), shed.wait.or(own_wait)) {
             self.waits.insert(wait, now);
@@ -333,10 +336,10 @@ impl Adaptive {
     }
 
     /// Returns the transition that is due. Without one, it moves the rate of a limit.
-    fn next(&mut self, judge: &mut Judge, demand: &Demand) -> Option<(Phase, Reason)> {
-        let (traffic, now) = (&self.traffic, judge.now);
+    fn next(&mut self, evaluation: &mut Evaluation, demand: &Demand) -> Option<(Phase, Reason)> {
+        let (traffic, now) = (&self.traffic, evaluation.now);
         let fleet = &Fleet { traffic, demand, now };
-        if demand.clients == 0.0 && judge.silence_ends(traffic.reported_at, IDLE_MS) <= now {
+        if demand.clients == 0.0 && evaluation.silence_ends(traffic.reported_at, IDLE_MS) <= now {
             self.limited_at = self.limited_at.min(traffic.reported_at);
             return Some((Phase::Free, self.usual_reason(demand, now)));
         }
@@ -345,8 +348,8 @@ impl Adaptive {
             Phase::Limited(limit, _) => Some(limit),
             Phase::Free => None,
         };
-        if let Some(start) = Limit::propose(current, &self.streaks, &self.waits, fleet, judge) {
-            let mut limit = Limit::new(start.law, start.rate, true, now);
+        if let Some(start) = Limit::propose(current, &self.streaks, &self.waits, fleet, evaluation) {
+            let mut limit = Limit::new(start.formula, start.rate, true, now);
             limit.step(&mut self.capacity, fleet);
             self.capacity = Some(limit.rate);
             self.is_throttled =
@@ -354,13 +357,15 @@ impl Adaptive {
             let phase = self.limited(limit, start.reason.rule, start.baseline);
             return Some((phase, start.reason));
         }
-        if self.refused.is_outage(fleet, judge) || judge.nothing_succeeds(current, self.limited_at, fleet) {
-            let usual_failure_rate = judge.table.usual_failures.highest();
+        if self.refused.is_outage(fleet, evaluation)
+            || evaluation.nothing_succeeds(current, self.limited_at, fleet)
+        {
+            let usual_failure_rate = evaluation.table.usual_failures.highest();
             let hangs;
             (self.capacity, hangs) = stop::cause(current, fleet);
             self.is_throttled = self.rate_limit.is_cause() == Some(true);
             let reason = Rule::NothingSucceeds.with([
-                ("failures", judge.table.run.length() as f64),
+                ("failures", evaluation.table.run.length() as f64),
                 ("usual_failure_rate", usual_failure_rate),
                 ("clients", demand.clients),
             ]);
@@ -372,7 +377,7 @@ impl Adaptive {
         if limit.step(&mut self.capacity, fleet) {
             return Some((Phase::Free, limit.reason(Rule::Unused, fleet)));
         }
-        let (objection, least) = trial.objection(limit.claim(fleet), fleet)?;
+        let (objection, least) = trial.objection(limit.status(fleet), fleet)?;
         self.waits.propose(trial, least, now);
         // The next limit needs a new measurement.
         self.streaks = Streaks::default();
@@ -415,13 +420,13 @@ impl Adaptive {
     }
 
     /// What the circuit must admit in this phase. `None`: it has no incident.
-    fn admit(&mut self, judge: &mut Judge, demand: &Demand) -> Option<Shed> {
-        let (traffic, now) = (&self.traffic, judge.now);
+    fn admit(&mut self, evaluation: &mut Evaluation, demand: &Demand) -> Option<Shed> {
+        let (traffic, now) = (&self.traffic, evaluation.now);
         let fleet = &Fleet { traffic, demand, now };
         if self.is_stopped() {
             self.is_throttled = self.rate_limit.is_cause().unwrap_or(self.is_throttled);
         }
-        let is_throttled = self.is_throttled && judge.circuit.follows_throttling;
+        let is_throttled = self.is_throttled && evaluation.circuit.follows_throttling;
         let (cause, tail_ms) = match self.capacity {
             Some(_) if is_throttled => (SheddingCause::Throttling, OVERLOAD_TAIL_MS),
             None if is_throttled => (SheddingCause::Throttling, OUTAGE_TAIL_MS),
@@ -440,20 +445,20 @@ impl Adaptive {
             is_stopped: self.is_stopped(),
             client_rate: 0.0,
             retry_at: None,
-            needs_success: self.is_stopped() && judge.has_regular_successes,
+            needs_success: self.is_stopped() && evaluation.has_regular_successes,
             wait: self.waits.proposed.take(),
         };
         let (rate, limit) = match &self.phase {
             Phase::Free => {
-                let lasts = self.applied.is_some() && !judge.has_come(self.limited_at.plus_ms(tail_ms));
+                let lasts = self.applied.is_some() && !evaluation.has_come(self.limited_at.plus_ms(tail_ms));
                 return lasts.then_some(shed);
             }
             Phase::Limited(limit, _) => {
-                judge.has_come(limit.next_step_at(fleet));
+                evaluation.has_come(limit.next_step_at(fleet));
                 (shed.rate, shed.client_rate) = (limit.rate, demand.client_rate(limit.rate));
                 limit.admit(fleet)
             }
-            Phase::Stopped(outage) => outage.admit(self.capacity, fleet, judge),
+            Phase::Stopped(outage) => outage.admit(self.capacity, fleet, evaluation),
         };
         shed.shedding.share_ppm =
             ((f64::from(ALL_CALLS) * rate / demand.total) as u32).clamp(1, ALL_CALLS - 1);

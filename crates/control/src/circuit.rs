@@ -7,15 +7,15 @@ use brama_core::machine::ControlledCircuit;
 use brama_core::{ClusterTime, Machine};
 
 use crate::adaptive::{Adaptive, Reporter};
+use crate::evaluation::Evaluation;
 use crate::goodput::Meter;
 use crate::harm::{LostCalls, WrongRequests};
-use crate::judge::Judge;
 use crate::table::Table;
 use crate::{Reason, Rule, Tuning};
 
 /// The rows of a table that the controller judges after each report, also during a stop.
 const FEW_ROWS: usize = 512;
-/// The pause between two such judgements for each further row, in microseconds. It is about 50
+/// The pause between two such evaluations for each further row, in microseconds. It is about 50
 /// times the cost of the row, and far shorter than the time in which views reach such a fleet.
 const PAUSE_PER_ROW_US: u64 = 30;
 
@@ -30,43 +30,45 @@ pub(crate) struct Circuit {
     wrong_requests: Option<Box<WrongRequests>>,
     /// `None`: no suspension has hit a client lately.
     pub(crate) lost_calls: Option<Box<LostCalls>>,
-    /// The end of the pause after the last judgement: see [`PAUSE_PER_ROW_US`].
+    /// The end of the pause after the last evaluation: see [`PAUSE_PER_ROW_US`].
     pub(crate) paused_until: ClusterTime,
 }
 
 impl Circuit {
-    /// Counts an observation. Returns whether the circuit must be judged.
-    pub(crate) fn observe(&mut self, seen: &Observation, machine: &Machine, tuning: &Tuning) -> bool {
+    /// Counts an observation. Returns whether the circuit must be evaluated.
+    pub(crate) fn observe(&mut self, observation: &Observation, machine: &Machine, tuning: &Tuning) -> bool {
         let (table, session) = (
             &mut self.table,
-            seen.calls.as_ref().and_then(|calls| calls.client),
+            observation.calls.as_ref().and_then(|calls| calls.client),
         );
         let reported_at = session.and_then(|id| Some(table.clients.get(&id)?.reported_at));
         let is_stopped = self.adaptive.as_deref().is_some_and(Adaptive::is_stopped);
-        let mut is_due = table.observe(seen, is_stopped, tuning);
-        if seen.state != StateName::Closed || seen.is_shedding {
+        let mut is_due = table.observe(observation, is_stopped, tuning);
+        if observation.state != StateName::Closed || observation.is_shedding {
             self.lost_calls = None;
         } else if let Some(calls) =
-            (seen.calls.as_ref()).filter(|calls| calls.is_suspended || self.lost_calls.is_some())
+            (observation.calls.as_ref()).filter(|calls| calls.is_suspended || self.lost_calls.is_some())
         {
             is_due |= self
                 .lost_calls
                 .get_or_insert_default()
-                .count(calls, table, machine, seen.at);
+                .count(calls, table, machine, observation.at);
         }
-        let Some((calls, more)) =
-            (seen.calls.as_ref()).and_then(|calls| Some((calls, calls.adaptive.as_ref()?)))
+        let Some((calls, details)) =
+            (observation.calls.as_ref()).and_then(|calls| Some((calls, calls.adaptive.as_ref()?)))
         else {
             return is_due;
         };
-        let meter = self.meter.get_or_insert_with(|| Box::new(Meter::new(seen.at)));
-        meter.count(calls, seen.at);
+        let meter = self
+            .meter
+            .get_or_insert_with(|| Box::new(Meter::new(observation.at)));
+        meter.count(calls, observation.at);
         is_due |= (self.wrong_requests.get_or_insert_default()).count(
             calls,
-            more,
+            details,
             machine.stalls(),
             tuning,
-            seen.at,
+            observation.at,
         );
         let has_run = calls.summary.trailing_failures > 0 && table.run.length() >= tuning.witnesses as u64;
         let clients = table.clients.len();
@@ -82,12 +84,12 @@ impl Circuit {
             })
         });
         let adaptive = self.adaptive.get_or_insert_default();
-        let has_sign = adaptive.count(calls, more, reporter, clients, seen.at);
-        is_due || ((has_sign || has_run) && seen.state == StateName::Closed)
+        let has_sign = adaptive.count(calls, details, reporter, clients, observation.at);
+        is_due || ((has_sign || has_run) && observation.state == StateName::Closed)
     }
 
-    /// Returns the actions, and when the circuit must be judged again without a report.
-    pub(crate) fn judge(
+    /// Returns the actions, and when the circuit must be evaluated again without a report.
+    pub(crate) fn evaluate(
         &mut self,
         replicated: &ControlledCircuit,
         machine: &Machine,
@@ -96,33 +98,37 @@ impl Circuit {
     ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
         self.adaptive.take_if(|_| !replicated.policy.adaptive);
         self.meter.take_if(|_| !replicated.policy.adaptive);
-        let mut judge = Judge::new(&self.table, replicated, tuning, now);
-        judge.has_regular_successes = replicated.pages_for_harm
+        let mut evaluation = Evaluation::new(&self.table, replicated, tuning, now);
+        evaluation.has_regular_successes = replicated.pages_for_harm
             && self
                 .wrong_requests
                 .as_deref()
                 .is_some_and(WrongRequests::has_regular_successes);
-        judge.run(self.adaptive.as_deref_mut());
+        evaluation.run(self.adaptive.as_deref_mut());
         if replicated.state == StateName::Closed && replicated.pages_for_harm {
             // An incident must end even if this controller has not seen it begin.
             if replicated.incident.is_some() || self.lost_calls.is_some() {
-                self.lost_calls.get_or_insert_default().judge(&mut judge, machine);
+                self.lost_calls
+                    .get_or_insert_default()
+                    .evaluate(&mut evaluation, machine);
                 self.lost_calls.take_if(|lost| lost.is_empty());
             }
             if replicated.incident.is_some() || self.wrong_requests.is_some() {
-                self.wrong_requests.get_or_insert_default().judge(&mut judge);
+                self.wrong_requests
+                    .get_or_insert_default()
+                    .evaluate(&mut evaluation);
             }
         } else if replicated.state == StateName::Closed {
-            judge.judge_lasting_suspension();
+            evaluation.evaluate_lasting_suspension();
         }
         self.wrong_requests
             .take_if(|_| !replicated.policy.adaptive && replicated.incident.is_none());
-        let wake_at = if judge.actions.is_empty() {
-            judge.wake_at
+        let wake_at = if evaluation.actions.is_empty() {
+            evaluation.wake_at
         } else {
             Some(now)
         };
-        let mut actions = judge.actions;
+        let mut actions = evaluation.actions;
         let effect = self
             .meter
             .as_mut()
@@ -172,14 +178,14 @@ impl Circuit {
         self.adaptive.as_ref().is_some_and(|adaptive| !adaptive.is_free())
     }
 
-    /// As [`Table::worth`]. A stop or a limit counts as trouble.
-    pub(crate) fn worth(&self) -> (bool, u64) {
-        let (has_trouble, reports) = self.table.worth();
+    /// As [`Table::retention_rank`]. A stop or a limit counts as trouble.
+    pub(crate) fn retention_rank(&self) -> (bool, u64) {
+        let (has_trouble, reports) = self.table.retention_rank();
         (has_trouble || self.limits_calls(), reports)
     }
 }
 
-impl Judge<'_> {
+impl Evaluation<'_> {
     /// Applies the rules in their order.
     fn run(&mut self, mut adaptive: Option<&mut Adaptive>) {
         self.latency = adaptive.as_deref().map_or(0.0, Adaptive::latency);
@@ -189,10 +195,10 @@ impl Judge<'_> {
         } else {
             let has_grace = self.circuit.grace_ends_at.is_some_and(|end| !self.has_come(end));
             if !has_grace {
-                self.judge_opening();
+                self.evaluate_opening();
             }
             match &mut adaptive {
-                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.judge(self),
+                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.evaluate(self),
                 None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
                     self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
                 }

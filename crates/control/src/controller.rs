@@ -23,7 +23,7 @@ pub struct Controller {
     bytes: usize,
     /// How often the rows of a table are halved, to stay within [`Tuning::max_bytes`].
     halvings: u32,
-    /// Each circuit once, by the time at which it is judged next.
+    /// Each circuit once, by the time at which it is evaluated next.
     schedule: BTreeSet<(ClusterTime, CircuitId)>,
     /// The position of the next observation.
     position: u64,
@@ -42,20 +42,20 @@ impl Controller {
     /// Reads what the machine has applied since the last call.
     pub fn follow(&mut self, machine: &Machine) {
         let observations = machine.observations();
-        for seen in observations.since(self.position) {
+        for observation in observations.since(self.position) {
             let max_rows = self.max_rows();
-            self.change(seen.circuit, |known, tuning| {
-                let is_due = known.observe(seen, machine, tuning);
-                known.trim(max_rows, tuning, seen.at);
+            self.change(observation.circuit, |known, tuning| {
+                let is_due = known.observe(observation, machine, tuning);
+                known.trim(max_rows, tuning, observation.at);
                 known
                     .table
                     .due_at
                     .into_iter()
-                    .chain(is_due.then_some(seen.at.max(known.paused_until)))
+                    .chain(is_due.then_some(observation.at.max(known.paused_until)))
                     .min()
             });
             if self.bytes > self.tuning.max_bytes {
-                self.shrink(seen.at);
+                self.shrink(observation.at);
             }
         }
         self.position = observations.end();
@@ -99,7 +99,7 @@ impl Controller {
         self.change(id, |known, tuning| {
             let replicated = machine.controlled(id)?;
             let sweep_at = known.table.update(&replicated, tuning, now);
-            let (actions, wake_at) = known.judge(&replicated, machine, tuning, now);
+            let (actions, wake_at) = known.evaluate(&replicated, machine, tuning, now);
             let (circuit, generation) = (id, replicated.generation);
             decisions.extend(actions.into_iter().map(|(action, reason)| Explained {
                 decision: Decision {
@@ -205,7 +205,7 @@ impl Controller {
         let mut ranked: Vec<_> = self
             .circuits
             .iter()
-            .map(|(id, known)| (known.worth(), *id))
+            .map(|(id, known)| (known.retention_rank(), *id))
             .collect();
         ranked.sort_unstable();
         for (_, id) in ranked {

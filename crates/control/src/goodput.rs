@@ -83,7 +83,7 @@ impl Meter {
             return;
         }
         let count = calls.summary.successes;
-        let took_us = (calls.adaptive.and_then(|more| more.load)).map_or(0, |load| load.success_us);
+        let took_us = (calls.adaptive.and_then(|details| details.load)).map_or(0, |load| load.success_us);
         let added = Successes {
             count,
             timed: if took_us > 0 { count } else { 0 },

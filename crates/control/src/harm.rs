@@ -6,7 +6,7 @@ mod wrong_requests;
 pub(crate) use lost_calls::LostCalls;
 pub(crate) use wrong_requests::WrongRequests;
 
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 
 /// How long the harm must last, in milliseconds.
 const LASTING_MS: u64 = 60_000;
@@ -22,7 +22,7 @@ fn silence_ms(longest_pause_ms: u64) -> u64 {
     (2 * longest_pause_ms).clamp(SILENCE_MS, MAX_SILENCE_MS)
 }
 
-impl Judge<'_> {
+impl Evaluation<'_> {
     /// Whether such an incident can begin.
     fn is_free_of_incidents(&self) -> bool {
         self.circuit.incident.is_none() && !self.circuit.has_mode && self.circuit.shed.is_none()

@@ -1,4 +1,4 @@
-//! The controller makes the judgements about a fleet: who is sick, whether to open, who probes.
+//! The controller makes the decisions about a fleet: who is sick, whether to open, who probes.
 //!
 //! It is a pure function of applied reports, the replicated state and the time. Every node feeds
 //! one, and the leader proposes the [decisions](brama_core::controller::decision) of its own. Its
@@ -12,30 +12,31 @@
 //!
 //! | term | if |
 //! | --- | --- |
-//! | present | its next report is not overdue, by its own rhythm, or picks have only just begun |
+//! | present | its next report is not overdue, by its own rhythm, or samples have only just begun |
 //! | healthy | it is present, has had a success, is not suspended, and has not just failed twice |
 //! | steady | it has had successes over five seconds |
 //! | proven | it has had a success since the circuit last closed |
 //! | sick | its own calls meet a rule of the policy, so a breaker of its own would be open |
 //!
 //! A table has at most 4,096 rows, and fewer if all tables together reach [`Tuning::max_bytes`]. Of
-//! a larger fleet, it keeps a fixed sample and the clients with failures (`table/room.rs`).
+//! a larger fleet, it keeps a fixed sample and the clients with failures (`table/eviction.rs`).
 //!
 //! # A closed circuit
 //! 1. **A sick client is suspended** if others make calls. Its pauses double from half a second,
-//!    and it also probes whenever a breaker of its own would (`judge/suspensions.rs`).
+//!    and it also probes whenever a breaker of its own would (`evaluation/suspensions.rs`).
 //! 2. **A run of failures at its limit** is dismissed if it needs the failures of clients that are
 //!    not proven, and a steady, proven client is healthy. Otherwise the circuit opens when five
-//!    clients have failed, no healthy one is left, or the wait ends (`judge/opening.rs`).
+//!    clients have failed, no healthy one is left, or the wait ends (`evaluation/opening.rs`).
 //! 3. **A rate at its threshold** is dismissed if the rest of the fleet stays far below it. The
-//!    clients that cause it are suspended. Otherwise the circuit opens (`judge/rates.rs`).
+//!    clients that cause it are suspended. Otherwise the circuit opens (`evaluation/rates.rs`).
 //! 4. **If no client works**, the circuit opens, although suspended clients count for no rule.
 //!
 //! # An outage
 //! 5. **A wrong opening is cheap.** If the policy leaves it open, the first open period of an
 //!    established fleet is a second. Each failed probe adds a quarter, up to the built-in expiry.
 //! 6. **The clients with the fewest failures probe first.** Somebody probes in each open period,
-//!    and the failed probe of a sick client keeps no healthier one waiting (`judge/probes.rs`).
+//!    and the failed probe of a sick client keeps no healthier one waiting
+//!    (`evaluation/probes.rs`).
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
 //!
 //! # Harm without an opening
@@ -56,9 +57,9 @@ mod tuning;
 mod table;
 
 // The rules for all policies.
-mod judge;
+mod evaluation;
 
-// The laws of the option `adaptive`, and the check above them.
+// The formulas of the option `adaptive`, and the check above them.
 mod adaptive;
 
 // What a limit has done, for its incident.

@@ -61,7 +61,7 @@ rules! {
     NothingSucceeds = "nothing_succeeds",
     /// A call of the trickle has an answer: the stop ends.
     Recovery = "recovery",
-    /// A law moves the rate of a limit or of a trickle.
+    /// A formula moves the rate of a limit or of a trickle.
     Adjust = "adjust",
     /// The lease of an unchanged shedding is half over.
     Renew = "renew",

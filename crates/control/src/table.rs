@@ -1,9 +1,9 @@
 //! The table of the clients of one circuit.
 
 pub(crate) mod client;
+mod eviction;
 mod failure_rate;
 pub(crate) mod load;
-mod room;
 mod timeout;
 pub(crate) mod window;
 
@@ -16,8 +16,8 @@ use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
 
 use self::client::{Client, StrayCalls};
+use self::eviction::ProvenClients;
 use self::failure_rate::{EndedRun, FailureRate};
-use self::room::ProvenClients;
 use self::window::WindowClock;
 use crate::Tuning;
 use crate::tuning::REPORT_TIME;
@@ -36,7 +36,7 @@ pub(crate) struct Table {
     reports: u64,
     /// The share of the recent reports whose clients had no row, once rows were removed.
     missed_share: Option<f64>,
-    /// When the circuit is judged next. Only a new table has no such time.
+    /// When the circuit is evaluated next. Only a new table has no such time.
     pub(crate) due_at: Option<ClusterTime>,
     /// The time of the first observation.
     pub(crate) began_at: Option<ClusterTime>,
@@ -50,7 +50,7 @@ pub(crate) struct Table {
     pub(crate) usual_failures: FailureRate,
     /// The share of failures among the calls of the clients that also have successes.
     pub(crate) stray_failures: FailureRate,
-    /// The calls of the clients that work, against which a run of one client is judged.
+    /// The calls of the clients that work, against which a run of one client is evaluated.
     pub(crate) stray_calls: StrayCalls,
     pub(crate) run: FleetRun,
     pub(crate) window: WindowClock,
@@ -60,16 +60,16 @@ pub(crate) struct Table {
 #[derive(Debug, Default)]
 pub(crate) struct FleetRun {
     pub(crate) began_at: Option<ClusterTime>,
-    /// Whether the first failure was not picked. The circuit can have been calm then: without
-    /// picks, a client is silent until its regular report.
-    pub(crate) began_unpicked: bool,
+    /// Whether the first failure was not sampled. The circuit can have been calm then: without
+    /// samples, a client is silent until its regular report.
+    pub(crate) began_unsampled: bool,
     /// The failures that the state machine counts.
     pub(crate) counted: u64,
-    /// Whether the last failure was picked. Successes are then reported as fast as failures.
-    pub(crate) is_picked: bool,
+    /// Whether the last failure was sampled. Successes are then reported as fast as failures.
+    pub(crate) is_sampled: bool,
     /// The part of `counted` that comes from proven clients and from the plain API.
     pub(crate) proven: u64,
-    /// All failures, also of suspended clients and of calls that were not picked.
+    /// All failures, also of suspended clients and of calls that were not sampled.
     pub(crate) failures: u64,
     /// When `failures` reached the limit of their rule.
     pub(crate) met_at: Option<ClusterTime>,
@@ -86,28 +86,32 @@ impl FleetRun {
 }
 
 impl Table {
-    /// Returns whether the circuit must be judged. `is_stopped`: whether it is adaptive, and admits
-    /// only a trickle.
-    pub(crate) fn observe(&mut self, seen: &Observation, is_stopped: bool, tuning: &Tuning) -> bool {
-        self.began_at.get_or_insert(seen.at);
-        let has_changed = std::mem::replace(&mut self.generation, seen.generation) != seen.generation;
-        if seen.state != StateName::Closed {
-            self.outage_since.get_or_insert(seen.at);
+    /// Returns whether the circuit must be evaluated. `is_stopped`: whether it is adaptive, and
+    /// admits only a trickle.
+    pub(crate) fn observe(&mut self, observation: &Observation, is_stopped: bool, tuning: &Tuning) -> bool {
+        self.began_at.get_or_insert(observation.at);
+        let has_changed =
+            std::mem::replace(&mut self.generation, observation.generation) != observation.generation;
+        if observation.state != StateName::Closed {
+            self.outage_since.get_or_insert(observation.at);
         } else if has_changed {
             self.on_closed(is_stopped);
         }
-        let Some(calls) = &seen.calls else { return true };
-        self.window.count_clients(&self.clients, calls, tuning, seen.at);
+        let Some(calls) = &observation.calls else {
+            return true;
+        };
+        self.window
+            .count_clients(&self.clients, calls, tuning, observation.at);
         self.reports += 1;
         let is_new = calls.client.is_some_and(|id| self.take_row(id));
-        let is_suspect = self.count(calls, is_stopped, seen.at, tuning);
+        let is_suspect = self.count(calls, is_stopped, observation.at, tuning);
         let row = calls.client.and_then(|id| self.clients.get(&id));
         self.row_bytes += row.map_or(0, |client| client.bytes());
         has_changed
             || self.due_at.is_none()
-            || seen.is_waiting
-            || (is_suspect && seen.state == StateName::Closed)
-            || ((is_new || calls.is_probe) && seen.state == StateName::HalfOpen)
+            || observation.is_waiting
+            || (is_suspect && observation.state == StateName::Closed)
+            || ((is_new || calls.is_probe) && observation.state == StateName::HalfOpen)
     }
 
     /// Gives a client a row, which is not in `row_bytes` afterwards. Returns whether it is new.
@@ -144,11 +148,11 @@ impl Table {
             .client
             .map_or(&mut plain, |id| self.clients.entry(id).or_default());
         // With `adaptive`, the answer to a wrong request says nothing against the dependency.
-        let invalid = calls.adaptive.map_or(0, |more| more.invalid);
+        let invalid = calls.adaptive.map_or(0, |details| details.invalid);
         let trailing_failures = summary.trailing_failures.saturating_sub(invalid);
         let took_us = calls
             .adaptive
-            .and_then(|more| more.load)
+            .and_then(|details| details.load)
             .map_or(0, |load| load.success_us);
         let called_at = ClusterTime::from_micros(
             at.as_micros()
@@ -173,7 +177,7 @@ impl Table {
             return false;
         }
         client.is_proven |= summary.successes > 0 || calls.client.is_none();
-        // A failure brings earlier successes along, and those that are not picked can be old.
+        // A failure brings earlier successes along, and those that are not sampled can be old.
         let (successes, counted) = match calls.picked {
             _ if calls.is_late || !is_closed => (0, 0),
             Some(picked) => (picked.calls - picked.failures - picked.slow, picked.failures),
@@ -220,11 +224,11 @@ impl Table {
             let run = &mut self.run;
             if run.began_at.is_none() {
                 run.began_at = Some(at);
-                run.began_unpicked =
+                run.began_unsampled =
                     calls.adaptive.is_none() && calls.picked.is_some_and(|picked| picked.calls == 0);
             }
             run.counted += counted;
-            run.is_picked = calls.picked.is_some();
+            run.is_sampled = calls.picked.is_some();
             run.proven += if client.is_proven { counted } else { 0 };
             run.failures += trailing_failures;
             run.met_at = run.met_at.or((run.failures >= calls.limit).then_some(at));

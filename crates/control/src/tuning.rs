@@ -1,6 +1,6 @@
 //! The numbers of the controller.
 
-/// The seconds within which a client reports a picked call. Failures within this time can be one
+/// The seconds within which a client reports a sampled call. Failures within this time can be one
 /// short blip.
 pub(crate) const REPORT_TIME: f64 = 0.25;
 /// A figure is an outlier from this multiple of comparable ones on, as in a loop of retries.

@@ -1,8 +1,9 @@
 //! Selects the successes whose time says something about a queue.
 //!
 //! A queue delays the quickest calls too. So a call that much quicker ones have overtaken was slow
-//! for a reason of its own, such as its path or its host. Each judgement needs two clients, so that
-//! a single one can neither show a queue nor hide it. In a fleet of two, the quicker one is right.
+//! for a reason of its own, such as its path or its host. Each evaluation needs two clients, so
+//! that a single one can neither show a queue nor hide it. In a fleet of two, the quicker one is
+//! right.
 
 use brama_core::ClusterTime;
 
@@ -28,7 +29,7 @@ pub(super) struct LastAnswers([Option<Answer>; 3]);
 
 /// What the time of a success says about a queue.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Pace {
+pub(super) enum Timing {
     Typical,
     /// Calls that began much later have succeeded earlier. The value is the longest time that a
     /// queue explains, in seconds.
@@ -39,7 +40,7 @@ pub(super) enum Pace {
 
 impl LastAnswers {
     /// Judges a success that has just ended.
-    pub(super) fn judge(&mut self, reporter: &Reporter, at: ClusterTime) -> Pace {
+    pub(super) fn evaluate(&mut self, reporter: &Reporter, at: ClusterTime) -> Timing {
         let (client, load, clients) = (reporter.session as u64, &reporter.load, reporter.working);
         let (took, answers) = (load.latency, || self.0.iter().flatten());
         let age = |other: &Answer| other.took + seconds(other.at, at);
@@ -49,7 +50,7 @@ impl LastAnswers {
         {
             // After a silence, the age of an answer says nothing about a queue.
             let explained = |other: &Answer| APART * age(other).min(APART * other.took);
-            return Pace::Overtaken(overtaking().map(explained).fold(0.0, f64::max));
+            return Timing::Overtaken(overtaking().map(explained).fold(0.0, f64::max));
         }
         let is_recent = |other: &Answer| seconds(other.at, at) < other.took.max(1.0);
         let slower =
@@ -58,13 +59,13 @@ impl LastAnswers {
         let is_doubtful =
             slower.count() >= others.max(2) || (others == 0 && took > LONGEST_CALL && load.timeout_ms == 0);
         let own = answers().position(|other| other.client == client);
-        let place = own.unwrap_or(self.0.len() - 1);
-        self.0[place] = Some(Answer { client, at, took });
-        self.0[..=place].rotate_right(1);
+        let index = own.unwrap_or(self.0.len() - 1);
+        self.0[index] = Some(Answer { client, at, took });
+        self.0[..=index].rotate_right(1);
         if is_doubtful {
-            Pace::Doubtful
+            Timing::Doubtful
         } else {
-            Pace::Typical
+            Timing::Typical
         }
     }
 }

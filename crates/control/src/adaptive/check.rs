@@ -1,4 +1,4 @@
-//! Decides whether a limit may stay. It knows no law, and overrules all of them.
+//! Decides whether a limit may stay. It knows no formula, and overrules all of them.
 //!
 //! A limit begins on a guess, hits all replicas, and hides the evidence against itself. So:
 //!
@@ -11,7 +11,7 @@
 use brama_core::controller::decision::LimitWait;
 use brama_core::{ClusterTime, Summary};
 
-use super::numbers::{FEW, LAG, PICKS, SETTLING};
+use super::numbers::{FEW, LAG, QUICK_SAMPLES, SETTLING};
 use super::tally::{Cancelled, Tally, Yield};
 use super::{Fleet, after, seconds};
 use crate::{Reason, Rule};
@@ -54,9 +54,9 @@ pub(super) struct Waits {
     cancelled: Option<Box<(Cancelled, ClusterTime)>>,
 }
 
-/// What a limit states about itself at each judgement.
+/// What a limit states about itself at each evaluation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Claim {
+pub(super) struct LimitStatus {
     /// The calls a second that the limit admits.
     pub(super) rate: f64,
     /// The last time at which a sign of too much load was seen.
@@ -186,13 +186,17 @@ impl Trial {
     }
 
     /// Why the limit must end, and the yield for [`Waits::propose`]. `None`: it may stay.
-    pub(super) fn objection(&mut self, claim: Claim, fleet: &Fleet) -> Option<(Reason, Option<Yield>)> {
+    pub(super) fn objection(
+        &mut self,
+        status: LimitStatus,
+        fleet: &Fleet,
+    ) -> Option<(Reason, Option<Yield>)> {
         let loss = self.lacks_outcomes(fleet).or_else(|| match self.baseline {
             Some(baseline) => self.loses_against(baseline, fleet),
-            None => self.falls_in_vain(claim, fleet),
+            None => self.falls_in_vain(status, fleet),
         });
         let (reason, least) = loss.unzip();
-        Some((reason.or_else(|| self.lacks_evidence(claim, fleet))?, least))
+        Some((reason.or_else(|| self.lacks_evidence(status, fleet))?, least))
     }
 
     /// Finds that the admitted calls are [`Cancelled`], and that no success is on its way.
@@ -207,9 +211,9 @@ impl Trial {
     }
 
     /// Finds that calls are rejected although no recent call speaks for the limit.
-    fn lacks_evidence(&mut self, claim: Claim, fleet: &Fleet) -> Option<Reason> {
-        // A law can repeat an old verdict while no call ends.
-        let evidence_at = claim.evidence_at.min(self.outcome_at);
+    fn lacks_evidence(&mut self, status: LimitStatus, fleet: &Fleet) -> Option<Reason> {
+        // A formula can repeat an old verdict while no call ends.
+        let evidence_at = status.evidence_at.min(self.outcome_at);
         if evidence_at > self.evidence_at {
             (self.evidence_at, self.rejected) = (evidence_at, 0.0);
         }
@@ -247,22 +251,22 @@ impl Trial {
     }
 
     /// Finds that the successes fall with the rate, while the sign of load stays.
-    fn falls_in_vain(&mut self, claim: Claim, fleet: &Fleet) -> Option<(Reason, Yield)> {
+    fn falls_in_vain(&mut self, status: LimitStatus, fleet: &Fleet) -> Option<(Reason, Yield)> {
         let Fleet { traffic, demand, now } = *fleet;
-        if !claim.is_falling {
+        if !status.is_falling {
             self.fall = None;
             return None;
         }
         let fall = self.fall.get_or_insert_with(|| {
-            let last = traffic.last(0.0, PICKS, now);
+            let last = traffic.last(0.0, QUICK_SAMPLES, now);
             Fall {
-                first_rate: claim.rate,
-                best_successes: claim.rate * last.share(last.successes),
+                first_rate: status.rate,
+                best_successes: status.rate * last.share(last.successes),
                 measures_from: now,
             }
         });
         let calls = traffic.last_since(fall.measures_from, f64::MAX, 0.0, now);
-        let needed = match calls.picks_of(calls.successes) >= PICKS {
+        let needed = match calls.samples_of(calls.successes) >= QUICK_SAMPLES {
             true => traffic.latency.max(LAG),
             false => FEW * traffic.latency.max(1.0),
         };
@@ -272,8 +276,8 @@ impl Trial {
         let rate = calls.rate(calls.successes);
         (fall.best_successes, fall.measures_from) = (fall.best_successes.max(rate), now);
         let best = fall.best_successes;
-        let has_fallen = rate < KEPT_OF_BEST * best && claim.rate < KEPT_OF_BEST * fall.first_rate;
-        let inputs = [("successes", rate), ("best", best), ("rate", claim.rate)];
+        let has_fallen = rate < KEPT_OF_BEST * best && status.rate < KEPT_OF_BEST * fall.first_rate;
+        let inputs = [("successes", rate), ("best", best), ("rate", status.rate)];
         let share = rate / demand.total;
         (has_fallen && rate > 0.0).then(|| (Rule::CostsSuccesses.with(inputs), Yield { rate, share }))
     }

@@ -11,7 +11,7 @@ use brama_core::status::shedding::RunningLimit;
 use super::numbers::FEW;
 use super::seconds;
 use super::traffic::Traffic;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 use crate::table::load::DEMAND_TIME;
 use crate::tuning::OUTLIER;
@@ -35,7 +35,7 @@ pub(super) const LONGEST_CALL: f64 = 30.0;
 
 /// What one client that is not suspended asks for.
 #[derive(Clone, Copy, Default)]
-struct Ask {
+struct ClientDemand {
     rate: f64,
     ended_rate: f64,
     running: f64,
@@ -64,28 +64,28 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    pub(super) fn of(judge: &Judge, traffic: &Traffic) -> Self {
-        let (mut asks, mut timeouts) = (Vec::new(), Vec::new());
+    pub(super) fn of(evaluation: &Evaluation, traffic: &Traffic) -> Self {
+        let (mut demands, mut timeouts) = (Vec::new(), Vec::new());
         let (mut clients, mut unknown, mut without_timeout) = (0.0, 0.0, 0);
         let (usual, counted_share) = (traffic.usual_rate(), traffic.counted_share());
         // One short gap between two calls says little about a client that calls rarely.
-        let usual_gap = (judge.table.clients.len() as f64 / usual.max(1.0)).max(DEMAND_TIME);
-        let weight = judge.table.sample_weight();
+        let usual_gap = (evaluation.table.clients.len() as f64 / usual.max(1.0)).max(DEMAND_TIME);
+        let weight = evaluation.table.clients_per_row();
         let is_sampled = |client: &Client| weight == 1.0 || client.is_followed();
-        for (id, client) in judge.present().filter(|(_, client)| is_sampled(client)) {
+        for (id, client) in evaluation.present().filter(|(_, client)| is_sampled(client)) {
             let load = &client.load;
             clients += weight;
             timeouts.extend(load.timeout(traffic.usual_latency()));
             without_timeout += usize::from(load.timeout_ms == 0 && load.latency > 0.0);
-            if judge.is_suspended(id) {
+            if evaluation.is_suspended(id) {
                 continue;
             }
             let is_current =
-                seconds(client.reported_at, judge.now) <= (2.0 * traffic.latency).max(DEMAND_TIME);
+                seconds(client.reported_at, evaluation.now) <= (2.0 * traffic.latency).max(DEMAND_TIME);
             unknown += weight * f64::from(load.time == 0.0);
             let is_rare = load.calls < FEW;
             let time = load.time.max(if is_rare { usual_gap } else { DEMAND_TIME / 2.0 });
-            asks.push(Ask {
+            demands.push(ClientDemand {
                 rate: counted_share * load.calls / time,
                 ended_rate: counted_share * load.ended / time,
                 running: if is_current { f64::from(load.running) } else { 0.0 },
@@ -98,14 +98,14 @@ impl Demand {
         let longest_call = timeout
             .map_or(LONGEST_CALL, |timeout| 2.0 * timeout)
             .max(OUTLIER * traffic.latency);
-        bound_claims(&mut asks, usual / weight, longest_call / counted_share);
+        bound_claims(&mut demands, usual / weight, longest_call / counted_share);
         let mut groups = BTreeMap::<i32, (f64, f64)>::new();
-        for ask in asks.iter().filter(|ask| ask.rate > 0.0) {
-            let group = groups.entry(ask.rate.log(GROUP).floor() as i32).or_default();
-            *group = (group.0 + weight, group.1 + weight * ask.rate);
+        for own in demands.iter().filter(|own| own.rate > 0.0) {
+            let group = groups.entry(own.rate.log(GROUP).floor() as i32).or_default();
+            *group = (group.0 + weight, group.1 + weight * own.rate);
         }
-        let sum = |of_client: fn(&Ask) -> f64| weight * asks.iter().map(of_client).sum::<f64>();
-        let in_excess = sum(|ask| ask.ended_rate * ask.excess);
+        let sum = |of_client: fn(&ClientDemand) -> f64| weight * demands.iter().map(of_client).sum::<f64>();
+        let in_excess = sum(|own| own.ended_rate * own.excess);
         let known: f64 = groups.values().map(|(_, sum)| sum).sum();
         // Thousands of clients, and short processes, report too seldom for a rate of their own.
         // A client that states no load hides the calls that wait in a queue.
@@ -118,13 +118,13 @@ impl Demand {
         if groups.is_empty() {
             groups.push((f64::max(clients, 1.0), total / f64::max(clients, 1.0)));
         }
-        let slow_ms = judge.circuit.policy.slow_call_duration_ms;
+        let slow_ms = evaluation.circuit.policy.slow_call_duration_ms;
         Self {
             groups,
             clients,
             total,
-            running: (sum(|ask| ask.running) - in_excess).max(0.0),
-            excess: in_excess / sum(|ask| ask.ended_rate).max(f64::MIN_POSITIVE),
+            running: (sum(|own| own.running) - in_excess).max(0.0),
+            excess: in_excess / sum(|own| own.ended_rate).max(f64::MIN_POSITIVE),
             timeout,
             slow: (slow_ms > 0).then_some(slow_ms as f64 / 1000.0),
             counted_share,
@@ -136,14 +136,14 @@ impl Demand {
     /// cannot run less than one call, so a larger fleet is held to `rate` instead.
     pub(super) fn running(&self, total: f64, time: f64, rate: f64) -> RunningLimit {
         let (total, time) = (total * (1.0 + self.excess / time), time + self.excess);
-        let fleet = |places: f64| self.sum(|rate| used_places(rate * time, places));
+        let fleet = |slots: f64| self.sum(|rate| used_slots(rate * time, slots));
         // More places than the busiest client needs would only let a burst in.
         let busiest = self.groups.last().map_or(0.0, |(_, rate)| rate * time);
         let most = (1.0 + busiest).min(total).max(1.0);
         // Places act sooner than a rate does, so they stay while they are only a little too many.
         let (mut limit, running) = match fleet(1.0) <= total + total.sqrt() / 2.0 {
             true => (self.unlimited(), solve(fleet, total, 1.0, most)),
-            false => (self.pace(rate, |rate| used_places(rate * time, 1.0) / time), 1.0),
+            false => (self.pace(rate, |rate| used_slots(rate * time, 1.0) / time), 1.0),
         };
         (limit.running, limit.total) = (running, total);
         limit
@@ -236,41 +236,44 @@ impl Demand {
 
 /// Bounds the largest value of each figure that a client only claims. Its ended calls count fully.
 /// `usual`: the usual rate of the fleet. `longest_call`: the running calls that a rate of 1 allows.
-fn bound_claims(asks: &mut [Ask], usual: f64, longest_call: f64) {
-    let total: f64 = asks.iter().map(|ask| ask.rate).sum();
-    let largest_rate = match asks {
+fn bound_claims(demands: &mut [ClientDemand], usual: f64, longest_call: f64) {
+    let total: f64 = demands.iter().map(|own| own.rate).sum();
+    let largest_rate = match demands {
         [only] if usual > 0.0 => Some((only, usual)),
-        _ => largest(asks, |ask| ask.rate),
+        _ => largest(demands, |own| own.rate),
     };
-    if let Some((ask, next)) = largest_rate {
-        let unexplained = usual - (total - ask.rate);
-        ask.rate = ask.rate.min(ask.ended_rate + unexplained.max(OUTLIER * next));
+    if let Some((own, next)) = largest_rate {
+        let unexplained = usual - (total - own.rate);
+        own.rate = own.rate.min(own.ended_rate + unexplained.max(OUTLIER * next));
     }
-    if let Some((ask, next)) = largest(asks, |ask| ask.running)
-        && ask.running > (OUTLIER * next).max(ask.rate * longest_call)
+    if let Some((own, next)) = largest(demands, |own| own.running)
+        && own.running > (OUTLIER * next).max(own.rate * longest_call)
     {
-        ask.running = next;
+        own.running = next;
     }
-    if let Some((ask, next)) = largest(asks, |ask| ask.excess) {
-        ask.excess = next;
+    if let Some((own, next)) = largest(demands, |own| own.excess) {
+        own.excess = next;
     }
 }
 
 /// The client with the largest figure, and the next largest figure. `None`: it is the only client.
-fn largest(asks: &mut [Ask], figure: fn(&Ask) -> f64) -> Option<(&mut Ask, f64)> {
-    let place = (0..asks.len()).max_by(|a, b| figure(&asks[*a]).total_cmp(&figure(&asks[*b])))?;
-    let others = asks[..place].iter().chain(&asks[place + 1..]);
+fn largest(
+    demands: &mut [ClientDemand],
+    figure: fn(&ClientDemand) -> f64,
+) -> Option<(&mut ClientDemand, f64)> {
+    let index = (0..demands.len()).max_by(|a, b| figure(&demands[*a]).total_cmp(&figure(&demands[*b])))?;
+    let others = demands[..index].iter().chain(&demands[index + 1..]);
     let next = others.map(figure).reduce(f64::max)?;
-    Some((&mut asks[place], next))
+    Some((&mut demands[index], next))
 }
 
 /// The mean running calls of a client with a concurrency limit of `places`, which would run
 /// `wanted` calls without it. With `k = sqrt(places)`, the result is
 /// `(wanted^-k + places^-k)^(-1 / k)`. That is Erlang's loss formula within a few percent, also for
 /// a fraction of a place.
-fn used_places(wanted: f64, places: f64) -> f64 {
-    let (least, sharpness) = (wanted.min(places), places.sqrt());
-    least / (1.0 + (least / wanted.max(places)).powf(sharpness)).powf(1.0 / sharpness)
+fn used_slots(wanted: f64, slots: f64) -> f64 {
+    let (least, sharpness) = (wanted.min(slots), slots.sqrt());
+    least / (1.0 + (least / wanted.max(slots)).powf(sharpness)).powf(1.0 / sharpness)
 }
 
 /// Finds by bisection the value between two positive bounds at which a rising function reaches

@@ -1,28 +1,28 @@
-//! Begins a limit, lets its law move the rate, and ends it.
+//! Begins a limit, lets its formula move the rate, and ends it.
 //!
 //! A limit is *pressed* while the sign of too much load lasts. Its rate then falls.
 
 use brama_core::ClusterTime;
 
-use super::check::{Claim, Waits};
-use super::numbers::{BELOW_CAPACITY, LAG, MANY_PICKS, PAUSE, PICKS};
+use super::check::{LimitStatus, Waits};
+use super::numbers::{BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, PAUSE, QUICK_SAMPLES};
 use super::queue::Queue;
 use super::refusals::Refusal;
 use super::streak::Streaks;
 use super::tally::{Tally, Yield};
 use super::traffic::Traffic;
 use super::{Admitted, Fleet, after, queue, ramp, refusals, seconds};
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::tuning::OUTLIER;
 use crate::{Reason, Rule};
 
-/// The seconds between two steps of a law are
+/// The seconds between two steps of a formula are
 /// `max(STEP_TIME, latency / 4, clients / VIEWS_PER_SECOND)`.
 const STEP_TIME: f64 = 0.15;
 /// The most views a second that the steps of one limit cause. Each step can send one to each
 /// client.
 pub(super) const VIEWS_PER_SECOND: f64 = 10_000.0;
-/// After a stop without a known capacity, the rate begins at `OF_DEMAND * demand`. The law of a
+/// After a stop without a known capacity, the rate begins at `OF_DEMAND * demand`. The formula of a
 /// queue begins at half of that, because it admits more while calls are quick.
 const OF_DEMAND: f64 = 0.4;
 /// A rate of up to this many calls a second needs no ramp after a stop.
@@ -34,52 +34,52 @@ const DRAINING: f64 = 0.2;
 /// The lowest rate, in calls a second. Laws multiply the rate, so 0 could never grow.
 const LEAST_RATE: f64 = 0.001;
 
-/// A rate of calls for the whole fleet, and the law that moves it.
+/// A rate of calls for the whole fleet, and the formula that moves it.
 #[derive(Debug)]
 pub(super) struct Limit {
-    law: Law,
+    formula: Formula,
     pub(super) rate: f64,
     pub(super) since: ClusterTime,
     stepped_at: ClusterTime,
     /// The last step with a sign of too much load. `None`: the fleet recovers from an outage.
-    pressed_at: Option<ClusterTime>,
+    overloaded_at: Option<ClusterTime>,
     /// The last step at which only a part of the rate passed.
     pub(super) drained_at: ClusterTime,
 }
 
-/// The limit that a law proposes.
+/// The limit that a formula proposes.
 pub(super) struct Start {
-    pub(super) law: Law,
+    pub(super) formula: Formula,
     pub(super) rate: f64,
     pub(super) reason: Reason,
-    /// The calls without a limit, if the law has seen a steady state.
+    /// The calls without a limit, if the formula has seen a steady state.
     pub(super) baseline: Option<Tally>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Law {
+pub(super) enum Formula {
     Queue(Queue),
     Refusals(Refusal),
     Ramp,
 }
 
-/// What a law makes of the last calls.
+/// What a formula makes of the last calls.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Pressure {
     Relieved,
-    Pressed,
+    Overloaded,
     /// The dependency needs a break to work again.
     Draining,
 }
 
 impl Limit {
-    pub(super) fn new(law: Law, rate: f64, is_pressed: bool, now: ClusterTime) -> Self {
+    pub(super) fn new(formula: Formula, rate: f64, is_overloaded: bool, now: ClusterTime) -> Self {
         Self {
-            law,
+            formula,
             rate: rate.max(LEAST_RATE),
             since: now,
             stepped_at: now,
-            pressed_at: is_pressed.then_some(now),
+            overloaded_at: is_overloaded.then_some(now),
             drained_at: ClusterTime::ZERO,
         }
     }
@@ -90,7 +90,7 @@ impl Limit {
         streaks: &Streaks,
         waits: &Waits,
         fleet: &Fleet,
-        judge: &Judge,
+        evaluation: &Evaluation,
     ) -> Option<Start> {
         let free = |start: &Start| {
             start
@@ -98,17 +98,17 @@ impl Limit {
                 .map_or_else(|| fleet.last_yield(), Tally::best_yield)
         };
         let is_allowed = |start: &Start| waits.allows(start.reason.rule, free(start), fleet.now);
-        let refused = |refusal| refusals::begin(refusal, streaks, fleet, judge).filter(is_allowed);
-        let queue = || queue::begin(fleet, judge).filter(is_allowed);
-        let is_pressed = |limit: &Self| limit.unpressed_for(fleet.now) <= fleet.traffic.latency.max(1.0);
-        let ramp = || ramp::begin(current, fleet, judge).filter(is_allowed);
-        let mut start = match current.map(Self::pressed_law) {
+        let refused = |refusal| refusals::begin(refusal, streaks, fleet, evaluation).filter(is_allowed);
+        let queue = || queue::begin(fleet, evaluation).filter(is_allowed);
+        let is_overloaded = |limit: &Self| limit.relieved_for(fleet.now) <= fleet.traffic.latency.max(1.0);
+        let ramp = || ramp::begin(current, fleet, evaluation).filter(is_allowed);
+        let mut start = match current.map(Self::overload_formula) {
             // Refusals need a measurement without any limit.
             None => (refused(Refusal::Throttled).or_else(|| refused(Refusal::Failures)))
                 .or_else(queue)
                 .or_else(ramp),
             Some(None) => queue().or_else(ramp),
-            Some(Some(Law::Refusals(_))) if !current.is_some_and(is_pressed) => queue(),
+            Some(Some(Formula::Refusals(_))) if !current.is_some_and(is_overloaded) => queue(),
             Some(Some(_)) => None,
         }?;
         start.rate = current.map_or(start.rate, |limit| start.rate.min(limit.rate));
@@ -117,11 +117,11 @@ impl Limit {
 
     /// Continues a limit at `rate`, without a sign of load.
     pub(super) fn resume(rate: f64, capacity: Option<f64>, traffic: &Traffic, now: ClusterTime) -> Self {
-        let law = match traffic.latency > 0.0 {
-            true => Law::Queue(Queue::empty(traffic)),
-            false => Law::Ramp,
+        let formula = match traffic.latency > 0.0 {
+            true => Formula::Queue(Queue::empty(traffic)),
+            false => Formula::Ramp,
         };
-        Self::new(law, rate, capacity.is_some(), now)
+        Self::new(formula, rate, capacity.is_some(), now)
     }
 
     /// The ramp with which the fleet returns from a stop.
@@ -139,17 +139,17 @@ impl Limit {
     }
 
     pub(super) fn is_recovering(&self) -> bool {
-        self.pressed_at.is_none()
+        self.overloaded_at.is_none()
     }
 
-    /// The law of the limit. `None`: the fleet only recovers from an outage.
-    pub(super) fn pressed_law(&self) -> Option<Law> {
-        self.pressed_at.map(|_| self.law)
+    /// The formula of the limit. `None`: the fleet only recovers from an outage.
+    pub(super) fn overload_formula(&self) -> Option<Formula> {
+        self.overloaded_at.map(|_| self.formula)
     }
 
     /// The seconds since the limit was last pressed.
-    pub(super) fn unpressed_for(&self, now: ClusterTime) -> f64 {
-        seconds(self.pressed_at.unwrap_or(self.since), now)
+    pub(super) fn relieved_for(&self, now: ClusterTime) -> f64 {
+        seconds(self.overloaded_at.unwrap_or(self.since), now)
     }
 
     pub(super) fn next_step_at(&self, fleet: &Fleet) -> ClusterTime {
@@ -165,49 +165,54 @@ impl Limit {
             return false;
         }
         let time = seconds(std::mem::replace(&mut self.stepped_at, now), now);
-        let mut law = self.law;
-        let (rate, pressure) = match &mut law {
-            Law::Queue(queue) => queue.step(self, fleet, time),
-            Law::Refusals(refusal) => refusals::step(self, *refusal, fleet, time),
-            Law::Ramp => ramp::step(self, fleet, time),
+        let mut formula = self.formula;
+        let (rate, pressure) = match &mut formula {
+            Formula::Queue(queue) => queue.step(self, fleet, time),
+            Formula::Refusals(refusal) => refusals::step(self, *refusal, fleet, time),
+            Formula::Ramp => ramp::step(self, fleet, time),
         };
-        self.law = law;
+        self.formula = formula;
         self.rate = (rate.clamp(self.rate / 2.0, 2.0 * self.rate)).max(1.0 / traffic.latency.max(PAUSE));
         if pressure == Pressure::Relieved {
             return self.rate >= fleet.wanted() * if self.is_recovering() { 1.0 } else { ABOVE_DEMAND };
         }
-        self.pressed_at = Some(now);
-        let calls = traffic.last_since(self.since.max(self.drained_at), traffic.latency, PICKS, now);
+        self.overloaded_at = Some(now);
+        let calls = traffic.last_since(
+            self.since.max(self.drained_at),
+            traffic.latency,
+            QUICK_SAMPLES,
+            now,
+        );
         if pressure == Pressure::Draining {
             self.drained_at = now;
-        } else if calls.picks_of(calls.successes) >= PICKS / 2.0 {
+        } else if calls.samples_of(calls.successes) >= QUICK_SAMPLES / 2.0 {
             *capacity = Some(calls.rate(calls.successes));
         }
         false
     }
 
     /// What the [check](super::check) judges.
-    pub(super) fn claim(&self, fleet: &Fleet) -> Claim {
+    pub(super) fn status(&self, fleet: &Fleet) -> LimitStatus {
         let Fleet { traffic, now, .. } = *fleet;
         // A queue that the limit keeps short shows only in the latency.
         let risen_at = traffic.rise.map(|_| traffic.succeeded_at);
-        let has_relief = self.is_recovering() || self.unpressed_for(now) > traffic.latency.max(LAG);
-        Claim {
+        let has_relief = self.is_recovering() || self.relieved_for(now) > traffic.latency.max(LAG);
+        LimitStatus {
             rate: self.rate,
-            evidence_at: self.pressed_at.max(risen_at).unwrap_or(self.since),
+            evidence_at: self.overloaded_at.max(risen_at).unwrap_or(self.since),
             is_falling: !has_relief && !self.drains(),
         }
     }
 
     /// The figures behind the rate, for the log.
     pub(super) fn reason(&self, rule: Rule, fleet: &Fleet) -> Reason {
-        let last = fleet.traffic.last(0.0, PICKS, fleet.now);
+        let last = fleet.traffic.last(0.0, QUICK_SAMPLES, fleet.now);
         rule.with([
             ("rate", self.rate),
             ("demand", fleet.demand.total),
             ("latency", fleet.traffic.latency),
             ("failure_rate", last.failure_rate()),
-            ("unpressed_for", self.unpressed_for(fleet.now)),
+            ("unpressed_for", self.relieved_for(fleet.now)),
         ])
     }
 
@@ -217,8 +222,8 @@ impl Limit {
 
     pub(super) fn admit(&self, fleet: &Fleet) -> Admitted {
         let rate = self.rate * if self.drains() { DRAINING } else { 1.0 };
-        match self.law {
-            Law::Queue(queue) => queue.admit(self, rate, fleet),
+        match self.formula {
+            Formula::Queue(queue) => queue.admit(self, rate, fleet),
             _ => (rate, fleet.demand.rate(rate, fleet.traffic.latency)),
         }
     }
@@ -226,21 +231,22 @@ impl Limit {
 
 impl Fleet<'_> {
     /// Whether `clients` clients are enough to speak for the fleet. One alone can be sick.
-    pub(super) fn are_several(&self, clients: usize, judge: &Judge) -> bool {
-        let least = judge.circuit.policy.min_reporters;
+    pub(super) fn are_several(&self, clients: usize, evaluation: &Evaluation) -> bool {
+        let least = evaluation.circuit.policy.min_reporters;
         clients as f64 >= self.demand.clients.min(2.0).max(least.into())
     }
 
-    /// Whether several clients have failed within the last `time` seconds and `picks` picks.
-    pub(super) fn several_fail(&self, time: f64, picks: f64, judge: &Judge) -> bool {
-        let time = self.traffic.last(time, picks, self.now).time;
-        let failing = (judge.clients()).filter(|(_, client)| seconds(client.failed_at, self.now) <= time);
-        self.are_several(failing.count(), judge)
+    /// Whether several clients have failed within the last `time` seconds and `samples` samples.
+    pub(super) fn several_fail(&self, time: f64, samples: f64, evaluation: &Evaluation) -> bool {
+        let time = self.traffic.last(time, samples, self.now).time;
+        let failing =
+            (evaluation.clients()).filter(|(_, client)| seconds(client.failed_at, self.now) <= time);
+        self.are_several(failing.count(), evaluation)
     }
 
     /// What the dependency has just served.
     pub(super) fn last_yield(&self) -> Yield {
-        let last = self.traffic.last(self.traffic.latency, MANY_PICKS, self.now);
+        let last = self.traffic.last(self.traffic.latency, CAREFUL_SAMPLES, self.now);
         Yield {
             rate: last.rate(last.successes),
             share: last.share(last.successes),
@@ -249,7 +255,7 @@ impl Fleet<'_> {
 
     /// The demand without the retries of rejected calls, which end when calls pass.
     fn wanted(&self) -> f64 {
-        let last = self.traffic.last(0.0, PICKS, self.now);
+        let last = self.traffic.last(0.0, QUICK_SAMPLES, self.now);
         let calls = self.traffic.usual_rate().max(last.rate(last.ended()));
         self.demand.total.min(OUTLIER * calls)
     }

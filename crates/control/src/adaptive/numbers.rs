@@ -1,4 +1,4 @@
-//! The numbers that several laws share. Each law has its other numbers at its head.
+//! The numbers that several formulas share. Each formula has its other numbers at its head.
 
 use brama_core::status::shedding::MAX_PAUSE_MS;
 
@@ -7,10 +7,10 @@ pub(super) const FEW: f64 = 3.0;
 /// A silence is significant if this many calls were expected in it. With calls at random times, its
 /// probability is `exp(-5)`, or 1 in 150.
 pub(super) const SILENT_CALLS: f64 = 5.0;
-/// The number of picked calls in a quick measurement.
-pub(super) const PICKS: f64 = 12.0;
-/// The number of picked calls in a careful measurement.
-pub(super) const MANY_PICKS: f64 = 30.0;
+/// The number of sampled calls in a quick measurement.
+pub(super) const QUICK_SAMPLES: f64 = 12.0;
+/// The number of sampled calls in a careful measurement.
+pub(super) const CAREFUL_SAMPLES: f64 = 30.0;
 /// The seconds until a change of the limit shows in the measurements: the view, the next report and
 /// the moving average each take a part.
 pub(super) const LAG: f64 = 0.6;

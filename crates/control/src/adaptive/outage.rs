@@ -19,7 +19,7 @@ use super::numbers::{FEW, PAUSE, SETTLING};
 use super::tally::{Cancelled, Tally};
 use super::{Admitted, Fleet, IDLE_MS, after, limit, seconds};
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 
@@ -113,7 +113,7 @@ impl Outage {
     pub(super) fn count(
         &mut self,
         calls: &ReportedCalls,
-        more: &AdaptiveCalls,
+        details: &AdaptiveCalls,
         new: &Tally,
         from: ClusterTime,
         at: ClusterTime,
@@ -132,13 +132,13 @@ impl Outage {
             self.cancelled.count(all);
         }
         if !calls.is_late && all.successes + all.failures > 0 {
-            self.hangs_for = match self.has_hung(more, new, at) {
+            self.hangs_for = match self.has_hung(details, new, at) {
                 Some(true) => FEW as u8,
                 Some(false) => self.hangs_for.saturating_sub(1),
                 None => self.hangs_for,
             };
             (self.ended_at, self.steps_from, self.skipped, self.silences) = (at, at, 0, 0.0);
-            self.has_answer |= all.successes + more.invalid > 0;
+            self.has_answer |= all.successes + details.invalid > 0;
         } else if all.ignored > 0 && self.takes_turns && seconds(self.ended_at, at) > LONGEST_PAUSE + SETTLING
         {
             (self.ended_at, self.steps_from, self.skipped) = (at, at, self.skipped + 1);
@@ -149,13 +149,13 @@ impl Outage {
     }
 
     /// Whether the failures of a report have hung. `None`: the report does not show that.
-    fn has_hung(&self, more: &AdaptiveCalls, new: &Tally, at: ClusterTime) -> Option<bool> {
-        if more.timeouts > 0 {
+    fn has_hung(&self, details: &AdaptiveCalls, new: &Tally, at: ClusterTime) -> Option<bool> {
+        if details.timeouts > 0 {
             return Some(true);
         }
         // Not every program gives a timeout its class. But a refusal leaves no call running, except
         // older ones and its siblings, and it can share its report with the rejections before it.
-        let load = more.load?;
+        let load = details.load?;
         let is_alone = !self.takes_turns && self.age(at) > PAUSE + OUTLIER * load.success_us as f64 / 1e6;
         match load.running > 0 && is_alone {
             true => Some(true),
@@ -181,49 +181,58 @@ impl Outage {
     }
 
     /// Returns what the search admits, and exempts clients from its share.
-    pub(super) fn admit(&self, capacity: Option<f64>, fleet: &Fleet, judge: &mut Judge) -> Admitted {
-        let mut chosen = quiet_clients(judge);
+    pub(super) fn admit(
+        &self,
+        capacity: Option<f64>,
+        fleet: &Fleet,
+        evaluation: &mut Evaluation,
+    ) -> Admitted {
+        let mut chosen = quiet_clients(evaluation);
         let (rate, mut limit) = match self.takes_turns {
-            true => self.turn(&mut chosen, fleet, judge),
-            false => self.trickle(capacity, fleet, judge),
+            true => self.turn(&mut chosen, fleet, evaluation),
+            false => self.trickle(capacity, fleet, evaluation),
         };
         // A client that has the turn reports nothing while its calls run, but the others do.
         let others_at = self.takes_turns.then_some(self.rejected_at);
         let quiet_from = self.seen_at.max(others_at.unwrap_or_default());
-        let retry_ms = (judge.circuit.shed).map(|(shed, _)| shed.shedding.stop_retry_after_ms(quiet_from));
-        if retry_ms.is_some_and(|ms| judge.is_near(quiet_from.plus_ms(ms))) {
-            let is_recent = |client: &Client| judge.now < client.reported_at.plus_ms(2 * IDLE_MS);
-            let mut clients: Vec<_> = judge.clients().filter(|(_, client)| is_recent(client)).collect();
+        let retry_ms =
+            (evaluation.circuit.shed).map(|(shed, _)| shed.shedding.stop_retry_after_ms(quiet_from));
+        if retry_ms.is_some_and(|ms| evaluation.is_near(quiet_from.plus_ms(ms))) {
+            let is_recent = |client: &Client| evaluation.now < client.reported_at.plus_ms(2 * IDLE_MS);
+            let mut clients: Vec<_> = evaluation
+                .clients()
+                .filter(|(_, client)| is_recent(client))
+                .collect();
             // A rare caller displaces another client. A busy fleet would pass client by client.
-            let stays = |id| !self.is_woken && is_exempt(id, judge);
+            let stays = |id| !self.is_woken && is_exempt(id, evaluation);
             clients.sort_by_key(|(id, client)| Reverse((stays(*id), client.reported_at)));
             chosen = first_ids(&clients, OVERDUE_CLIENTS);
             // A share also reaches a new process.
-            if clients.len() as f64 * judge.table.sample_weight() <= OVERDUE_CLIENTS as f64 {
+            if clients.len() as f64 * evaluation.table.clients_per_row() <= OVERDUE_CLIENTS as f64 {
                 (limit.share, chosen) = (1.0, Vec::new());
             }
             if !self.takes_turns && limit.total <= OVERDUE_CLIENTS as f64 {
                 (limit.running, limit.rate) = (1.0, 0.0);
             }
         }
-        exempt(&chosen, judge);
+        exempt(&chosen, evaluation);
         (rate, limit)
     }
 
     /// The age by which the search slows down, and its longest pause at a demand of `rate`. That is
     /// no longer than the short open period of a plain breaker at that age.
-    fn age_and_pause(&self, (wanted, least): (f64, f64), rate: f64, judge: &Judge) -> (f64, f64) {
+    fn age_and_pause(&self, (wanted, least): (f64, f64), rate: f64, evaluation: &Evaluation) -> (f64, f64) {
         let hangs = self.hangs_for > 0;
-        let age = self.pace * self.age(if hangs { judge.now } else { self.ended_at });
-        let period = 1.0 + age * (judge.tuning.period_growth - 1.0);
+        let age = self.pace * self.age(if hangs { evaluation.now } else { self.ended_at });
+        let period = 1.0 + age * (evaluation.tuning.period_growth - 1.0);
         (age, period.min((wanted / rate).clamp(least, LONGEST_PAUSE)))
     }
 
-    fn trickle(&self, capacity: Option<f64>, fleet: &Fleet, judge: &mut Judge) -> Admitted {
+    fn trickle(&self, capacity: Option<f64>, fleet: &Fleet, evaluation: &mut Evaluation) -> Admitted {
         let Fleet { traffic, demand, .. } = *fleet;
-        let (age, pause) = self.age_and_pause(TRICKLE_PAUSE, demand.total, judge);
+        let (age, pause) = self.age_and_pause(TRICKLE_PAUSE, demand.total, evaluation);
         let (age, hangs) = (1.0 + age, self.hangs_for > 0);
-        let expiry_ms = judge.circuit.policy.opening_ms(1);
+        let expiry_ms = evaluation.circuit.policy.opening_ms(1);
         let by_expiry = expiry_ms.map_or(0.0, |ms| 1000.0 * CALLS_BY_EXPIRY / ms as f64);
         let mean = (demand.clients * (CALLS_BY_AGE / age + by_expiry))
             .max(CONFIRMING * f64::from(!hangs) / age.powi(2));
@@ -241,7 +250,7 @@ impl Outage {
         let step = |factor: f64| FEW / (factor * rate).min(demand.total);
         // A quiet fleet needs one step too, because that raises the tokens of its clients.
         let largest = (demand.total / rate).max(2.0);
-        let factor = self.growth(1.0 / mean - 1.0 / rate, step, largest, fleet, judge);
+        let factor = self.growth(1.0 / mean - 1.0 / rate, step, largest, fleet, evaluation);
         let most = UNEVEN * if factor > 1.0 { factor * rate } else { mean };
         let rate = factor * rate;
         (rate, demand.trickle(rate, most, traffic.latency))
@@ -249,14 +258,21 @@ impl Outage {
 
     /// Chooses the clients with the oldest failures, until their share of the calls gives about one
     /// request in a step. If it needs more clients than it can exempt, it admits the whole fleet.
-    fn turn(&self, chosen: &mut Vec<u128>, fleet: &Fleet, judge: &mut Judge) -> Admitted {
-        let mut clients: Vec<_> = judge.present().collect();
+    fn turn(&self, chosen: &mut Vec<u128>, fleet: &Fleet, evaluation: &mut Evaluation) -> Admitted {
+        let mut clients: Vec<_> = evaluation.present().collect();
         clients.sort_by_key(|(_, client)| client.failed_at);
         let requests = self.requests / self.age(self.rejected_at).max(SETTLING);
-        let (age, pause) = self.age_and_pause(TURN_PAUSE, requests, judge);
+        let (age, pause) = self.age_and_pause(TURN_PAUSE, requests, evaluation);
         let in_step = (TURN_STEP + self.time_to_fail(fleet).min(PAUSE)) * requests;
         let first = 1.0 / in_step.max(2.0);
-        let share = first * self.growth(pause.min(age / 2.0), |_| TURN_STEP, 2.0 / first, fleet, judge);
+        let share = first
+            * self.growth(
+                pause.min(age / 2.0),
+                |_| TURN_STEP,
+                2.0 / first,
+                fleet,
+                evaluation,
+            );
         let skipped = self.skipped * (first * clients.len() as f64).ceil() as usize % clients.len().max(1);
         clients.rotate_left(skipped);
         // A client that retries its rejections must not make all others seem to call rarely.
@@ -268,8 +284,8 @@ impl Outage {
             chosen.extend((left > 0.0).then_some(*id));
             left -= weight(client.rate());
         }
-        let most = MAX_CLIENTS * usize::from(judge.circuit.exempts_from_stops);
-        let is_awaited = !clients.is_empty() || judge.table.clients.is_empty();
+        let most = MAX_CLIENTS * usize::from(evaluation.circuit.exempts_from_stops);
+        let is_awaited = !clients.is_empty() || evaluation.table.clients.is_empty();
         let is_for_all = is_awaited && (share > 1.0 || (share > 0.0 && chosen.len() > most));
         chosen.truncate(most);
         match is_for_all {
@@ -286,54 +302,57 @@ impl Outage {
         step: impl Fn(f64) -> f64,
         most: f64,
         fleet: &Fleet,
-        judge: &mut Judge,
+        evaluation: &mut Evaluation,
     ) -> f64 {
-        let mut factor = f64::from(judge.has_come(after(self.ended_at, pause)));
+        let mut factor = f64::from(evaluation.has_come(after(self.ended_at, pause)));
         let mut at = after(self.steps_from, pause);
         // A step shows nothing before its view has reached the fleet.
         let shortest = (fleet.demand.clients / limit::VIEWS_PER_SECOND).max(REPORT_TIME / 2.0);
         while factor > 0.0 && factor < most {
             at = after(at, step(factor).max(shortest) + self.time_to_fail(fleet));
-            if !judge.has_come(at) || at > after(self.rejected_at, SETTLING) {
+            if !evaluation.has_come(at) || at > after(self.rejected_at, SETTLING) {
                 break;
             }
             factor *= 2.0;
         }
         // A silent fleet can return all at once. So it keeps only one step for each rare caller.
         let is_silent =
-            self.seen_at <= self.ended_at && judge.has_come(after(self.rejected_at, 1.5 * SETTLING));
+            self.seen_at <= self.ended_at && evaluation.has_come(after(self.rejected_at, 1.5 * SETTLING));
         factor.min(if is_silent { self.silences.exp2() } else { factor })
     }
 }
 
 /// Adds the decision that exempts these clients from an applied stop, unless they are exempt.
-fn exempt(clients: &[u128], judge: &mut Judge) {
+fn exempt(clients: &[u128], evaluation: &mut Evaluation) {
     let order = ProbeOrder {
         delays_ms: clients.iter().map(|id| (*id, 0)).collect(),
         ..ProbeOrder::default()
     };
-    let is_new = (judge.circuit.probe_order).map_or(!clients.is_empty(), |last| *last != order);
-    let is_stopped = judge.circuit.shed.is_some_and(|(shed, _)| shed.is_stopped);
-    if is_new && is_stopped && judge.circuit.exempts_from_stops {
+    let is_new = (evaluation.circuit.probe_order).map_or(!clients.is_empty(), |last| *last != order);
+    let is_stopped = evaluation.circuit.shed.is_some_and(|(shed, _)| shed.is_stopped);
+    if is_new && is_stopped && evaluation.circuit.exempts_from_stops {
         let reason = Rule::ProbeOrder.with([("exempt", clients.len() as f64)]);
-        judge.act(Action::OrderProbes(order), reason);
+        evaluation.act(Action::OrderProbes(order), reason);
     }
 }
 
 /// The quietest clients that have not failed are exempt, each until its first failure. If only the
 /// busy clients are sick, the search would hardly ever reach another.
-fn quiet_clients(judge: &Judge) -> Vec<u128> {
-    let mut exempt: Vec<_> = match judge.circuit.probe_order {
-        Some(_) => judge.clients().filter(|(id, _)| is_exempt(*id, judge)).collect(),
-        None => judge.healthy().collect(),
+fn quiet_clients(evaluation: &Evaluation) -> Vec<u128> {
+    let mut exempt: Vec<_> = match evaluation.circuit.probe_order {
+        Some(_) => evaluation
+            .clients()
+            .filter(|(id, _)| is_exempt(*id, evaluation))
+            .collect(),
+        None => evaluation.healthy().collect(),
     };
     exempt.retain(|(_, client)| client.succeeded.is_some_and(|(_, last)| last > client.failed_at));
     exempt.sort_by(|(_, a), (_, b)| a.rate().total_cmp(&b.rate()));
-    first_ids(&exempt, judge.tuning.witnesses)
+    first_ids(&exempt, evaluation.tuning.witnesses)
 }
 
-fn is_exempt(id: u128, judge: &Judge) -> bool {
-    (judge.circuit.probe_order).is_some_and(|order| order.delays_ms.contains_key(&id))
+fn is_exempt(id: u128, evaluation: &Evaluation) -> bool {
+    (evaluation.circuit.probe_order).is_some_and(|order| order.delays_ms.contains_key(&id))
 }
 
 fn first_ids(clients: &[(u128, &Client)], most: usize) -> Vec<u128> {

@@ -2,15 +2,15 @@
 //!
 //! The *budget* of a call is its timeout, or twice `slow_call_duration` if that is less. A
 //! dependency with a queue answers at its capacity, so the rate follows the answers. By Little's
-//! law, the fleet may then run that rate times the target latency.
+//! formula, the fleet may then run that rate times the target latency.
 
-use super::limit::{Law, Limit, Pressure, Start};
-use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, MOST_GROWTH, PICKS, QUEUE_TIMEOUTS};
+use super::limit::{Formula, Limit, Pressure, Start};
+use super::numbers::{BELOW_CAPACITY, CAREFUL_SAMPLES, FEW, LAG, MOST_GROWTH, QUEUE_TIMEOUTS, QUICK_SAMPLES};
 use super::tally::Tally;
 use super::traffic::{Calls, RISEN, Rise, Traffic};
 use super::{Admitted, Fleet, seconds};
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 
 /// The limit aims at `latency = TARGET * budget`. A call then seldom times out, and the queue is
 /// seldom empty.
@@ -22,8 +22,8 @@ const ABOVE_USUAL: f64 = 1.4;
 const HIGHEST_TARGET: f64 = 0.75;
 /// If nothing is known of the budget, it is `max(GUESSED_BUDGET * usual_latency, 1 s)`.
 const GUESSED_BUDGET: f64 = 8.0;
-/// The fewest picks in a measured latency. The measurement also covers half the time of a call.
-const LATENCY_PICKS: f64 = 6.0;
+/// The fewest samples in a measured latency. The measurement also covers half the time of a call.
+const LATENCY_SAMPLES: f64 = 6.0;
 /// Two latencies count as equal if they differ by less than this factor.
 pub(super) const NOISE: f64 = 1.2;
 /// The share of timeouts that is no chance.
@@ -43,7 +43,7 @@ const GAIN: f64 = 0.2;
 /// grows by the factor `target / latency`.
 const STEADY_TARGETS: f64 = 8.0;
 
-/// The state of the law for a queue.
+/// The state of the formula for a queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Queue {
     /// The budget in seconds, for as long as no client states one.
@@ -90,21 +90,21 @@ fn exceeds(running: f64, expected: f64) -> bool {
 }
 
 /// The limit for a queue that has grown until calls time out, or soon will.
-pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
+pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     let Fleet { traffic, demand, now } = *fleet;
     let (rise, latency) = (traffic.rise?, traffic.latency);
     let (first, budget) = (rise.first.get()?, fleet.stated_budget().unwrap_or(rise.longest));
     let target = fleet.target(budget, traffic.usual_latency());
-    let last = traffic.last(latency / 2.0, LATENCY_PICKS, now);
-    let answered = traffic.last_since(rise.since, 2.0 * latency, MANY_PICKS, traffic.succeeded_at);
-    let picks = answered.picks_of(answered.successes);
-    if picks < FEW {
+    let last = traffic.last(latency / 2.0, LATENCY_SAMPLES, now);
+    let answered = traffic.last_since(rise.since, 2.0 * latency, CAREFUL_SAMPLES, traffic.succeeded_at);
+    let samples = answered.samples_of(answered.successes);
+    if samples < FEW {
         return None;
     }
     // The measured time begins with the first answer, so `n` answers span `n - 1` gaps.
-    let answers = answered.rate(answered.successes) * (picks - 1.0) / picks;
+    let answers = answered.rate(answered.successes) * (samples - 1.0) / samples;
     // If calls are only slower, just the longest of them time out.
-    let ended = traffic.last(0.0, PICKS, now);
+    let ended = traffic.last(0.0, QUICK_SAMPLES, now);
     let times_out = ended.share(fleet.timeouts(&ended, target)) > MOST;
     // A quiet client reports its calls late. But in a queue, all that began after the last answered
     // one still run.
@@ -123,8 +123,8 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
     // Without a budget, the failures can be refusals, and the dependency only slower.
     let is_guess =
         fleet.stated_budget().is_none() && demand.running < answered.rate(answered.ended()) * latency;
-    (has_queue && most_clients_wait(rise, fleet, judge)).then(|| Start {
-        law: Law::Queue(Queue::new(budget, hidden)),
+    (has_queue && most_clients_wait(rise, fleet, evaluation)).then(|| Start {
+        formula: Formula::Queue(Queue::new(budget, hidden)),
         rate: BELOW_CAPACITY * answers.min(demand.total),
         reason: Rule::Queue.with([
             ("latency", latency),
@@ -144,15 +144,15 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
 }
 
 /// Whether the latency has risen for most clients. A queue delays all, and a slow host only some.
-fn most_clients_wait(rise: Rise, fleet: &Fleet, judge: &Judge) -> bool {
+fn most_clients_wait(rise: Rise, fleet: &Fleet, evaluation: &Evaluation) -> bool {
     let (mut answered, mut late) = (0, 0);
-    for (_, client) in judge.clients() {
+    for (_, client) in evaluation.clients() {
         if client.succeeded.is_some_and(|(_, last)| last >= rise.since) && client.load.latency > 0.0 {
             answered += 1;
             late += usize::from(client.load.latency > RISEN * fleet.traffic.usual_latency());
         }
     }
-    2 * late > answered && fleet.are_several(late, judge)
+    2 * late > answered && fleet.are_several(late, evaluation)
 }
 
 impl Queue {
@@ -180,7 +180,12 @@ impl Queue {
     fn latency(self, limit: &Limit, fleet: &Fleet) -> (f64, f64) {
         let budget = fleet.stated_budget().unwrap_or(self.budget);
         let (traffic, target) = (fleet.traffic, self.target(fleet));
-        let calls = traffic.last_since(limit.drained_at, traffic.latency / 2.0, LATENCY_PICKS, fleet.now);
+        let calls = traffic.last_since(
+            limit.drained_at,
+            traffic.latency / 2.0,
+            LATENCY_SAMPLES,
+            fleet.now,
+        );
         let is_fresh = seconds(limit.drained_at, fleet.now) > budget;
         let timed_out = calls.share(fleet.timeouts(&calls, target)) * f64::from(is_fresh);
         let latency = calls.latency.get().unwrap_or(traffic.latency.min(target));
@@ -191,26 +196,27 @@ impl Queue {
     pub(super) fn step(&mut self, limit: &Limit, fleet: &Fleet, time: f64) -> (f64, Pressure) {
         let Fleet { traffic, now, .. } = *fleet;
         let since = limit.drained_at.max(limit.since);
-        let measured = traffic.last_since(limit.since, 0.0, PICKS, now).latency;
-        if let Some(latency) = measured.get().filter(|_| measured.count >= LATENCY_PICKS) {
+        let measured = traffic.last_since(limit.since, 0.0, QUICK_SAMPLES, now).latency;
+        if let Some(latency) = measured.get().filter(|_| measured.count >= LATENCY_SAMPLES) {
             self.lowest = self.lowest.min(latency);
             self.is_settled |= seconds(since, now) > MEMORY * (latency + LAG);
         }
         let (target, (latency, timed_out)) = (self.target(fleet), self.latency(limit, fleet));
         let drains = self.drains(limit, fleet, time, timed_out > MOST);
-        let calls = traffic.last_since(since, time, LATENCY_PICKS, now);
+        let calls = traffic.last_since(since, time, LATENCY_SAMPLES, now);
         // The dependency also serves the calls that have timed out.
         let answers =
             calls.rate(calls.ended() - fleet.timeouts(&calls, target)) / (1.0 - timed_out.min(MOST));
         let room = target / latency;
-        let is_pressed = room * NOISE.sqrt() < 1.0;
+        let is_overloaded = room * NOISE.sqrt() < 1.0;
         // The answers are the capacity only while a queue waits, and its callers do too.
-        let is_full = room * NOISE * NOISE < 1.0 && timed_out < MANY_TIMEOUTS && calls.picks >= LATENCY_PICKS;
+        let is_full =
+            room * NOISE * NOISE < 1.0 && timed_out < MANY_TIMEOUTS && calls.samples >= LATENCY_SAMPLES;
         let least = if room > 1.0 && traffic.rise.is_none() {
             (MOST_GROWTH * answers / limit.rate).max(1.0)
-        } else if room > 1.0 && limit.unpressed_for(now) > STEADY_TARGETS * target {
+        } else if room > 1.0 && limit.relieved_for(now) > STEADY_TARGETS * target {
             room.min(MOST_GROWTH * answers / limit.rate).max(1.0)
-        } else if !is_pressed || (!is_full && (drains || seconds(since, now) < latency + LAG)) {
+        } else if !is_overloaded || (!is_full && (drains || seconds(since, now) < latency + LAG)) {
             1.0
         } else {
             0.0
@@ -223,9 +229,9 @@ impl Queue {
         let is_too_high = timed_out > MOST && !limit.drains();
         let cut = if is_too_high { BELOW_CAPACITY } else { 1.0 };
         let rate = cut * limit.rate + (wanted - limit.rate) * (time / memory).min(1.0);
-        match (drains, is_pressed) {
+        match (drains, is_overloaded) {
             (true, _) => (rate, Pressure::Draining),
-            (_, true) => (rate, Pressure::Pressed),
+            (_, true) => (rate, Pressure::Overloaded),
             _ => (rate, Pressure::Relieved),
         }
     }

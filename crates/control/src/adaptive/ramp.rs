@@ -5,11 +5,11 @@
 
 use brama_core::ClusterTime;
 
-use super::limit::{Law, Limit, Pressure, Start};
-use super::numbers::{MOST_GROWTH, PICKS};
+use super::limit::{Formula, Limit, Pressure, Start};
+use super::numbers::{MOST_GROWTH, QUICK_SAMPLES};
 use super::{Fleet, seconds};
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 
 /// The shortest measurement of the answers, in seconds.
 const TIME: f64 = 0.7;
@@ -19,7 +19,7 @@ const MANY_SLOW: f64 = 0.4;
 const OF_ANSWERS: f64 = 0.75;
 /// After an overload, the rate grows as `exp(GROWTH * seconds)`.
 const GROWTH: f64 = 0.4;
-/// After an overload, the rate stays below `answers * (1 + (unpressed_for / HASTE)^2)`. So the
+/// After an overload, the rate stays below `answers * (1 + (relieved_for / HASTE)^2)`. So the
 /// limit ends by time.
 const HASTE: f64 = 15.0;
 /// With `slow_call_duration`, this number replaces the 1 in the bound of [`HASTE`], because slow
@@ -31,22 +31,24 @@ const DOUBLING: f64 = 0.15;
 /// The answers a second from `since` on, if many of the last calls are slow.
 fn slow_answers(since: ClusterTime, fleet: &Fleet) -> Option<f64> {
     let Fleet { traffic, now, .. } = *fleet;
-    let last = traffic.last_since(since, TIME / 2.0, PICKS, now);
+    let last = traffic.last_since(since, TIME / 2.0, QUICK_SAMPLES, now);
     let is_slow = last.slow.sum > 1.0 && last.slow.get() > Some(MANY_SLOW);
-    let calls = traffic.last_since(since, TIME, 2.0 * PICKS, now);
+    let calls = traffic.last_since(since, TIME, 2.0 * QUICK_SAMPLES, now);
     is_slow.then(|| calls.rate(calls.successes))
 }
 
 /// The limit for the slow calls of several clients.
-pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Option<Start> {
+pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     let since = current.map_or(ClusterTime::ZERO, |limit| limit.since);
     let answers = slow_answers(since, fleet).filter(|_| fleet.traffic.latency == 0.0)?;
-    fleet.several_fail(TIME, 2.0 * PICKS, judge).then(|| Start {
-        law: Law::Ramp,
-        rate: OF_ANSWERS * answers,
-        reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
-        baseline: None,
-    })
+    fleet
+        .several_fail(TIME, 2.0 * QUICK_SAMPLES, evaluation)
+        .then(|| Start {
+            formula: Formula::Ramp,
+            rate: OF_ANSWERS * answers,
+            reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
+            baseline: None,
+        })
 }
 
 /// Lowers the rate while calls are slow, and otherwise raises it. `time`: the seconds since the
@@ -60,16 +62,21 @@ pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> (f64, Pressure) {
         } else {
             OF_ANSWERS * answers
         };
-        return (rate, Pressure::Pressed);
+        return (rate, Pressure::Overloaded);
     }
     let near = fleet.demand.slow.map_or(1.0, |_| ABOVE_ANSWERS);
-    let above = near + (limit.unpressed_for(fleet.now) / HASTE).powi(2);
+    let above = near + (limit.relieved_for(fleet.now) / HASTE).powi(2);
     // Long calls are answered late, so a recovery also goes on without answers.
-    let (growth, above, picks, least) = match limit.is_recovering() {
-        true => (2_f64.ln() / DOUBLING, MOST_GROWTH, PICKS / 1.5, time.exp()),
-        false => (GROWTH, above, 4.0 * PICKS, 1.0),
+    let (growth, above, samples, least) = match limit.is_recovering() {
+        true => (
+            2_f64.ln() / DOUBLING,
+            MOST_GROWTH,
+            QUICK_SAMPLES / 1.5,
+            time.exp(),
+        ),
+        false => (GROWTH, above, 4.0 * QUICK_SAMPLES, 1.0),
     };
-    let calls = fleet.traffic.last_since(limit.since, 0.0, picks, fleet.now);
+    let calls = fleet.traffic.last_since(limit.since, 0.0, samples, fleet.now);
     let most = above * calls.rate(calls.ended());
     let rate = (limit.rate * (growth * time).exp()).min(most);
     (rate.max(least * limit.rate), Pressure::Relieved)

@@ -29,7 +29,7 @@ pub(super) struct RateLimit {
 
 impl RateLimit {
     /// Counts the calls of a report.
-    pub(super) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, at: ClusterTime) {
+    pub(super) fn count(&mut self, calls: &ReportedCalls, details: &AdaptiveCalls, at: ClusterTime) {
         if calls.is_late || calls.is_suspended {
             return;
         }
@@ -38,20 +38,20 @@ impl RateLimit {
             self.run = 0;
             self.stated = Default::default();
         }
-        let failures = all.failures.saturating_sub(more.invalid) as f64;
+        let failures = all.failures.saturating_sub(details.invalid) as f64;
         if failures > 0.0 {
             let weight = 1.0 - KEPT.powf(failures);
-            let share = (more.rate_limited as f64 / failures).min(1.0);
+            let share = (details.rate_limited as f64 / failures).min(1.0);
             self.refused += weight * (share - self.refused);
             self.failed += weight * (1.0 - share - self.failed);
         }
-        let refusals = more.rate_limited.min(all.trailing_failures);
+        let refusals = details.rate_limited.min(all.trailing_failures);
         if refusals > 0 {
             self.has_long_window =
-                (self.has_long_window && self.run > 0) || more.retry_after_ms > MAX_PAUSE_MS;
+                (self.has_long_window && self.run > 0) || details.retry_after_ms > MAX_PAUSE_MS;
             self.run = self.run.saturating_add(refusals);
             self.stated.rotate_right(1);
-            self.stated[0] = at.plus_ms(more.retry_after_ms);
+            self.stated[0] = at.plus_ms(details.retry_after_ms);
         }
     }
 

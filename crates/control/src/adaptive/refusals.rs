@@ -1,14 +1,14 @@
 //! Keeps the rate just above that which a dependency accepts, if it refuses the other calls.
 
 use super::check::FIRST_WAIT;
-use super::limit::{Law, Limit, Pressure, Start};
-use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, PICKS, SETTLING};
+use super::limit::{Formula, Limit, Pressure, Start};
+use super::numbers::{BELOW_CAPACITY, CAREFUL_SAMPLES, FEW, LAG, QUICK_SAMPLES, SETTLING};
 use super::streak::{MEASURED, Streaks};
 use super::tally::Tally;
 use super::traffic::Calls;
 use super::{Fleet, seconds};
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::tuning::REPORT_TIME;
 
 /// The share of 429s that begins a limit. No limit aims at a higher share of refusals.
@@ -50,7 +50,7 @@ impl Refusal {
         }
     }
 
-    /// The refusals of this kind among picked calls, without the usual failures.
+    /// The refusals of this kind among sampled calls, without the usual failures.
     fn of(self, calls: &Calls, fleet: &Fleet) -> f64 {
         let usual = fleet.traffic.usual.failure_rate() * calls.ended();
         match self {
@@ -61,28 +61,33 @@ impl Refusal {
 }
 
 /// The limit for the refusals of several clients.
-pub(super) fn begin(refusal: Refusal, streaks: &Streaks, fleet: &Fleet, judge: &Judge) -> Option<Start> {
+pub(super) fn begin(
+    refusal: Refusal,
+    streaks: &Streaks,
+    fleet: &Fleet,
+    evaluation: &Evaluation,
+) -> Option<Start> {
     let streak = streaks.of(refusal)?;
     let (Fleet { traffic, demand, now }, calls) = (*fleet, &streak.calls);
-    let (free, last) = (calls.free_yield(), traffic.last(REPORT_TIME, PICKS, now));
+    let (free, last) = (calls.free_yield(), traffic.last(REPORT_TIME, QUICK_SAMPLES, now));
     let is_blocked =
         refusal == Refusal::Throttled && calls.throttled > BLOCKED * (calls.ended() + calls.begun);
     // Without successes to keep, the check could never object.
     let is_measured = is_blocked || (streak.is_measured() && calls.accepted() >= FEW);
     let lasts = match refusal {
         Refusal::Throttled => last.share(last.throttled) >= MANY_THROTTLED,
-        Refusal::Failures => judge.table.stray_failures.lasting >= MANY_FAILURES && has_collapsed(fleet),
+        Refusal::Failures => evaluation.table.stray_failures.lasting >= MANY_FAILURES && has_collapsed(fleet),
     };
     let refused = refusal.count(calls);
     let is_worthwhile = refused >= MEASURED
         && (refused >= WORTHWHILE * calls.time || seconds(streak.since, now) >= FIRST_WAIT);
-    if !is_worthwhile || !is_measured || !lasts || !fleet.several_fail(LAG, PICKS, judge) {
+    if !is_worthwhile || !is_measured || !lasts || !fleet.several_fail(LAG, QUICK_SAMPLES, evaluation) {
         return None;
     }
     let (rule, rate) = match refusal {
         Refusal::Failures => (Rule::Collapse, demand.total),
         Refusal::Throttled if is_blocked => {
-            let before = traffic.last(HASTE, PICKS, traffic.succeeded_at);
+            let before = traffic.last(HASTE, QUICK_SAMPLES, traffic.succeeded_at);
             (Rule::Throttled, before.rate(before.successes))
         }
         Refusal::Throttled => {
@@ -92,7 +97,7 @@ pub(super) fn begin(refusal: Refusal, streaks: &Streaks, fleet: &Fleet, judge: &
         }
     };
     Some(Start {
-        law: Law::Refusals(refusal),
+        formula: Formula::Refusals(refusal),
         rate,
         reason: rule.with([
             ("refused", refused / calls.time),
@@ -107,13 +112,15 @@ pub(super) fn begin(refusal: Refusal, streaks: &Streaks, fleet: &Fleet, judge: &
 fn has_collapsed(fleet: &Fleet) -> bool {
     let Fleet { traffic, now, .. } = *fleet;
     // At the start of an outage, the successes of earlier calls still arrive.
-    let all = traffic.last(REPORT_TIME + 3.0 * traffic.latency, MANY_PICKS, now);
-    all.picks >= MANY_PICKS
-        && [all, traffic.last(0.0, MANY_PICKS, now)].iter().all(|calls| {
-            calls.failure_rate() >= MANY_FAILURES
-                && calls.share(Refusal::Failures.of(calls, fleet)) >= SUDDEN
-                && calls.picks_of(calls.successes) >= FEW
-        })
+    let all = traffic.last(REPORT_TIME + 3.0 * traffic.latency, CAREFUL_SAMPLES, now);
+    all.samples >= CAREFUL_SAMPLES
+        && [all, traffic.last(0.0, CAREFUL_SAMPLES, now)]
+            .iter()
+            .all(|calls| {
+                calls.failure_rate() >= MANY_FAILURES
+                    && calls.share(Refusal::Failures.of(calls, fleet)) >= SUDDEN
+                    && calls.samples_of(calls.successes) >= FEW
+            })
 }
 
 /// Moves the rate towards the share of refusals at which the limit aims. `time`: the seconds since
@@ -124,7 +131,9 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
     // The successes of long calls come too late for a share of the ended calls.
     let refused = (calls.rate(refusal.of(&calls, fleet)) / limit.rate).min(1.0);
     // A quota that counts refused calls blocks all of them for a while.
-    let last = fleet.traffic.last(fleet.traffic.latency, PICKS / 2.0, fleet.now);
+    let last = fleet
+        .traffic
+        .last(fleet.traffic.latency, QUICK_SAMPLES / 2.0, fleet.now);
     if refusal == Refusal::Throttled && last.share(last.throttled) > BLOCKED {
         let is_new = seconds(limit.drained_at, fleet.now) > LAG;
         let cut = if is_new { BELOW_CAPACITY } else { 1.0 };
@@ -132,9 +141,9 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
     }
     // The limit begins at the accepted rate, and its first refusals come from the earlier load.
     if refusal == Refusal::Throttled && seconds(limit.since, fleet.now) < SETTLING {
-        return (limit.rate, Pressure::Pressed);
+        return (limit.rate, Pressure::Overloaded);
     }
-    let reaction = (PICKS / limit.rate).clamp(LAG, HASTE);
+    let reaction = (QUICK_SAMPLES / limit.rate).clamp(LAG, HASTE);
     let (reaction, least_share, haste) = match refusal {
         Refusal::Throttled => (reaction, MIN_REFUSED_SHARE, HASTE),
         // The check must object before the rate has cost many successes, so the rate reacts slowly.
@@ -142,16 +151,18 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
         Refusal::Failures => (2.0 * reaction, MANY_THROTTLED, HASTE / 2.0),
     };
     let wanted = (REFUSED / limit.rate.sqrt()).clamp(least_share, MANY_THROTTLED);
-    // growth = wanted * 2^(unpressed_for / haste)
+    // growth = wanted * 2^(relieved_for / haste)
     // rate   = rate * exp((growth - refused) * time / reaction)
     // So the rate is steady when `refused = wanted`, and rises ever faster without refusals.
-    let growth = wanted * (limit.unpressed_for(fleet.now) / haste.max(fleet.traffic.latency)).exp2();
+    let growth = wanted * (limit.relieved_for(fleet.now) / haste.max(fleet.traffic.latency)).exp2();
     // Reports and the tokens of the clients lag, so the rate would fall too far.
-    let accepted = fleet.traffic.last(LAG + fleet.traffic.latency, PICKS, fleet.now);
+    let accepted = fleet
+        .traffic
+        .last(LAG + fleet.traffic.latency, QUICK_SAMPLES, fleet.now);
     let least = accepted.rate(accepted.successes).min(limit.rate);
     let rate = (limit.rate * ((growth - refused) * time / reaction).exp()).max(least);
     match refused > wanted {
-        true => (rate, Pressure::Pressed),
+        true => (rate, Pressure::Overloaded),
         false => (rate, Pressure::Relieved),
     }
 }

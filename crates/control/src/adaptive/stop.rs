@@ -5,18 +5,18 @@ use brama_core::controller::decision::Action;
 use brama_core::controller::observation::AdaptiveCalls;
 use brama_core::event::{DecidingRule, RuleKind};
 
-use super::limit::{Law, Limit};
-use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS, SETTLING};
+use super::limit::{Formula, Limit};
+use super::numbers::{CAREFUL_SAMPLES, FEW, PAUSE, QUEUE_TIMEOUTS, SETTLING};
 use super::streak::MEASURED;
 use super::tally::Tally;
 use super::traffic::Calls;
 use super::{Fleet, after, seconds};
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::client::{Client, Run};
 use crate::tuning::{OUTLIER, REPORT_TIME};
 
-/// The shortest run of picked failures that stops a fleet.
+/// The shortest run of sampled failures that stops a fleet.
 const MIN_RUN: u64 = 10;
 /// A wrong stop lasts as long as a call. So failures must go on for this part of the latency. If
 /// no older call succeeds either, [`LONGEST_BLIP`] seconds are enough.
@@ -46,14 +46,14 @@ pub(super) struct Refused {
 
 impl Refused {
     /// Counts a report with the calls of one client between `from` and `at`.
-    pub(super) fn count(&mut self, new: &Tally, more: &AdaptiveCalls, from: ClusterTime, at: ClusterTime) {
-        let failures = new.failures - new.throttled - more.timeouts as f64;
+    pub(super) fn count(&mut self, new: &Tally, details: &AdaptiveCalls, from: ClusterTime, at: ClusterTime) {
+        let failures = new.failures - new.throttled - details.timeouts as f64;
         let are_stray = self.failures < MIN_RUN as f64 && seconds(self.failed_at, at) > SETTLING;
         if self.failures == 0.0 || are_stray || self.accepted >= self.by_chance() {
             (self.since, self.failed_at) = (at, at);
             (self.failures, self.accepted) = (f64::from(failures > 0.0), 0.0);
         } else if from >= self.since {
-            self.accepted = (self.accepted + new.successes + more.invalid as f64 + new.begun).max(0.0);
+            self.accepted = (self.accepted + new.successes + details.invalid as f64 + new.begun).max(0.0);
             if failures > 0.0 {
                 (self.failed_at, self.failures) = (at, self.failures + failures);
             }
@@ -66,9 +66,9 @@ impl Refused {
     }
 
     /// Whether the refusals are neither a blip, nor chance, nor those of a few clients.
-    pub(super) fn is_outage(&self, fleet: &Fleet, judge: &Judge) -> bool {
-        let failing = (judge.present()).filter(|(_, client)| client.failed_at >= self.since);
-        let least = judge.circuit.policy.min_reporters.max(1).into();
+    pub(super) fn is_outage(&self, fleet: &Fleet, evaluation: &Evaluation) -> bool {
+        let failing = (evaluation.present()).filter(|(_, client)| client.failed_at >= self.since);
+        let least = evaluation.circuit.policy.min_reporters.max(1).into();
         // A busy client without a failure shows that the others are only sick.
         let calls = |client: &Client| client.rate() * self.since.ms_until(client.reported_at) as f64;
         let works = |client: &Client| client.failed_at < self.since && calls(client) >= self.by_chance();
@@ -77,13 +77,13 @@ impl Refused {
             && self.failures >= 2.0 * MEASURED
             && self.accepted <= ACCEPTED * self.failures
             && seconds(self.since, self.failed_at) >= SETTLING.max(OF_LATENCY * fleet.traffic.latency)
-            && judge.is_no_chance(self.failures as u64)
-            && failing.count() as f64 >= (MOST_CLIENTS * judge.present().count() as f64).max(least)
-            && !judge.present().any(|(_, client)| works(client))
+            && evaluation.is_no_chance(self.failures as u64)
+            && failing.count() as f64 >= (MOST_CLIENTS * evaluation.present().count() as f64).max(least)
+            && !evaluation.present().any(|(_, client)| works(client))
     }
 }
 
-impl Judge<'_> {
+impl Evaluation<'_> {
     /// Opens the circuit of a single client with few calls at `max_attempts`. Unless a user has set
     /// that option, throttled calls count only if they state a long time.
     pub(super) fn opens_for_single_client(&mut self) -> bool {
@@ -150,7 +150,7 @@ impl Judge<'_> {
         fleet: &Fleet,
     ) -> bool {
         let run = &self.table.run;
-        // The success that has ended a stop need not be picked, and then resets only `failures`.
+        // The success that has ended a stop need not be sampled, and then resets only `failures`.
         let Some(began_at) = run.began_at.filter(|_| run.failures > 0) else {
             return false;
         };
@@ -174,7 +174,7 @@ impl Judge<'_> {
             return false;
         }
         let failing = self.clients().filter(|(_, client)| client.failures() > 0).count();
-        // Without times, a run of picks can be a queue that is just as long as the timeout.
+        // Without times, a run of samples can be a queue that is just as long as the timeout.
         let has_times = fleet.traffic.latency > 0.0;
         let length = if has_times { run.length() } else { run.failures };
         let is_long = length >= MIN_RUN && failing.max(1) >= self.circuit.policy.min_reporters as usize;
@@ -206,8 +206,8 @@ impl Judge<'_> {
         let is_patient =
             |(_, client): (u128, &Client)| client.load.timeout_ms as f64 / 1000.0 > 2.0 * timeout;
         let is_stray = |limit: &Limit| failed.rate(failed.failures) < STRAY * limit.rate.min(demand.total);
-        match limit.and_then(Limit::pressed_law) {
-            Some(Law::Queue(_)) if traffic.rise.is_some() && !fleet.are_refused(&failed, timeout) => {
+        match limit.and_then(Limit::overload_formula) {
+            Some(Formula::Queue(_)) if traffic.rise.is_some() && !fleet.are_refused(&failed, timeout) => {
                 QUEUE_TIMEOUTS * timeout
             }
             // A quota has room again soon.
@@ -238,23 +238,23 @@ impl Fleet<'_> {
 pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool) {
     let Fleet { traffic, demand, now } = *fleet;
     let admitted = limit.map_or(demand.total, |limit| limit.rate);
-    let last = traffic.last(1.0, MANY_PICKS, traffic.succeeded_at);
+    let last = traffic.last(1.0, CAREFUL_SAMPLES, traffic.succeeded_at);
     let failed = traffic.last(0.0, MIN_RUN as f64, now);
     let times_out = failed.timeouts > 0.0;
     let are_refused = |timeout| fleet.are_refused(&failed, timeout);
-    let has_queued = match limit.and_then(Limit::pressed_law) {
+    let has_queued = match limit.and_then(Limit::overload_formula) {
         _ if demand.timeout.is_some_and(are_refused) => false,
         // Far below the last answers, a queue would have drained.
-        Some(Law::Queue(_)) if OUTLIER * admitted < last.rate(last.successes) => false,
-        Some(Law::Queue(_)) => return (Some(admitted), true),
-        Some(Law::Refusals(_)) => false,
-        Some(Law::Ramp) => true,
+        Some(Formula::Queue(_)) if OUTLIER * admitted < last.rate(last.successes) => false,
+        Some(Formula::Queue(_)) => return (Some(admitted), true),
+        Some(Formula::Refusals(_)) => false,
+        Some(Formula::Ramp) => true,
         None if traffic.latency > 0.0 && traffic.rise.is_none() => false,
         None => times_out || last.rate(last.ended()) < QUEUED * admitted,
     };
-    let gap = REPORT_TIME.max(FEW * last.time / last.picks.max(1.0));
+    let gap = REPORT_TIME.max(FEW * last.time / last.samples.max(1.0));
     let was_silent = traffic.silence.is_some_and(|silence| silence > gap);
-    let is_overload = has_queued && !was_silent && last.picks_of(last.successes) >= FEW;
+    let is_overload = has_queued && !was_silent && last.samples_of(last.successes) >= FEW;
     let capacity = is_overload.then(|| last.rate(last.successes).min(admitted / QUEUED));
     (capacity, times_out || was_silent || is_overload)
 }

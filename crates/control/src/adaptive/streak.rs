@@ -59,13 +59,13 @@ impl Streaks {
     /// before the streak.
     pub(super) fn count(&mut self, new: &Tally, lag: f64, at: ClusterTime) {
         for (refusal, many) in [(Throttled, MANY_THROTTLED), (Failures, MANY_FAILURES)] {
-            let (place, refused) = (&mut self.0[refusal as usize], refusal.count(new));
+            let (index, refused) = (&mut self.0[refusal as usize], refusal.count(new));
             // An idle time would lower the measured rates.
-            place.take_if(|_| new.time > RECENT);
-            if refused > 0.0 && place.is_none() {
-                place.insert(Box::default()).since = at;
+            index.take_if(|_| new.time > RECENT);
+            if refused > 0.0 && index.is_none() {
+                index.insert(Box::default()).since = at;
             }
-            let Some(streak) = place else { continue };
+            let Some(streak) = index else { continue };
             let (age, calls) = (seconds(streak.since, at), &mut streak.calls);
             let gap = new.time.min(age);
             let is_unusual = gap > 2.0 * streak.longest_gap.max(REPORT_TIME);
@@ -79,7 +79,7 @@ impl Streaks {
                 calls.add((-(refused / (8.0 * MEASURED)).min(new.time / 2.0)).exp(), new);
             }
             if refusal.count(calls) + 2.0 < many * (calls.successes + calls.failures) {
-                *place = None;
+                *index = None;
             }
         }
     }

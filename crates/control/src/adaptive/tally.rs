@@ -1,4 +1,4 @@
-//! Exact counts of the calls of a fleet. They arrive later than picked calls, but have no error of
+//! Exact counts of the calls of a fleet. They arrive later than sampled calls, but have no error of
 //! sampling.
 
 use brama_core::Summary;
@@ -73,7 +73,7 @@ impl Yield {
 
 impl Tally {
     /// The calls of a report. `time`: the seconds since the last report of any client.
-    pub(super) fn of(calls: &ReportedCalls, more: &AdaptiveCalls, begun: f64, time: f64) -> Self {
+    pub(super) fn of(calls: &ReportedCalls, details: &AdaptiveCalls, begun: f64, time: f64) -> Self {
         let all = &calls.summary;
         let mut new = Self {
             time,
@@ -86,9 +86,9 @@ impl Tally {
         (new.rejected, new.ignored, new.begun) = (all.rejected as f64, all.ignored as f64, begun);
         if !calls.is_late {
             new.successes = all.successes as f64;
-            new.failures = all.failures.saturating_sub(more.invalid) as f64;
-            new.throttled = more.throttled as f64;
-            new.ignored += more.invalid as f64;
+            new.failures = all.failures.saturating_sub(details.invalid) as f64;
+            new.throttled = details.throttled as f64;
+            new.ignored += details.invalid as f64;
         }
         new
     }

@@ -1,12 +1,12 @@
-//! Each law and the check, with made-up calls. `bench/outages` judges them together.
+//! Each formula and the check, with made-up calls. `bench/outages` judges them together.
 
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::report::{Load, Outcome};
 use brama_core::{ClusterTime, Summary};
 
-use super::check::{Claim, Trial, Waits};
+use super::check::{LimitStatus, Trial, Waits};
 use super::demand::Demand;
-use super::limit::{Law, Limit};
+use super::limit::{Formula, Limit};
 use super::queue::Queue;
 use super::refusals::Refusal;
 use super::streak::Streaks;
@@ -87,7 +87,7 @@ impl Bench {
         } else {
             0
         };
-        let more = AdaptiveCalls {
+        let details = AdaptiveCalls {
             rate_limited: 0,
             retry_after_ms: 0,
             timed_out_after_ms: 0,
@@ -117,13 +117,13 @@ impl Bench {
             reason: None,
             window: None,
             window_per_client: false,
-            adaptive: Some(more),
+            adaptive: Some(details),
         };
-        let (load, new) = (&mut self.loads[client], Tally::of(&calls, &more, 0.0, gap));
-        load.count(&calls, &more, Some(gap), self.traffic.latency);
+        let (load, new) = (&mut self.loads[client], Tally::of(&calls, &details, 0.0, gap));
+        load.count(&calls, &details, Some(gap), self.traffic.latency);
         (self.traffic).count(
             &calls,
-            &more,
+            &details,
             Some(Reporter {
                 session: client as u128,
                 working: CLIENTS,
@@ -149,8 +149,8 @@ impl Bench {
         }
     }
 
-    fn limit(&self, law: Law, rate: f64) -> Limit {
-        Limit::new(law, rate, true, self.now)
+    fn limit(&self, formula: Formula, rate: f64) -> Limit {
+        Limit::new(formula, rate, true, self.now)
     }
 
     /// Plays the calls with a step after each fifth of a second. Returns whether the last step
@@ -187,13 +187,13 @@ impl Bench {
             demand,
             now: self.now,
         };
-        let claim = Claim {
+        let status = LimitStatus {
             rate,
             evidence_at,
             is_falling,
         };
         let trial = self.trial.as_mut()?;
-        let (reason, least) = trial.objection(claim, &fleet)?;
+        let (reason, least) = trial.objection(status, &fleet)?;
         self.waits.propose(trial, least, self.now);
         if let Some(wait) = self.waits.proposed.take() {
             self.waits.insert(wait, self.now);
@@ -254,9 +254,9 @@ fn one_client_neither_shows_a_queue_nor_hides_it() {
 }
 
 #[test]
-fn the_law_of_a_queue_follows_the_answers_and_keeps_half_of_the_timeout() {
+fn the_formula_of_a_queue_follows_the_answers_and_keeps_half_of_the_timeout() {
     let mut bench = Bench::after(Took(0.1));
-    let mut limit = bench.limit(Law::Queue(Queue::empty(&bench.traffic)), 40.0);
+    let mut limit = bench.limit(Formula::Queue(Queue::empty(&bench.traffic)), 40.0);
     let step = bench.step(&mut limit, 3.0, 20.0, &[Took(0.75)]);
     assert!(matches!(step, (false, Some(capacity)) if (capacity - 20.0).abs() < 2.0));
     assert!((17.0..23.0).contains(&limit.rate), "{}", limit.rate);
@@ -270,9 +270,9 @@ fn the_law_of_a_queue_follows_the_answers_and_keeps_half_of_the_timeout() {
 }
 
 #[test]
-fn the_law_of_a_queue_drains_while_most_calls_time_out() {
+fn the_formula_of_a_queue_drains_while_most_calls_time_out() {
     let mut bench = Bench::after(Took(0.1));
-    let mut limit = bench.limit(Law::Queue(Queue::empty(&bench.traffic)), 20.0);
+    let mut limit = bench.limit(Formula::Queue(Queue::empty(&bench.traffic)), 20.0);
     for took in [0.25, 0.6, 0.9] {
         bench.step(&mut limit, 0.4, 20.0, &[Took(took)]);
     }
@@ -284,10 +284,10 @@ fn the_law_of_a_queue_drains_while_most_calls_time_out() {
 }
 
 #[test]
-fn the_law_of_refusals_falls_to_the_accepted_rate_and_grows_without_refusals() {
+fn the_formula_of_refusals_falls_to_the_accepted_rate_and_grows_without_refusals() {
     for (refusal, refused) in [(Refusal::Throttled, Throttled), (Refusal::Failures, Refused)] {
         let mut bench = Bench::after(Took(0.1));
-        let mut limit = bench.limit(Law::Refusals(refusal), 100.0);
+        let mut limit = bench.limit(Formula::Refusals(refusal), 100.0);
         bench.step(&mut limit, 4.0, 100.0, &[Took(0.1), refused]);
         assert!((45.0..55.0).contains(&limit.rate), "{refusal:?}: {}", limit.rate);
         assert!(matches!(
@@ -298,9 +298,9 @@ fn the_law_of_refusals_falls_to_the_accepted_rate_and_grows_without_refusals() {
 }
 
 #[test]
-fn the_law_of_refusals_lowers_the_rate_once_while_a_quota_blocks_all_calls() {
+fn the_formula_of_refusals_lowers_the_rate_once_while_a_quota_blocks_all_calls() {
     let mut bench = Bench::after(Took(0.1));
-    let mut limit = bench.limit(Law::Refusals(Refusal::Throttled), 100.0);
+    let mut limit = bench.limit(Formula::Refusals(Refusal::Throttled), 100.0);
     bench.step(&mut limit, 2.0, 100.0, &[Throttled]);
     assert!(limit.drains());
     assert_eq!(limit.rate, 85.0);
@@ -309,7 +309,7 @@ fn the_law_of_refusals_lowers_the_rate_once_while_a_quota_blocks_all_calls() {
 #[test]
 fn the_ramp_stays_below_slow_answers_and_rises_slowly() {
     let mut bench = Bench::after(Untimed(false));
-    let mut limit = bench.limit(Law::Ramp, 60.0);
+    let mut limit = bench.limit(Formula::Ramp, 60.0);
     bench.step(&mut limit, 2.0, 40.0, &[Untimed(true)]);
     assert!((28.0..32.0).contains(&limit.rate), "{}", limit.rate);
     bench.step(&mut limit, 5.0, 40.0, &[Untimed(false)]);
@@ -346,10 +346,10 @@ fn the_check_keeps_a_limit_that_only_replaces_refusals() {
 }
 
 #[test]
-fn neither_the_check_nor_the_law_judges_the_refusals_of_the_earlier_load() {
+fn neither_the_check_nor_the_formula_judges_the_refusals_of_the_earlier_load() {
     let mut bench = Bench::after(Took(0.1));
     bench.begin_check(&[Took(0.1), Throttled]);
-    let mut limit = bench.limit(Law::Refusals(Refusal::Throttled), 20.0);
+    let mut limit = bench.limit(Formula::Refusals(Refusal::Throttled), 20.0);
     bench.step(
         &mut limit,
         0.9,

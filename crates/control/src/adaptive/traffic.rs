@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use brama_core::ClusterTime;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
-use super::answers::{LastAnswers, Pace};
-use super::numbers::{FEW, MANY_PICKS, PAUSE, SILENT_CALLS};
+use super::answers::{LastAnswers, Timing};
+use super::numbers::{CAREFUL_SAMPLES, FEW, PAUSE, SILENT_CALLS};
 use super::tally::Tally;
 use super::{Reporter, seconds};
 use crate::tuning::REPORT_TIME;
@@ -18,10 +18,10 @@ const SLICE_TIME: f64 = 0.05;
 /// A controller that is short of memory drops only slices that are older than this many seconds. So
 /// a busy circuit keeps all.
 const OLD_SLICE_TIME: f64 = 10.0;
-/// The largest fleet whose calls all count as picked, because its clients report so often.
+/// The largest fleet whose calls all count as sampled, because its clients report so often.
 const FEW_CLIENTS: usize = 24;
 /// The number of successes in the moving average of the current latency.
-const LATENCY_SAMPLES: f64 = 5.0;
+const AVERAGED_SUCCESSES: f64 = 5.0;
 /// The usual figures decay with the time constant `max(USUAL_TIME, USUAL_CALLS * latency)` seconds.
 const USUAL_TIME: f64 = 20.0;
 /// The usual figures cover at least the time of this many calls in a row: see [`USUAL_TIME`].
@@ -35,13 +35,13 @@ const JITTER: f64 = 0.002;
 /// jump, and a queue does not.
 const JUMP: f64 = 1.8;
 
-/// The calls that have ended in some time. A picked call counts for all that it stands for.
+/// The calls that have ended in some time. A sampled call counts for all that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Calls {
     /// The seconds in which the calls have ended.
     pub(super) time: f64,
-    /// The number of picked calls from which the counts are estimated.
-    pub(super) picks: f64,
+    /// The number of sampled calls from which the counts are estimated.
+    pub(super) samples: f64,
     pub(super) successes: f64,
     pub(super) failures: f64,
     /// The failures that have timed out.
@@ -92,9 +92,9 @@ pub(super) struct Traffic {
     /// The moving average of `took / timeout` over the successes. An unknown timeout gives 1.
     pub(super) of_timeout: f64,
     pub(super) rise: Option<Rise>,
-    /// The time of the last picked success.
+    /// The time of the last sampled success.
     pub(super) succeeded_at: ClusterTime,
-    /// The seconds from the last picked success to the next failure. A queue answers until it is
+    /// The seconds from the last sampled success to the next failure. A queue answers until it is
     /// too long, and a dependency that hangs is silent for a timeout.
     pub(super) silence: Option<f64>,
     /// The calls from the times in which all pass, with exponential decay.
@@ -106,10 +106,10 @@ pub(super) struct Traffic {
     ignored: Mean,
 }
 
-/// The next value of a moving average: `mean + (took - mean) / LATENCY_SAMPLES`. A `mean` of 0 has
-/// no samples yet.
+/// The next value of a moving average: `mean + (took - mean) / AVERAGED_SUCCESSES`. A `mean` of 0
+/// has no samples yet.
 fn smoothed(mean: f64, took: f64) -> f64 {
-    mean + (took - mean) / if mean > 0.0 { LATENCY_SAMPLES } else { 1.0 }
+    mean + (took - mean) / if mean > 0.0 { AVERAGED_SUCCESSES } else { 1.0 }
 }
 
 impl Mean {
@@ -140,9 +140,9 @@ impl Calls {
         self.share(self.failures)
     }
 
-    /// The number of picks from which the count `calls` is estimated.
-    pub(super) fn picks_of(&self, calls: f64) -> f64 {
-        self.share(calls) * self.picks
+    /// The number of samples from which the count `calls` is estimated.
+    pub(super) fn samples_of(&self, calls: f64) -> f64 {
+        self.share(calls) * self.samples
     }
 
     pub(super) fn rate(&self, calls: f64) -> f64 {
@@ -153,7 +153,7 @@ impl Calls {
     fn add(&mut self, kept: f64, other: &Self) {
         for (sum, added) in [
             (&mut self.time, other.time),
-            (&mut self.picks, other.picks),
+            (&mut self.samples, other.samples),
             (&mut self.successes, other.successes),
             (&mut self.failures, other.failures),
             (&mut self.timeouts, other.timeouts),
@@ -168,24 +168,28 @@ impl Calls {
     }
 
     /// The calls of a report, without their time and their latency.
-    fn of(calls: &ReportedCalls, more: &AdaptiveCalls, clients: usize) -> Self {
+    fn of(calls: &ReportedCalls, details: &AdaptiveCalls, clients: usize) -> Self {
         let all = &calls.summary;
         let (weight, successes, failures) = match calls.picked.filter(|_| clients > FEW_CLIENTS) {
-            Some(of) => (more.calls_per_pick, of.calls - of.failures - of.slow, of.failures),
+            Some(of) => (
+                details.calls_per_pick,
+                of.calls - of.failures - of.slow,
+                of.failures,
+            ),
             None => (1.0, all.successes, all.failures),
         };
         let part = |count: u64| failures as f64 * (count as f64 / all.failures.max(1) as f64).min(1.0);
-        let failures = failures as f64 - part(more.invalid);
+        let failures = failures as f64 - part(details.invalid);
         let mut new = Self {
-            picks: successes as f64 + failures,
+            samples: successes as f64 + failures,
             successes: weight * successes as f64,
             failures: weight * failures,
-            timeouts: weight * part(more.timeouts),
-            throttled: weight * part(more.throttled),
+            timeouts: weight * part(details.timeouts),
+            throttled: weight * part(details.throttled),
             ..Self::default()
         };
         // The calls of a client that hang are slow too, but no sign of a queue.
-        if more.load.is_none() && more.slow_ms > 0 && all.successes > 0 {
+        if details.load.is_none() && details.slow_ms > 0 && all.successes > 0 {
             new.slow
                 .add(all.slow as f64, (all.successes + all.failures) as f64);
         }
@@ -199,7 +203,7 @@ impl Traffic {
     pub(super) fn count(
         &mut self,
         calls: &ReportedCalls,
-        more: &AdaptiveCalls,
+        details: &AdaptiveCalls,
         reporter: Option<Reporter>,
         clients: usize,
         is_free: bool,
@@ -209,22 +213,22 @@ impl Traffic {
         if calls.is_late || calls.is_suspended {
             return false;
         }
-        let mut new = Calls::of(calls, more, clients);
-        if new.picks == 0.0 && new.slow.count == 0.0 {
+        let mut new = Calls::of(calls, details, clients);
+        if new.samples == 0.0 && new.slow.count == 0.0 {
             return false;
         }
         if let Some(reporter) = reporter.filter(|own| new.successes > 0.0 && own.load.latency > 0.0) {
             // A success can seem longer than its timeout if its process has stalled.
             let timeout = reporter.load.timeout(self.usual_latency());
             let took = reporter.load.latency.min(timeout.unwrap_or(f64::MAX));
-            let counted = match self.answers.judge(&reporter, at) {
-                Pace::Typical => {
+            let counted = match self.answers.evaluate(&reporter, at) {
+                Timing::Typical => {
                     self.count_rise(took, is_free, at);
                     Some(took)
                 }
                 // Long calls take workers from the quick ones, but only if those have to wait.
-                Pace::Overtaken(longest) => self.rise.map(|_| took.min(longest)),
-                Pace::Doubtful => None,
+                Timing::Overtaken(longest) => self.rise.map(|_| took.min(longest)),
+                Timing::Doubtful => None,
             };
             let load = reporter.load;
             load.count_excess(load.latency - counted.unwrap_or(self.latency));
@@ -235,8 +239,8 @@ impl Traffic {
                 self.of_timeout += (used - self.of_timeout) / FEW;
             }
         }
-        let is_picked = calls.picked.map(|picked| picked.calls > picked.failures);
-        if is_picked.unwrap_or(calls.summary.successes > 0) {
+        let is_sampled = calls.picked.map(|picked| picked.calls > picked.failures);
+        if is_sampled.unwrap_or(calls.summary.successes > 0) {
             (self.succeeded_at, self.silence) = (at, None);
         } else if new.failures > 0.0 {
             self.silence.get_or_insert(seconds(self.succeeded_at, at));
@@ -255,7 +259,7 @@ impl Traffic {
         (is_new_slice || clients > FEW_CLIENTS)
             && (self.rise.is_some()
                 || new.slow.sum > 0.0
-                || self.last(0.0, LATENCY_SAMPLES, at).failures > 0.0)
+                || self.last(0.0, AVERAGED_SUCCESSES, at).failures > 0.0)
     }
 
     /// Counts the calls of a report for [`Traffic::counted_share`].
@@ -271,13 +275,13 @@ impl Traffic {
         let was_silent = seconds(self.succeeded_at, at) * self.usual_rate() > SILENT_CALLS;
         self.rise.take_if(|_| took > JUMP * self.typical && was_silent);
         self.typical = smoothed(self.typical, took);
-        let is_known = self.usual.latency.count > LATENCY_SAMPLES && self.usual.time > self.typical;
+        let is_known = self.usual.latency.count > AVERAGED_SUCCESSES && self.usual.time > self.typical;
         if !is_known || self.typical <= (RISEN * self.usual_latency()).max(JITTER) {
             self.rise = None;
             return;
         }
         // When an outage begins, the last successes are those of the longest calls.
-        let last = self.last(0.0, 2.0 * LATENCY_SAMPLES, at);
+        let last = self.last(0.0, 2.0 * AVERAGED_SUCCESSES, at);
         if self.rise.is_none() && last.failures > last.successes {
             return;
         }
@@ -293,7 +297,7 @@ impl Traffic {
         rise.longest = rise.longest.max(took);
         if is_free && seconds(rise.since, at) > usual_time && Some(self.typical) <= rise.first.get() {
             // A latency that stays without a limit becomes the usual one.
-            let latency = self.last(self.latency, MANY_PICKS, at).latency.get();
+            let latency = self.last(self.latency, CAREFUL_SAMPLES, at).latency.get();
             self.usual.latency.sum = self.usual.latency.count * latency.unwrap_or(self.latency);
             self.rise = None;
         }
@@ -312,9 +316,9 @@ impl Traffic {
 
     fn begin_slice(&mut self, is_free: bool, at: ClusterTime) {
         if let Some(calls) = self.slices.back().map(|slice| slice.calls) {
-            // `kept = exp(-min(time / usual_time, picks / MANY_PICKS))`: the figures decay with
-            // time, but never faster than new picks replace them.
-            let kept = (-(calls.time / self.usual_time()).min(calls.picks / MANY_PICKS)).exp();
+            // `kept = exp(-min(time / usual_time, samples / CAREFUL_SAMPLES))`: the figures decay
+            // with time, but never faster than new samples replace them.
+            let kept = (-(calls.time / self.usual_time()).min(calls.samples / CAREFUL_SAMPLES)).exp();
             self.ignored.decay(kept);
             // A queue must not become usual while it grows.
             if is_free && self.rise.is_none() {
@@ -356,20 +360,26 @@ impl Traffic {
         }
     }
 
-    /// The newest calls before `until`, which cover at least `time` seconds and `picks` picks.
-    pub(super) fn last(&self, time: f64, picks: f64, until: ClusterTime) -> Calls {
-        self.last_since(ClusterTime::ZERO, time, picks, until)
+    /// The newest calls before `until`, which cover at least `time` seconds and `samples` samples.
+    pub(super) fn last(&self, time: f64, samples: f64, until: ClusterTime) -> Calls {
+        self.last_since(ClusterTime::ZERO, time, samples, until)
     }
 
     /// As [`Traffic::last`], but no calls from before `since`.
-    pub(super) fn last_since(&self, since: ClusterTime, time: f64, picks: f64, until: ClusterTime) -> Calls {
+    pub(super) fn last_since(
+        &self,
+        since: ClusterTime,
+        time: f64,
+        samples: f64,
+        until: ClusterTime,
+    ) -> Calls {
         let slices = self.slices.iter().rev().filter(|slice| slice.first_at <= until);
         let mut slices = slices.take_while(|slice| slice.first_at >= since).peekable();
         let mut sum = Calls {
             time: seconds(slices.peek().map_or(since, |slice| slice.last_at), until),
             ..Calls::default()
         };
-        while let Some(slice) = slices.next_if(|_| sum.time < time || sum.picks < picks.max(1.0)) {
+        while let Some(slice) = slices.next_if(|_| sum.time < time || sum.samples < samples.max(1.0)) {
             sum.add(1.0, &slice.calls);
         }
         sum.time = sum.time.min(seconds(since, until));
@@ -390,7 +400,7 @@ impl Traffic {
         (self.ignored.count - self.ignored.sum + 1.0) / (self.ignored.count + 1.0)
     }
 
-    /// The seconds after which the reports have the calls that were not picked, and the long calls
+    /// The seconds after which the reports have the calls that were not sampled, and the long calls
     /// that have begun.
     pub(super) fn report_lag(&self, clients: usize) -> f64 {
         self.latency

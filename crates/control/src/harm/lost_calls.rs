@@ -19,7 +19,7 @@ use brama_core::{ClusterTime, Machine, Name};
 
 use super::{LASTING_MS, PAUSE_MS, SILENCE_MS, silence_ms};
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::Table;
 
 /// One sick replica pages nobody, even if it is the only one that calls.
@@ -27,7 +27,7 @@ const MIN_CLIENTS: usize = 2;
 /// The services that are measured, and the hit clients that each group remembers.
 const MAX_SERVICES: usize = 32;
 const MAX_VICTIMS: usize = 32;
-/// A slice is judged when it has this many milliseconds, and this many calls.
+/// A slice is evaluated when it has this many milliseconds, and this many calls.
 const SLICE_MS: u64 = 5000;
 const SLICE_CALLS: f64 = 10.0;
 /// The weight of the earlier slices at each new one.
@@ -36,8 +36,8 @@ const DECAY: f64 = 0.9;
 const MAX_PAUSE_MS: u64 = 10 * 60_000;
 /// The same for other clients, such as the next run of a job.
 const MAX_PAUSE_OF_OTHERS_MS: u64 = 2 * 60_000;
-/// The time between two judgements of an incident, in milliseconds.
-const JUDGE_EVERY_MS: u64 = 2000;
+/// The time between two evaluations of an incident, in milliseconds.
+const EVALUATE_EVERY_MS: u64 = 2000;
 
 /// The lost calls of one circuit.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ struct Group {
     /// Since when most calls are lost, and their decayed sums.
     episode: Option<(ClusterTime, Calls)>,
     /// Since when each slice has lost few calls.
-    calm_since: Option<ClusterTime>,
+    low_loss_since: Option<ClusterTime>,
     /// When a victim last succeeded, and when a new process first did.
     cured_at: ClusterTime,
     joined_at: ClusterTime,
@@ -85,10 +85,10 @@ struct Calls {
 }
 
 impl Calls {
-    fn add(&mut self, more: Self, weight: f64) {
-        self.all += weight * more.all;
-        self.lost += weight * more.lost;
-        self.rejected += weight * more.rejected;
+    fn add(&mut self, details: Self, weight: f64) {
+        self.all += weight * details.all;
+        self.lost += weight * details.lost;
+        self.rejected += weight * details.rejected;
     }
 
     /// Whether over half are lost beyond chance. Probes that fail are lost too, but a suspension
@@ -153,7 +153,7 @@ impl LostCalls {
         self.groups.is_empty()
     }
 
-    /// Counts a report that the table has seen. Returns whether the circuit must be judged.
+    /// Counts a report that the table has seen. Returns whether the circuit must be evaluated.
     pub(crate) fn count(
         &mut self,
         calls: &ReportedCalls,
@@ -181,8 +181,9 @@ impl LostCalls {
     fn add_group(&mut self, service: Option<&str>) -> &mut Group {
         let known = (self.groups.iter()).position(|group| group.service.as_deref() == service);
         let index = known.unwrap_or_else(|| {
-            let worth = |group: &Group| (group.has_incident, group.service.is_none(), group.paired_at);
-            let least = (0..self.groups.len()).min_by_key(|index| worth(&self.groups[*index]));
+            let retention_rank =
+                |group: &Group| (group.has_incident, group.service.is_none(), group.paired_at);
+            let least = (0..self.groups.len()).min_by_key(|index| retention_rank(&self.groups[*index]));
             if let Some(least) = least.filter(|_| self.groups.len() > MAX_SERVICES) {
                 self.groups.remove(least);
             }
@@ -209,32 +210,35 @@ impl LostCalls {
         }
     }
 
-    pub(crate) fn judge(&mut self, judge: &mut Judge, machine: &Machine) {
-        let own =
-            (judge.circuit.incident).filter(|incident| matches!(incident.trigger, Trigger::Suspension(_)));
+    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation, machine: &Machine) {
+        let own = (evaluation.circuit.incident)
+            .filter(|incident| matches!(incident.trigger, Trigger::Suspension(_)));
         if let Some(incident) = own {
-            return self.add_group(incident.service.as_deref()).judge_end(judge);
+            return self
+                .add_group(incident.service.as_deref())
+                .evaluate_end(evaluation);
         }
         self.groups.retain(|group| {
             let hit_at = group.victims.last().map(|victim| victim.last_hit_at);
-            !group.has_incident && hit_at.is_some_and(|at| judge.now < judge.silence_ends(at, MAX_PAUSE_MS))
+            !group.has_incident
+                && hit_at.is_some_and(|at| evaluation.now < evaluation.silence_ends(at, MAX_PAUSE_MS))
         });
-        if !judge.is_free_of_incidents() || judge.circuit.suspended.is_empty() {
+        if !evaluation.is_free_of_incidents() || evaluation.circuit.suspended.is_empty() {
             return;
         }
         let harmed = self
             .groups
             .iter()
-            .filter_map(|group| Some((group, group.lasting_loss(judge)?)));
+            .filter_map(|group| Some((group, group.lasting_loss(evaluation)?)));
         if let Some((group, calls)) = harmed.min_by_key(|(group, _)| group.service.is_some()) {
             let service = group.service.clone();
             let is_member = |id| service.is_none() || machine.service_of(id) == service.as_deref();
-            let trigger = Trigger::Suspension(judge.suspended_fleet(is_member));
+            let trigger = Trigger::Suspension(evaluation.suspended_fleet(is_member));
             let inputs = [
                 ("lost_share", calls.lost / calls.all),
                 ("rejected_share", calls.rejected / calls.all),
             ];
-            judge.act(
+            evaluation.act(
                 Action::BeginIncident { trigger, service },
                 Rule::MostSuspended.with(inputs),
             );
@@ -303,18 +307,18 @@ impl Group {
     fn end_slice(&mut self, at: ClusterTime) {
         let mut sum = std::mem::take(&mut self.slice);
         let began_at = std::mem::replace(&mut self.slice_began_at, at);
-        let is_calm = 3.0 * sum.lost < sum.all;
-        self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(began_at));
+        let loses_few = 3.0 * sum.lost < sum.all;
+        self.low_loss_since = loses_few.then(|| self.low_loss_since.unwrap_or(began_at));
         let (since, earlier) = self.episode.unwrap_or((began_at, Calls::default()));
         sum.add(earlier, DECAY);
-        self.episode = (!is_calm && 2.0 * sum.lost > sum.all).then_some((since, sum));
+        self.episode = (!loses_few && 2.0 * sum.lost > sum.all).then_some((since, sum));
     }
 
     /// The calls of an episode that is an incident.
-    fn lasting_loss(&self, judge: &Judge) -> Option<Calls> {
+    fn lasting_loss(&self, evaluation: &Evaluation) -> Option<Calls> {
         let (since, calls) = self.episode?;
-        let is_current = judge.now < self.slice_began_at.plus_ms(SLICE_MS);
-        let lasts = judge.silence_ends(since, LASTING_MS) <= self.slice_began_at;
+        let is_current = evaluation.now < self.slice_began_at.plus_ms(SLICE_MS);
+        let lasts = evaluation.silence_ends(since, LASTING_MS) <= self.slice_began_at;
         (is_current && lasts && calls.are_mostly_lost()).then_some(calls)
     }
 
@@ -323,30 +327,32 @@ impl Group {
         silent.map(|victim| victim.session)
     }
 
-    fn judge_end(&mut self, judge: &mut Judge) {
-        let now = judge.now;
+    fn evaluate_end(&mut self, evaluation: &mut Evaluation) {
+        let now = evaluation.now;
         if !std::mem::replace(&mut self.has_incident, true) && self.paired_at.is_none() {
-            self.recall_victims(judge);
+            self.recall_victims(evaluation);
         }
-        judge.has_come(now.plus_ms(JUDGE_EVERY_MS));
+        evaluation.has_come(now.plus_ms(EVALUATE_EVERY_MS));
         let paired_at = self.paired_at.unwrap_or(now);
-        let has_passed = |from, ms| judge.silence_ends(from, ms) <= now;
+        let has_passed = |from, ms| evaluation.silence_ends(from, ms) <= now;
         let are_few = self.victims.len() < MIN_CLIENTS;
-        let is_calm = self.calm_since.is_some_and(|since| has_passed(since, SILENCE_MS))
+        let loses_few = self
+            .low_loss_since
+            .is_some_and(|since| has_passed(since, SILENCE_MS))
             && self.silent_victims(now).count() < MIN_CLIENTS;
         let is_cured = are_few && self.cured_at >= paired_at && has_passed(paired_at, SLICE_MS);
         let have_left = are_few && has_passed(paired_at, silence_ms(self.longest_pause_ms));
-        if is_calm || is_cured || have_left {
+        if loses_few || is_cured || have_left {
             let are_replaced = self.joined_at.plus_ms(LASTING_MS) >= paired_at;
-            let ending = (!is_calm && !is_cured && !are_replaced).then_some(Ending::Silence);
+            let ending = (!loses_few && !is_cured && !are_replaced).then_some(Ending::Silence);
             let reason = Rule::FewSuspended.with([("suspended", self.victims.len() as f64)]);
-            judge.act(Action::EndIncident(ending), reason);
+            evaluation.act(Action::EndIncident(ending), reason);
         }
     }
 
     /// Takes over an incident that began before this controller.
-    fn recall_victims(&mut self, judge: &Judge) {
-        let (now, suspended) = (judge.now, judge.circuit.suspended.keys());
+    fn recall_victims(&mut self, evaluation: &Evaluation) {
+        let (now, suspended) = (evaluation.now, evaluation.circuit.suspended.keys());
         let victim = |session: &u128| Victim {
             session: *session,
             first_hit_at: now,

@@ -11,15 +11,15 @@ use brama_core::event::incident::{Ending, Incident, Trigger};
 use brama_core::types::stalls::Stalls;
 
 use super::{LASTING_MS, PAUSE_MS, silence_ms};
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::{Rule, Tuning};
 
 /// The fewest successes that are regular, and the fewest wrong requests that are an incident.
 const MIN_CALLS: f32 = 10.0;
 /// The counts are halved at this many successes, so that they follow a change.
 const REMEMBERED_SUCCESSES: f32 = 1000.0;
-/// The time between two judgements while a run is long enough, in milliseconds.
-const JUDGE_EVERY_MS: u64 = 2000;
+/// The time between two evaluations while a run is long enough, in milliseconds.
+const EVALUATE_EVERY_MS: u64 = 2000;
 
 /// The successes and the wrong requests of one circuit.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct WrongRequests {
     is_regular: bool,
     /// Whether the last report with outcomes had a success or a routine answer.
     is_answered: bool,
-    /// Whether an incident waited for such a report at the last judgement.
+    /// Whether an incident waited for such a report at the last evaluation.
     is_awaited: bool,
     run: Option<Box<Run>>,
 }
@@ -45,7 +45,7 @@ struct Run {
     active_ms: u64,
     longest_pause_ms: u64,
     last_at: ClusterTime,
-    judge_at: ClusterTime,
+    evaluate_at: ClusterTime,
     /// The session that has made all of them. `None`: several have.
     only_client: Option<u128>,
     has_paged: bool,
@@ -61,17 +61,17 @@ impl WrongRequests {
         self.is_regular
     }
 
-    /// Counts a report. Returns whether the circuit must be judged.
+    /// Counts a report. Returns whether the circuit must be evaluated.
     pub(crate) fn count(
         &mut self,
         calls: &ReportedCalls,
-        more: &AdaptiveCalls,
+        details: &AdaptiveCalls,
         stalls: &Stalls,
         tuning: &Tuning,
         at: ClusterTime,
     ) -> bool {
-        let (summary, wrong) = (&calls.summary, more.invalid.saturating_sub(more.routine));
-        if summary.successes > 0 || more.routine > 0 {
+        let (summary, wrong) = (&calls.summary, details.invalid.saturating_sub(details.routine));
+        if summary.successes > 0 || details.routine > 0 {
             self.is_answered |= !calls.is_late;
             self.count_answers(summary.successes, wrong, tuning, at);
             return self.is_awaited;
@@ -93,9 +93,9 @@ impl WrongRequests {
         run.active_ms += gap_ms.min(PAUSE_MS);
         run.longest_pause_ms = run.longest_pause_ms.max(gap_ms);
         run.only_client.take_if(|only| Some(*only) != calls.client);
-        let is_due = run.active_ms >= LASTING_MS && run.judge_at <= at;
+        let is_due = run.active_ms >= LASTING_MS && run.evaluate_at <= at;
         if is_due {
-            run.judge_at = at.plus_ms(JUDGE_EVERY_MS);
+            run.evaluate_at = at.plus_ms(EVALUATE_EVERY_MS);
         }
         is_due
     }
@@ -122,39 +122,39 @@ impl WrongRequests {
         (usual / (usual + count as f64)).powf(self.successes.into())
     }
 
-    pub(crate) fn judge(&mut self, judge: &mut Judge) {
-        let circuit = judge.circuit;
+    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation) {
+        let circuit = evaluation.circuit;
         let own =
             (circuit.incident).filter(|incident| matches!(incident.trigger, Trigger::WrongRequests { .. }));
         self.is_awaited = own.is_some() || circuit.needs_success;
         if let Some(incident) = own {
-            self.judge_end(incident, judge);
+            self.evaluate_end(incident, evaluation);
         } else if circuit.needs_success {
             if self.is_answered && circuit.shed.is_none_or(|(shed, _)| !shed.is_stopped) {
-                judge.act(Action::ConfirmRecovery, Rule::Recovery.with([]));
+                evaluation.act(Action::ConfirmRecovery, Rule::Recovery.with([]));
             }
-        } else if judge.is_free_of_incidents() {
-            self.judge_start(judge);
+        } else if evaluation.is_free_of_incidents() {
+            self.evaluate_start(evaluation);
         }
     }
 
-    fn judge_start(&mut self, judge: &mut Judge) {
+    fn evaluate_start(&mut self, evaluation: &mut Evaluation) {
         let Some(run) = self.run.as_deref_mut() else {
             return;
         };
         // After an end by silence, the next incident needs a minute of its own.
-        if judge.silence_ends(run.last_at, silence_ms(run.longest_pause_ms)) <= judge.now {
+        if evaluation.silence_ends(run.last_at, silence_ms(run.longest_pause_ms)) <= evaluation.now {
             run.active_ms = 0;
         }
         let (count, only_client) = (run.count, run.only_client);
         if run.active_ms < LASTING_MS
             || (count as f32) < MIN_CALLS
-            || self.chance_of(count) > judge.tuning.chance
+            || self.chance_of(count) > evaluation.tuning.chance
         {
             return;
         }
         // One replica can send wrong requests while the others only call seldom.
-        if only_client.is_some() && judge.healthy().any(|(_, client)| client.run.is_none()) {
+        if only_client.is_some() && evaluation.healthy().any(|(_, client)| client.run.is_none()) {
             return;
         }
         let inputs = [
@@ -166,30 +166,30 @@ impl WrongRequests {
             trigger: Trigger::WrongRequests { count },
             service: None,
         };
-        judge.act(action, Rule::OnlyWrongRequests.with(inputs));
+        evaluation.act(action, Rule::OnlyWrongRequests.with(inputs));
     }
 
-    fn judge_end(&mut self, incident: &Incident, judge: &mut Judge) {
-        let has_success = judge.circuit.last_success_at > Some(incident.started_at);
+    fn evaluate_end(&mut self, incident: &Incident, evaluation: &mut Evaluation) {
+        let has_success = evaluation.circuit.last_success_at > Some(incident.started_at);
         if has_success || (self.is_answered && self.run.is_none()) {
-            return judge.act(Action::EndIncident(None), Rule::WrongRequestsOver.with([]));
+            return evaluation.act(Action::EndIncident(None), Rule::WrongRequestsOver.with([]));
         }
         // A new controller has not seen the run.
         let run = self.run.get_or_insert_with(|| {
             Box::new(Run {
-                last_at: judge.now,
+                last_at: evaluation.now,
                 ..Run::default()
             })
         });
         run.has_paged = true;
         let silent_ms = silence_ms(run.longest_pause_ms);
-        let failed_at = judge
+        let failed_at = evaluation
             .clients()
             .map(|(_, client)| client.failed_at)
             .fold(run.last_at, ClusterTime::max);
-        if judge.has_come(judge.silence_ends(failed_at, silent_ms)) {
+        if evaluation.has_come(evaluation.silence_ends(failed_at, silent_ms)) {
             let reason = Rule::WrongRequestsOver.with([("silent_for", silent_ms as f64 / 1000.0)]);
-            judge.act(Action::EndIncident(Some(Ending::Silence)), reason);
+            evaluation.act(Action::EndIncident(Some(Ending::Silence)), reason);
         }
     }
 }

@@ -148,25 +148,25 @@ impl Client {
         let known = run.by_class.iter().position(|(class, _)| *class == calls.class);
         let length = known
             .map_or(0, |index| run.by_class.remove(index).1)
-            .saturating_add(added.saturating_sub(calls.adaptive.map_or(0, |more| more.spared)));
+            .saturating_add(added.saturating_sub(calls.adaptive.map_or(0, |details| details.spared)));
         run.by_class.truncate(MAX_CLASSES);
         run.by_class.push((calls.class.clone(), length));
         run.failures = run.failures.saturating_add(added);
-        let invalid = calls.adaptive.map_or(0, |more| more.invalid.min(added));
+        let invalid = calls.adaptive.map_or(0, |details| details.invalid.min(added));
         (run.invalid, run.ends_invalid) = (run.invalid.saturating_add(invalid), invalid == added);
-        if let Some(more) = calls
+        if let Some(details) = calls
             .adaptive
-            .filter(|more| more.rate_limited > 0 && calls.class.is_none())
+            .filter(|details| details.rate_limited > 0 && calls.class.is_none())
         {
-            let refusals = more.rate_limited.min(added);
+            let refusals = details.rate_limited.min(added);
             run.rate_limited = run.rate_limited.saturating_add(refusals);
-            run.long_refusals = match more.retry_after_ms > MAX_PAUSE_MS {
+            run.long_refusals = match details.retry_after_ms > MAX_PAUSE_MS {
                 true => run.long_refusals.saturating_add(refusals),
                 false => 0,
             };
-            run.retry_at = at.plus_ms(more.retry_after_ms);
+            run.retry_at = at.plus_ms(details.retry_after_ms);
         }
-        run.has_timeouts |= calls.adaptive.is_some_and(|more| more.timeouts > 0);
+        run.has_timeouts |= calls.adaptive.is_some_and(|details| details.timeouts > 0);
         run.probes += u64::from(calls.is_probe);
         run.reason = calls.reason.clone().or(run.reason.take());
         if length >= calls.limit {
@@ -206,7 +206,7 @@ impl Client {
 
     /// A rank by how much a suspension of this client depends on its row. The highest needs it
     /// most.
-    pub(crate) fn trouble(&self) -> (bool, u64, bool) {
+    pub(crate) fn retention_rank(&self) -> (bool, u64, bool) {
         (
             self.suspension.is_some(),
             self.failures(),

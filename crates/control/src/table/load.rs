@@ -36,11 +36,11 @@ impl ClientLoad {
     pub(crate) fn count(
         &mut self,
         calls: &ReportedCalls,
-        more: &AdaptiveCalls,
+        details: &AdaptiveCalls,
         gap: Option<f64>,
         fleet_latency: f64,
     ) -> f64 {
-        let load = more.load.unwrap_or_default();
+        let load = details.load.unwrap_or_default();
         let begun = f64::from(load.running) - f64::from(self.running);
         self.running = load.running;
         self.latency = load.success_us as f64 / 1e6;
@@ -48,9 +48,9 @@ impl ClientLoad {
         if calls.summary.successes > 0 {
             self.observed.on_success(self.latency);
         }
-        if more.timeouts > 0 && more.timed_out_after_ms > 0 {
+        if details.timeouts > 0 && details.timed_out_after_ms > 0 {
             self.observed
-                .on_timeout(more.timed_out_after_ms, load.timeout_ms, fleet_latency);
+                .on_timeout(details.timed_out_after_ms, load.timeout_ms, fleet_latency);
         }
         self.timeout_ms = self.observed.or_stated(load.timeout_ms);
         let Some(gap) = gap else { return 0.0 };

@@ -264,19 +264,19 @@ fn each_decision_of_an_outage_names_its_rule_and_its_figures() {
 #[test]
 fn a_large_fleet_is_judged_only_if_a_report_can_change_anything() {
     let mut fleet = Fleet::established(600, adaptive());
-    let mut judgements = |clients: std::ops::Range<u128>, outcome| {
-        fleet.judgements = 0;
+    let mut evaluations = |clients: std::ops::Range<u128>, outcome| {
+        fleet.evaluations = 0;
         clients.for_each(|client| fleet.report_delayed(client, outcome));
         fleet.pass(60);
         (
-            fleet.judgements,
+            fleet.evaluations,
             fleet.status().limit.map(|limit| limit.share < 0.1),
         )
     };
-    assert_eq!(judgements(1..600, Outcome::Success), (0, None));
-    assert_eq!(judgements(1..11, Outcome::Failure).1, Some(true));
-    let (in_stop, _) = judgements(100..200, Outcome::Failure);
+    assert_eq!(evaluations(1..600, Outcome::Success), (0, None));
+    assert_eq!(evaluations(1..11, Outcome::Failure).1, Some(true));
+    let (in_stop, _) = evaluations(100..200, Outcome::Failure);
     assert!((1..5).contains(&in_stop), "{in_stop}");
-    judgements(300..301, Outcome::Success);
+    evaluations(300..301, Outcome::Success);
     assert_eq!(fleet.reasons.last().unwrap().rule, Rule::Recovery);
 }

@@ -75,7 +75,7 @@ fn a_run_opens_at_once_if_no_client_is_healthy() {
 fn a_stray_failure_with_a_shared_event_is_one_observation() {
     let mut fleet = Fleet::established(3, Policy::new());
     let before = fleet.machine.observations().end();
-    fleet.fail_unpicked(1);
+    fleet.fail_unsampled(1);
     assert_eq!(fleet.machine.observations().end(), before + 1);
 }
 
@@ -85,7 +85,7 @@ fn the_clients_of_a_calm_circuit_are_not_gone_because_they_are_silent() {
     for (silence_ms, suspended, periods) in [(19_000, vec![1], vec![]), (26_000, vec![], vec![1000])] {
         let mut fleet = Fleet::established(3, Policy::new());
         fleet.pass(silence_ms);
-        fleet.fail_unpicked(1);
+        fleet.fail_unsampled(1);
         for _ in 0..5 {
             fleet.call(1, false);
         }

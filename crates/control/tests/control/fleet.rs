@@ -33,7 +33,7 @@ pub(crate) struct Fleet {
     /// The reason of each action.
     pub(crate) reasons: Vec<Reason>,
     /// How often a circuit was due.
-    pub(crate) judgements: usize,
+    pub(crate) evaluations: usize,
     /// Whether the controller is that of a follower, whose decisions nobody applies.
     pub(crate) follows: bool,
     /// The client of each call with a permit.
@@ -63,7 +63,7 @@ impl Fleet {
             clients: 1..clients + 1,
             actions: Vec::new(),
             reasons: Vec::new(),
-            judgements: 0,
+            evaluations: 0,
             follows: false,
             class: None,
             facts: None,
@@ -113,7 +113,7 @@ impl Fleet {
             if circuits.is_empty() && due.is_empty() {
                 return;
             }
-            self.judgements += circuits.len();
+            self.evaluations += circuits.len();
             for circuit in circuits {
                 let explained = self.controller.decide(&self.machine, circuit, self.now);
                 if self.follows {
@@ -239,7 +239,7 @@ impl Fleet {
     }
 
     /// A failure of a client that reports it although it is not picked.
-    pub(crate) fn fail_unpicked(&mut self, client: u128) {
+    pub(crate) fn fail_unsampled(&mut self, client: u128) {
         let details = ReportDetails {
             consecutive: Some(Summary::default()),
             shares_events: true,

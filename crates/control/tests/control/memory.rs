@@ -187,7 +187,7 @@ fn many_small_circuits_do_not_let_a_broken_release_open_a_large_one() {
 }
 
 #[test]
-fn the_adaptive_laws_know_the_size_of_a_fleet_from_a_sample() {
+fn the_adaptive_formulas_know_the_size_of_a_fleet_from_a_sample() {
     let mut fleet = large_beside_small(2000, Policy::new().adaptive(true));
     for client in 1..=200 {
         fleet.pass(1);

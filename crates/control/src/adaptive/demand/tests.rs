@@ -17,7 +17,7 @@ impl Demand {
     }
 }
 
-const QUIET: Ask = Ask {
+const QUIET: ClientDemand = ClientDemand {
     rate: 2.0,
     ended_rate: 2.0,
     running: 1.0,
@@ -26,41 +26,44 @@ const QUIET: Ask = Ask {
 
 #[test]
 fn the_claims_of_one_client_are_bounded() {
-    let mut asks = [
+    let mut demands = [
         QUIET,
-        Ask {
+        ClientDemand {
             rate: 1e6,
             running: 4e9,
             excess: 600.0,
             ..QUIET
         },
     ];
-    bound_claims(&mut asks, 4.0, 2.0);
-    assert_eq!((asks[1].rate, asks[1].running, asks[1].excess), (10.0, 1.0, 0.0));
+    bound_claims(&mut demands, 4.0, 2.0);
+    assert_eq!(
+        (demands[1].rate, demands[1].running, demands[1].excess),
+        (10.0, 1.0, 0.0)
+    );
 }
 
 #[test]
 fn the_only_client_asks_for_at_most_a_multiple_of_the_usual_rate() {
-    let mut asks = [Ask { rate: 1e6, ..QUIET }];
-    bound_claims(&mut asks, 30.0, 2.0);
-    assert_eq!(asks[0].rate, 122.0);
+    let mut demands = [ClientDemand { rate: 1e6, ..QUIET }];
+    bound_claims(&mut demands, 30.0, 2.0);
+    assert_eq!(demands[0].rate, 122.0);
 }
 
 #[test]
 fn a_busy_client_keeps_its_ended_calls_and_its_usual_demand() {
     for ended_rate in [500.0, 0.0] {
-        let mut asks = [
+        let mut demands = [
             QUIET,
             QUIET,
-            Ask {
+            ClientDemand {
                 rate: 500.0,
                 ended_rate,
                 running: 250.0,
                 ..QUIET
             },
         ];
-        bound_claims(&mut asks, if ended_rate > 0.0 { 6.0 } else { 504.0 }, 2.0);
-        assert_eq!((asks[2].rate, asks[2].running), (500.0, 250.0));
+        bound_claims(&mut demands, if ended_rate > 0.0 { 6.0 } else { 504.0 }, 2.0);
+        assert_eq!((demands[2].rate, demands[2].running), (500.0, 250.0));
     }
 }
 

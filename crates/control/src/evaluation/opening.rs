@@ -4,11 +4,11 @@ use brama_core::controller::decision::{Action, Waiting};
 use brama_core::event::{DecidingRule, RuleKind};
 
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 
-impl Judge<'_> {
+impl Evaluation<'_> {
     /// Opens a closed circuit, dismisses the rule that it waits for, or lets it wait.
-    pub(crate) fn judge_opening(&mut self) {
+    pub(crate) fn evaluate_opening(&mut self) {
         let Some(waiting) = &self.circuit.waiting else {
             if !self.circuit.policy.adaptive
                 && let Some(rule) = self.rule_if_none_works()
@@ -18,13 +18,13 @@ impl Judge<'_> {
             return;
         };
         match waiting.rule.kind {
-            RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.judge_run(waiting),
-            RuleKind::FailureRate | RuleKind::SlowCallRate => self.judge_rate(waiting),
+            RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.evaluate_run(waiting),
+            RuleKind::FailureRate | RuleKind::SlowCallRate => self.evaluate_rate(waiting),
             _ => self.open(None, Rule::RuleMet),
         }
     }
 
-    fn judge_run(&mut self, waiting: &Waiting) {
+    fn evaluate_run(&mut self, waiting: &Waiting) {
         let run = &self.table.run;
         // A job, a new release and a stale connection all fail before their first success.
         let unproven = (run.counted - run.proven) as f64;
@@ -86,7 +86,7 @@ impl Judge<'_> {
             && table
                 .run
                 .began_at
-                .is_some_and(|at| table.run.is_picked || self.has_come(at.plus_ms(tuning.round_trip_ms)))
+                .is_some_and(|at| table.run.is_sampled || self.has_come(at.plus_ms(tuning.round_trip_ms)))
     }
 
     /// The rule of a client that has failed since the last success, if no other can still work.

@@ -5,7 +5,7 @@ use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::policy::Window;
 
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 use crate::table::window::WINDOW_DECAY;
 
@@ -23,8 +23,8 @@ impl Rate {
     }
 }
 
-impl<'a> Judge<'a> {
-    pub(crate) fn judge_rate(&mut self, waiting: &Waiting) {
+impl<'a> Evaluation<'a> {
+    pub(crate) fn evaluate_rate(&mut self, waiting: &Waiting) {
         let DecidingRule { kind, threshold, .. } = waiting.rule;
         let present = || self.clients().filter(|(_, client)| self.is_present(client));
         let (sick, rest): (Vec<_>, Vec<_>) = present().partition(|(id, client)| {

@@ -5,11 +5,11 @@ use brama_core::controller::decision::{Action, ProbeOrder};
 use brama_core::limits::MAX_EXPIRY_MS;
 
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 use crate::tuning::OUTLIER;
 
-impl Judge<'_> {
+impl Evaluation<'_> {
     /// Says which clients probe first. It waits until the open period almost ends, because calls
     /// that were in flight still fail.
     pub(crate) fn order_probes(&mut self) {
@@ -66,7 +66,7 @@ impl Judge<'_> {
             self.clients().partition(|(id, client)| self.is_sick(*id, client));
         // A client without a row has the delay of the sick ones, so its probe would be spare too.
         let spares =
-            !self.table.is_sample() && healthier.iter().any(|(_, client)| self.asks_for_permits(client));
+            !self.table.is_partial() && healthier.iter().any(|(_, client)| self.asks_for_permits(client));
         let mut order = ProbeOrder {
             delays_ms: healthier.iter().map(|(id, _)| (*id, 0)).collect(),
             spare_probes: if spares { self.tuning.spare_probes } else { 0 },
@@ -102,7 +102,7 @@ impl Judge<'_> {
         ranked.sort_by_key(|(rank, ..)| *rank);
         let of_period = (self.circuit.period_ms).map_or(0, |ms| ms.min(expiry_ms.saturating_sub(ms)));
         let longest_ms = of_period.max((tuning.head_start * expiry_ms as f64) as u64);
-        let assumed_rate = self.table.sample_rate();
+        let assumed_rate = self.table.assumed_rate();
         let (mut order, mut rate, mut delay_ms) = (ProbeOrder::default(), 0.0, 0);
         for group in ranked.chunk_by(|a, b| a.0 == b.0) {
             order

@@ -1,9 +1,9 @@
-//! One judgement of one circuit, and the questions that its rules share.
+//! One evaluation of one circuit, and the questions that its rules share.
 
-mod lasting;
 mod opening;
 mod probes;
 mod rates;
+mod suspended_count;
 mod suspensions;
 
 use brama_core::ClusterTime;
@@ -15,8 +15,8 @@ use crate::table::client::Client;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 use crate::{Reason, Tuning};
 
-/// One judgement of one circuit. It collects the actions of the rules.
-pub(crate) struct Judge<'a> {
+/// One evaluation of one circuit. It collects the actions of the rules.
+pub(crate) struct Evaluation<'a> {
     pub(crate) table: &'a Table,
     pub(crate) circuit: &'a ControlledCircuit<'a>,
     pub(crate) tuning: &'a Tuning,
@@ -31,7 +31,7 @@ pub(crate) struct Judge<'a> {
     pub(crate) wake_at: Option<ClusterTime>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Evaluation<'a> {
     pub(crate) fn new(
         table: &'a Table,
         circuit: &'a ControlledCircuit,
@@ -55,7 +55,7 @@ impl<'a> Judge<'a> {
         self.actions.push((action, reason));
     }
 
-    /// Whether the time `at` has come. If not, the circuit is judged again then.
+    /// Whether the time `at` has come. If not, the circuit is evaluated again then.
     pub(crate) fn has_come(&mut self, at: ClusterTime) -> bool {
         if self.now < at {
             self.wake_at = self.wake_at.into_iter().chain([at]).min();
@@ -63,7 +63,7 @@ impl<'a> Judge<'a> {
         at <= self.now
     }
 
-    /// As [`Judge::has_come`], for the last moment at which a decision is applied before `at`.
+    /// As [`Evaluation::has_come`], for the last moment at which a decision is applied before `at`.
     pub(crate) fn is_near(&mut self, at: ClusterTime) -> bool {
         self.has_come(ClusterTime::from_micros(
             at.as_micros().saturating_sub(1000 * self.tuning.round_trip_ms),
@@ -125,7 +125,7 @@ impl<'a> Judge<'a> {
                 && began_at < self.silence_ends(client.reported_at, tuning.max_silence_ms)
         };
         self.now < self.silence_ends(client.reported_at, client.overdue_ms(tuning))
-            || (run.began_unpicked && run.began_at.is_some_and(has_had_no_time))
+            || (run.began_unsampled && run.began_at.is_some_and(has_had_no_time))
     }
 
     /// Until when a success of a client can be expected. An adaptive circuit waits twice as long,

@@ -115,7 +115,7 @@ impl Table {
     }
 
     /// Whether clients with successes have lost their rows.
-    pub(crate) fn is_sample(&self) -> bool {
+    pub(crate) fn is_partial(&self) -> bool {
         self.proven.bytes() > 0
     }
 
@@ -136,7 +136,7 @@ impl Table {
 
     /// For how many clients of the fleet each [followed](Client::is_followed) row stands. It is 1
     /// if nearly all have rows, or if most processes end after one report. O(n).
-    pub(crate) fn sample_weight(&self) -> f64 {
+    pub(crate) fn clients_per_row(&self) -> f64 {
         let followed = || {
             self.clients
                 .values()
@@ -159,8 +159,8 @@ impl Table {
 
     /// The rate to assume for a client that has lost its row: the median of the known rates, which
     /// a few busy clients do not change. It is 0 if the table is no sample. O(n).
-    pub(crate) fn sample_rate(&self) -> f64 {
-        if !self.is_sample() {
+    pub(crate) fn assumed_rate(&self) -> f64 {
+        if !self.is_partial() {
             return 0.0;
         }
         let rates = self.clients.values().map(|client| client.rate());
@@ -202,7 +202,10 @@ impl Table {
             .filter(|(_, client)| client.successes > 0 && has_claim(client))
             .count();
         rows[sample..].sort_by_cached_key(|(_, client)| {
-            Reverse((has_claim(client).then(|| client.trouble()), client.reported_at))
+            Reverse((
+                has_claim(client).then(|| client.retention_rank()),
+                client.reported_at,
+            ))
         });
         // With some room, so that not every new client causes this.
         for (id, client) in rows.drain(max_rows - max_rows / 8..) {
@@ -216,7 +219,7 @@ impl Table {
 
     /// Of two tables, the controller keeps the one with the higher value: that of a circuit in
     /// trouble, or else the one with more reports. O(n).
-    pub(crate) fn worth(&self) -> (bool, u64) {
+    pub(crate) fn retention_rank(&self) -> (bool, u64) {
         let has_trouble =
             self.outage_since.is_some() || self.clients.values().any(|client| client.failures() > 0);
         (has_trouble, self.reports)

@@ -5,7 +5,7 @@ use brama_core::controller::decision::Action;
 use brama_core::event::incident::{SuspendedFleet, Trigger};
 
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 
 /// How long the clients must stay suspended, in milliseconds.
@@ -17,10 +17,10 @@ const CALLING_MS: u64 = 30_000;
 /// The time between two counts, in milliseconds. A client that leaves causes no report.
 const COUNT_EVERY_MS: u64 = 2000;
 
-impl Judge<'_> {
+impl Evaluation<'_> {
     /// Begins the incident at over half of the calling clients. It ends only at a third, so that
     /// clients that come and go do not make it flap.
-    pub(crate) fn judge_lasting_suspension(&mut self) {
+    pub(crate) fn evaluate_lasting_suspension(&mut self) {
         let (circuit, now) = (self.circuit, self.now);
         let lasts =
             (circuit.incident).is_some_and(|incident| matches!(incident.trigger, Trigger::Suspension(_)));
@@ -34,7 +34,7 @@ impl Judge<'_> {
         for (id, own) in circuit.suspended {
             let (calls, is_present) = match self.table.clients.get(id) {
                 Some(client) => (makes_calls(client), self.is_present(client)),
-                None => (own.lasts(now), own.lasts(now) && self.table.is_sample()),
+                None => (own.lasts(now), own.lasts(now) && self.table.is_partial()),
             };
             suspended += usize::from(calls);
             lasting += usize::from(is_present && own.since.plus_ms(LASTING_MS) <= now);
@@ -42,7 +42,7 @@ impl Judge<'_> {
         let others = self
             .clients()
             .filter(|(id, client)| !self.is_suspended(*id) && makes_calls(client));
-        let calling = suspended + (others.count() as f64 * self.table.sample_weight()) as usize;
+        let calling = suspended + (others.count() as f64 * self.table.clients_per_row()) as usize;
         let inputs = [("suspended", suspended as f64), ("calling", calling as f64)];
         if lasts && (suspended < MIN_CLIENTS || 3 * suspended <= calling) {
             self.act(Action::EndSuspensionIncident, Rule::FewSuspended.with(inputs));
@@ -62,7 +62,7 @@ impl Judge<'_> {
     pub(crate) fn suspended_fleet(&self, is_member: impl Fn(u128) -> bool) -> SuspendedFleet {
         let is_present = |id| match self.table.clients.get(&id) {
             Some(client) => self.is_present(client),
-            None => self.table.is_sample(),
+            None => self.table.is_partial(),
         };
         let suspended = self
             .circuit
@@ -75,7 +75,7 @@ impl Judge<'_> {
             .filter(|(id, _)| is_member(*id) && !self.is_suspended(*id));
         SuspendedFleet {
             suspended,
-            calling: suspended + (others.count() as f64 * self.table.sample_weight()) as u32,
+            calling: suspended + (others.count() as f64 * self.table.clients_per_row()) as u32,
         }
     }
 

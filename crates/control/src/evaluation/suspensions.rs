@@ -8,7 +8,7 @@ use brama_core::status::shedding::MAX_PAUSE_MS;
 use brama_core::types::text::cut;
 
 use crate::Rule;
-use crate::judge::Judge;
+use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 
 /// With `adaptive`, a pause grows to `suspended_clients * ADAPTIVE_PROBE_MS` milliseconds, so all
@@ -26,7 +26,7 @@ const WHOLE_REASONS: usize = 256;
 /// The bytes of a reason that a circuit stores beyond [`WHOLE_REASONS`] suspensions.
 const SHORT_REASON_BYTES: usize = 64;
 
-impl Judge<'_> {
+impl Evaluation<'_> {
     /// Begins or continues the suspension of each sick client. In the grace period, none begins:
     /// the successes are still on their way.
     pub(crate) fn suspend_sick_clients(&mut self, has_grace: bool) {
