@@ -12,6 +12,7 @@ use brama_core::machine::ControlledCircuit;
 
 use crate::table::Table;
 use crate::table::client::Client;
+use crate::table::fleet_run::Start;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 use crate::{Reason, Tuning};
 
@@ -125,7 +126,7 @@ impl<'a> Evaluation<'a> {
                 && began_at < self.silence_ends(client.reported_at, tuning.max_silence_ms)
         };
         self.now < self.silence_ends(client.reported_at, client.overdue_ms(tuning))
-            || (run.began_unsampled && run.began_at.is_some_and(has_had_no_time))
+            || matches!(run.start(), Start::WithoutSampling(at) if has_had_no_time(at))
     }
 
     /// Until when a success of a client can be expected. An adaptive circuit waits twice as long,

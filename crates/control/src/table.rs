@@ -3,7 +3,10 @@
 pub(crate) mod client;
 mod eviction;
 mod failure_rate;
+pub(crate) mod fleet_run;
 pub(crate) mod load;
+mod proven;
+pub(crate) mod run;
 mod timeout;
 pub(crate) mod window;
 
@@ -15,16 +18,20 @@ use brama_core::controller::observation::{Observation, ReportedCalls};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
 
-use self::client::{Client, StrayCalls};
-use self::eviction::ProvenClients;
+use self::client::{Client, Suspension};
 use self::failure_rate::{EndedRun, FailureRate};
+use self::fleet_run::{FleetRun, NewFailures};
+use self::proven::ProvenClients;
+use self::run::StrayCalls;
 use self::window::WindowClock;
 use crate::Tuning;
 use crate::tuning::REPORT_TIME;
 
-/// The time between two searches for sessions that have ended, in milliseconds.
+/// The time between two searches for sessions that have ended, in milliseconds. A search reads all
+/// rows, so it is rare.
 const SWEEP_MS: u64 = 60_000;
 
+/// What the reports say about the clients of one circuit.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     /// The rows, by the session of each client.
@@ -40,11 +47,13 @@ pub(crate) struct Table {
     pub(crate) due_at: Option<ClusterTime>,
     /// The time of the first observation.
     pub(crate) began_at: Option<ClusterTime>,
+    /// The time of the next sweep. Zero: the table has not been updated yet.
     sweep_at: ClusterTime,
+    /// The generation of the circuit at the last observation.
     generation: u64,
     /// When the circuit left the closed state.
     pub(crate) outage_since: Option<ClusterTime>,
-    /// Counts the reports that show a success of just now.
+    /// The number of reports that have ended the run of the fleet with a client's success.
     pub(crate) successes: u64,
     /// The share of failures among the calls that count for runs, before the current run.
     pub(crate) usual_failures: FailureRate,
@@ -56,38 +65,62 @@ pub(crate) struct Table {
     pub(crate) window: WindowClock,
 }
 
-/// The failures since the last success of any caller.
-#[derive(Debug, Default)]
-pub(crate) struct FleetRun {
-    pub(crate) began_at: Option<ClusterTime>,
-    /// Whether the first failure was not sampled. The circuit can have been calm then: without
-    /// samples, a client is silent until its regular report.
-    pub(crate) began_unsampled: bool,
-    /// The failures that the state machine counts.
-    pub(crate) counted: u64,
-    /// Whether the last failure was sampled. Successes are then reported as fast as failures.
-    pub(crate) is_sampled: bool,
-    /// The part of `counted` that comes from proven clients and from the plain API.
-    pub(crate) proven: u64,
-    /// All failures, also of suspended clients and of calls that were not sampled.
-    pub(crate) failures: u64,
-    /// When `failures` reached the limit of their rule.
-    pub(crate) met_at: Option<ClusterTime>,
-    /// Whether the run has stopped an adaptive fleet.
-    pub(crate) has_stopped: bool,
+/// The outcomes of a report that the state machine counts for the run of the fleet.
+#[derive(Default)]
+struct CountedCalls {
+    successes: u64,
+    failures: u64,
 }
 
-impl FleetRun {
-    /// The length of the run by the count that has more. In a large fleet, late reports of earlier
-    /// successes keep resetting `failures`.
-    pub(crate) fn length(&self) -> u64 {
-        self.failures.max(self.counted)
+impl CountedCalls {
+    fn of(calls: &ReportedCalls, is_closed: bool) -> Self {
+        if calls.is_late || !is_closed {
+            return Self::default();
+        }
+        let summary = &calls.summary;
+        let (successes, failures) = match calls.picked {
+            Some(sample) => (sample.calls - sample.failures - sample.slow, sample.failures),
+            // A failure brings earlier successes along, and those can be old.
+            None if summary.trailing_failures > 0 => (0, summary.trailing_failures),
+            None => (summary.successes, 0),
+        };
+        let failures = match calls.is_suspended {
+            true => 0,
+            false => failures.saturating_sub(wrong_requests(calls)),
+        };
+        Self { successes, failures }
+    }
+}
+
+/// With `adaptive`: the failures of a report that answer a wrong request. They say nothing against
+/// the dependency.
+fn wrong_requests(calls: &ReportedCalls) -> u64 {
+    calls.adaptive.map_or(0, |details| details.invalid)
+}
+
+/// The earliest time at which the last success of a report can have begun.
+fn last_success_began_at(calls: &ReportedCalls, at: ClusterTime) -> ClusterTime {
+    let load = calls.adaptive.and_then(|details| details.load);
+    let took_us = load.map_or(0, |load| load.success_us);
+    let age_us = took_us + (1e6 * REPORT_TIME) as u64;
+    ClusterTime::from_micros(at.as_micros().saturating_sub(age_us))
+}
+
+/// The run of one client that the successes of its report end.
+fn ended_run(client: &Client, calls: &ReportedCalls, at: ClusterTime) -> EndedRun {
+    let summary = &calls.summary;
+    let in_report = (summary.failures - summary.trailing_failures).saturating_sub(wrong_requests(calls));
+    EndedRun {
+        failures: client.failures() + in_report,
+        successes: summary.successes,
+        began_at: client.run.as_ref().map_or(at, |run| run.began_at),
+        called_at: last_success_began_at(calls, at),
     }
 }
 
 impl Table {
-    /// Returns whether the circuit must be evaluated. `is_stopped`: whether it is adaptive, and
-    /// admits only a trickle.
+    /// Counts an observation, and returns whether the circuit must be evaluated. `is_stopped`:
+    /// whether the circuit is adaptive, and admits only a trickle.
     pub(crate) fn observe(&mut self, observation: &Observation, is_stopped: bool, tuning: &Tuning) -> bool {
         self.began_at.get_or_insert(observation.at);
         let has_changed =
@@ -114,7 +147,8 @@ impl Table {
             || ((is_new || calls.is_probe) && observation.state == StateName::HalfOpen)
     }
 
-    /// Gives a client a row, which is not in `row_bytes` afterwards. Returns whether it is new.
+    /// Gives a client a row, which is not in `row_bytes` afterwards. Returns whether the client is
+    /// new.
     fn take_row(&mut self, id: u128) -> bool {
         self.count_miss(id);
         if let Some(client) = self.clients.get(&id) {
@@ -126,49 +160,36 @@ impl Table {
         !client.is_proven
     }
 
-    /// Forgets the runs and the suspensions of the clients. [`Table::update`] restores a suspension
-    /// that the state machine still has.
+    /// Begins a generation of a closed circuit. A stop begins one too.
+    ///
+    /// The table forgets the runs and the suspensions of the clients. [`Table::update`] restores a
+    /// suspension that the state machine still has.
     fn on_closed(&mut self, is_stop: bool) {
-        // A stop raises the generation too. If it is wrong, its run shows the new failure rate.
-        let counted = if is_stop { self.run.counted } else { 0 };
-        (self.outage_since, self.run, self.proven) = Default::default();
-        (self.run.counted, self.run.has_stopped) = (counted, is_stop);
-        for client in self.clients.values_mut() {
-            (client.run, client.suspension, client.recent) = Default::default();
-            (client.is_proven, client.needs_pause) = (false, false);
-        }
+        self.run = match is_stop {
+            true => self.run.after_stop(),
+            false => FleetRun::default(),
+        };
+        self.outage_since = None;
+        self.proven = ProvenClients::default();
+        self.clients.values_mut().for_each(|client| client.on_closed());
         self.count_row_bytes();
     }
 
-    /// Returns whether the calls can lead to a suspension or an opening.
-    fn count(&mut self, calls: &ReportedCalls, is_trickle: bool, at: ClusterTime, tuning: &Tuning) -> bool {
-        let (summary, is_closed) = (&calls.summary, self.outage_since.is_none());
-        let mut plain = Client::default();
-        let client = calls
-            .client
-            .map_or(&mut plain, |id| self.clients.entry(id).or_default());
-        // With `adaptive`, the answer to a wrong request says nothing against the dependency.
-        let invalid = calls.adaptive.map_or(0, |details| details.invalid);
-        let trailing_failures = summary.trailing_failures.saturating_sub(invalid);
-        let took_us = calls
-            .adaptive
-            .and_then(|details| details.load)
-            .map_or(0, |load| load.success_us);
-        let called_at = ClusterTime::from_micros(
-            at.as_micros()
-                .saturating_sub(took_us + (1e6 * REPORT_TIME) as u64),
-        );
+    /// Counts the calls of a report. Returns whether they can lead to a suspension or an opening.
+    fn count(&mut self, calls: &ReportedCalls, is_stopped: bool, at: ClusterTime, tuning: &Tuning) -> bool {
+        let summary = &calls.summary;
+        let is_closed = self.outage_since.is_none();
+        // A caller of the plain API has no row.
+        let mut plain_caller = Client::default();
+        let client = match calls.client {
+            Some(id) => self.clients.entry(id).or_default(),
+            None => &mut plain_caller,
+        };
+
         if summary.successes > 0 && !calls.is_late && client.suspension.is_none() {
-            let earlier = client.run.as_ref().map_or(0, |run| run.failures - run.invalid);
-            let failures = (summary.failures - summary.trailing_failures).saturating_sub(invalid);
-            let run = EndedRun {
-                failures: earlier + failures,
-                successes: summary.successes,
-                began_at: client.run.as_ref().map_or(at, |run| run.began_at),
-                called_at,
-            };
-            self.stray_failures.count(&run, tuning);
-            self.stray_calls.failures += run.failures;
+            let ended = ended_run(client, calls, at);
+            self.stray_failures.count(&ended, tuning);
+            self.stray_calls.failures += ended.failures;
         }
         client.on_report(calls, at);
         // After a closing, late failures are those of the outage, or the probes of a suspension.
@@ -177,67 +198,56 @@ impl Table {
             return false;
         }
         client.is_proven |= summary.successes > 0 || calls.client.is_none();
-        // A failure brings earlier successes along, and those that are not sampled can be old.
-        let (successes, counted) = match calls.picked {
-            _ if calls.is_late || !is_closed => (0, 0),
-            Some(picked) => (picked.calls - picked.failures - picked.slow, picked.failures),
-            None if summary.trailing_failures > 0 => (0, summary.trailing_failures),
-            None => (summary.successes, 0),
-        };
-        if successes > 0 {
-            let FleetRun {
-                counted: failures,
-                began_at,
-                ..
-            } = std::mem::take(&mut self.run);
-            let began_at = began_at.unwrap_or(at);
-            self.usual_failures.count(
-                &EndedRun {
-                    failures,
-                    successes,
-                    began_at,
-                    called_at,
-                },
-                tuning,
-            );
+
+        // Successes end the run of the fleet.
+        let counted = CountedCalls::of(calls, is_closed);
+        if counted.successes > 0 {
+            let run = std::mem::take(&mut self.run);
+            let ended = EndedRun {
+                failures: run.counted,
+                successes: counted.successes,
+                began_at: run.began_at().unwrap_or(at),
+                called_at: last_success_began_at(calls, at),
+            };
+            self.usual_failures.count(&ended, tuning);
             self.successes += u64::from(calls.client.is_some());
-            self.stray_calls.successes += successes;
+            self.stray_calls.successes += counted.successes;
         } else if summary.successes > 0 {
-            (self.run.failures, self.run.met_at, self.run.has_stopped) = (0, None, false);
+            self.run.on_uncounted_success();
         }
-        self.run.has_stopped &= invalid == 0 || calls.is_late;
-        let counted = if calls.is_suspended {
-            0
-        } else {
-            counted.saturating_sub(invalid)
-        };
+        // The answer to a wrong request ends a stop.
+        if wrong_requests(calls) > 0 && !calls.is_late {
+            self.run.has_stopped = false;
+        }
+
+        // The last failures continue the runs of the client and of the fleet.
         let has_failed = summary.trailing_failures > 0 || summary.slow > 0;
         if has_failed {
-            // The failures of a trickle are those of the outage.
-            (client.failed_at, client.needs_pause) = (at, !is_trickle);
+            client.failed_at = at;
+            // The failures during a stop are those of the outage.
+            client.needs_pause = !is_stopped;
         }
         if summary.trailing_failures > 0 {
             let own = client.on_failures(calls, self.successes, self.stray_calls, at);
-            own.witness_of = (counted > 0).then_some(self.successes).or(own.witness_of);
-        }
-        if trailing_failures > 0 {
-            let run = &mut self.run;
-            if run.began_at.is_none() {
-                run.began_at = Some(at);
-                run.began_unsampled =
-                    calls.adaptive.is_none() && calls.picked.is_some_and(|picked| picked.calls == 0);
+            if counted.failures > 0 {
+                own.witness_of = Some(self.successes);
             }
-            run.counted += counted;
-            run.is_sampled = calls.picked.is_some();
-            run.proven += if client.is_proven { counted } else { 0 };
-            run.failures += trailing_failures;
-            run.met_at = run.met_at.or((run.failures >= calls.limit).then_some(at));
+        }
+        let failures = NewFailures {
+            all: summary.trailing_failures.saturating_sub(wrong_requests(calls)),
+            counted: counted.failures,
+            are_proven: client.is_proven,
+        };
+        if failures.all > 0 {
+            self.run.on_failures(&failures, calls, at);
         }
         self.window.count(&mut client.recent, calls, at);
+
         let has_own_rate = calls.window_per_client && client.recent.has_bad_calls(tuning);
         let is_sick = client.met_rule().is_some() || was_suspended || has_own_rate;
-        (has_failed && (is_sick || self.run.met_at == Some(at)))
-            || (was_suspended && client.needs_pause && client.is_rejecting)
+        let meets_rule = has_failed && (is_sick || self.run.met_at == Some(at));
+        let awaits_pause = was_suspended && client.needs_pause && client.is_rejecting;
+        meets_rule || awaits_pause
     }
 
     /// Learns the suspensions from the replicated state, and forgets the sessions that have ended.
@@ -251,10 +261,13 @@ impl Table {
         for (id, suspended) in circuit.suspended {
             if let Some(client) = self.clients.get_mut(id) {
                 self.row_bytes -= client.bytes();
-                client.suspension.take_if(|last| last.0 != suspended.since);
-                client
-                    .suspension
-                    .get_or_insert_with(|| Box::new((suspended.since, suspended.rule.clone())));
+                client.suspension.take_if(|last| last.since != suspended.since);
+                client.suspension.get_or_insert_with(|| {
+                    Box::new(Suspension {
+                        since: suspended.since,
+                        rule: suspended.rule.clone(),
+                    })
+                });
                 // A failure during a pause is that of an earlier call. Clocks differ a little.
                 let early_ms = tuning.round_trip_ms.min(suspended.pause_ms / 2);
                 client.needs_pause &= !suspended.is_paused(client.failed_at.plus_ms(early_ms));
@@ -265,15 +278,20 @@ impl Table {
             self.recall_callers(circuit, tuning, now);
         }
         if now >= self.sweep_at {
-            self.sweep_at = now.plus_ms(SWEEP_MS);
-            self.clients
-                .retain(|_, client| now < circuit.stalls.deadline(client.reported_at, SESSION_IDLE_MS));
-            self.clients.values_mut().for_each(|client| client.age());
-            self.proven.age();
-            self.reports /= 2;
-            self.count_row_bytes();
+            self.sweep(circuit, now);
         }
         (!self.clients.is_empty()).then_some(self.sweep_at)
+    }
+
+    /// Removes the sessions that have ended, and halves the weight of all earlier reports.
+    fn sweep(&mut self, circuit: &ControlledCircuit, now: ClusterTime) {
+        self.sweep_at = now.plus_ms(SWEEP_MS);
+        self.clients
+            .retain(|_, client| now < circuit.stalls.deadline(client.reported_at, SESSION_IDLE_MS));
+        self.clients.values_mut().for_each(|client| client.age());
+        self.proven.age();
+        self.reports /= 2;
+        self.count_row_bytes();
     }
 
     /// Gives a new table the clients that worked right before a restart of all nodes. Without them,

@@ -346,7 +346,7 @@ fn quiet_clients(evaluation: &Evaluation) -> Vec<u128> {
             .collect(),
         None => evaluation.healthy().collect(),
     };
-    exempt.retain(|(_, client)| client.succeeded.is_some_and(|(_, last)| last > client.failed_at));
+    exempt.retain(|(_, client)| client.succeeded_at() > Some(client.failed_at));
     exempt.sort_by(|(_, a), (_, b)| a.rate().total_cmp(&b.rate()));
     first_ids(&exempt, evaluation.tuning.witnesses)
 }

@@ -147,7 +147,7 @@ pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
 fn most_clients_wait(rise: Rise, fleet: &Fleet, evaluation: &Evaluation) -> bool {
     let (mut answered, mut late) = (0, 0);
     for (_, client) in evaluation.clients() {
-        if client.succeeded.is_some_and(|(_, last)| last >= rise.since) && client.load.latency > 0.0 {
+        if client.succeeded_at() >= Some(rise.since) && client.load.latency > 0.0 {
             answered += 1;
             late += usize::from(client.load.latency > RISEN * fleet.traffic.usual_latency());
         }

@@ -13,7 +13,8 @@ use super::traffic::Calls;
 use super::{Fleet, after, seconds};
 use crate::Rule;
 use crate::evaluation::Evaluation;
-use crate::table::client::{Client, Run};
+use crate::table::client::Client;
+use crate::table::run::Run;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 
 /// The shortest run of sampled failures that stops a fleet.
@@ -151,11 +152,13 @@ impl Evaluation<'_> {
     ) -> bool {
         let run = &self.table.run;
         // The success that has ended a stop need not be sampled, and then resets only `failures`.
-        let Some(began_at) = run.began_at.filter(|_| run.failures > 0) else {
+        let Some(began_at) = run.began_at().filter(|_| run.failures > 0) else {
             return false;
         };
-        let has_answer = |client: &Client| client.run.as_ref().is_some_and(|run| run.ends_invalid);
-        let unanswered = self.clients().filter(|(_, client)| !has_answer(client));
+
+        let unanswered = self
+            .clients()
+            .filter(|(_, client)| !client.ends_with_wrong_requests());
         let failed_at = unanswered.map(|(_, client)| client.failed_at).max();
         // The stop has ended only because nobody called, and the first new call has failed.
         if run.has_stopped && limit.is_none() {

@@ -85,14 +85,14 @@ impl Evaluation<'_> {
             && !is_chance
             && table
                 .run
-                .began_at
+                .began_at()
                 .is_some_and(|at| table.run.is_sampled || self.has_come(at.plus_ms(tuning.round_trip_ms)))
     }
 
     /// The rule of a client that has failed since the last success, if no other can still work.
     pub(crate) fn rule_if_none_works(&mut self) -> Option<DecidingRule> {
         let (run, tuning) = (&self.table.run, self.tuning);
-        let began_at = run.began_at.filter(|_| run.failures > 0)?;
+        let began_at = run.began_at().filter(|_| run.failures > 0)?;
         let failing = || self.clients().filter(|(_, client)| client.failures() > 0);
         if failing().count() < self.circuit.policy.min_reporters as usize {
             return None;
@@ -154,11 +154,11 @@ impl Evaluation<'_> {
         times.sort_unstable();
         let is_old = times
             .iter()
-            .any(|(_, last)| times[0].0.plus_ms(self.tuning.steady_ms) <= *last);
+            .any(|span| times[0].first.plus_ms(self.tuning.steady_ms) <= span.last);
         let are_many = times.len() >= self.tuning.witnesses;
         if times.len() == 2 {
-            times.retain(|(first, last)| first < last);
+            times.retain(|span| span.first < span.last);
         }
-        is_old && (are_many || times.windows(2).any(|pair| pair[1].0 < pair[0].1))
+        is_old && (are_many || times.windows(2).any(|pair| pair[1].first < pair[0].last))
     }
 }

@@ -56,7 +56,7 @@ impl<'a> Evaluation<'a> {
             return self.open(None, Rule::RuleMet);
         }
         let succeeds = |(_, client): &(_, &Client)| {
-            client.failures() == 0 && client.succeeded.is_some_and(|(_, last)| last > waiting.began_at)
+            client.failures() == 0 && client.succeeded_at() > Some(waiting.began_at)
         };
         let has_success = rest.iter().any(succeeds);
         if has_success || self.is_near(waiting.ends_at) {

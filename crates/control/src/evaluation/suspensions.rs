@@ -47,7 +47,7 @@ impl Evaluation<'_> {
                     .suspension
                     .as_deref()
                     .filter(|_| client.is_rejecting && !is_limited)
-                    .cloned()
+                    .map(|own| (own.since, own.rule.clone()))
             };
             if let Some((since, rule)) = current.or_else(obeyed) {
                 self.suspend(id, client, rule, since);
@@ -136,7 +136,7 @@ impl Evaluation<'_> {
 
     /// Ends the suspensions of the clients that were only the first to notice the outage.
     pub(crate) fn resume_after_opening(&mut self) {
-        let Some(began_at) = self.table.run.began_at else {
+        let Some(began_at) = self.table.run.began_at() else {
             return;
         };
         for (id, suspended) in self.circuit.suspended {

@@ -124,7 +124,7 @@ impl Report {
         let knows_fleet = table
             .began_at
             .is_some_and(|began| began.plus_ms(SILENCE_MS) <= at);
-        let first_success_at = row.and_then(|client| Some(client.succeeded?.0));
+        let first_success_at = row.and_then(|client| Some(client.succeeded?.first));
         Self {
             session,
             at,
@@ -133,7 +133,7 @@ impl Report {
                 lost,
                 rejected: lost.min(summary.rejected as f64),
             },
-            suspended_at: (lost > 0.0).then(|| suspension.map_or(at, |(since, _)| *since)),
+            suspended_at: (lost > 0.0).then(|| suspension.map_or(at, |own| own.since)),
             works: summary.successes > 0 && !calls.is_suspended,
             is_first_success: knows_fleet && first_success_at == Some(at),
         }

@@ -1,16 +1,13 @@
 //! One row of the table.
 
-use std::sync::Arc;
-
+use brama_core::ClusterTime;
 use brama_core::controller::observation::ReportedCalls;
-use brama_core::event::{DecidingRule, RuleKind};
-use brama_core::limits::MAX_CLASSES;
-use brama_core::status::shedding::MAX_PAUSE_MS;
-use brama_core::{ClusterTime, Name};
+use brama_core::event::DecidingRule;
 
+use super::load::ClientLoad;
+use super::run::{Run, StrayCalls};
+use super::window::RecentCalls;
 use crate::Tuning;
-use crate::table::load::ClientLoad;
-use crate::table::window::RecentCalls;
 
 /// The bytes that a row or a run needs besides its own: the entry in the map, and what the
 /// allocator adds.
@@ -19,6 +16,7 @@ const OVERHEAD_BYTES: usize = 56;
 /// What the reports of one session say.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
+    /// The time of the client's last report. Zero: its first report is not counted yet.
     pub(crate) reported_at: ClusterTime,
     /// The number of recent gaps between the client's reports. Each sweep halves it.
     gaps: f64,
@@ -26,8 +24,8 @@ pub(crate) struct Client {
     gaps_ms: f64,
     /// The calls in the gaps that `gaps` counts, with the rejected ones.
     wanted_calls: f64,
-    /// The times of the client's first and last success.
-    pub(crate) succeeded: Option<(ClusterTime, ClusterTime)>,
+    /// `None`: the client has had no success.
+    pub(crate) succeeded: Option<SuccessSpan>,
     pub(crate) successes: u64,
     /// Whether the client has had a success since the circuit last closed.
     pub(crate) is_proven: bool,
@@ -37,63 +35,26 @@ pub(crate) struct Client {
     pub(crate) failed_at: ClusterTime,
     /// Whether the call at `failed_at` has not been answered with a pause yet.
     pub(crate) needs_pause: bool,
-    /// The start and the rule of the client's last suspension in this generation, also if that has
-    /// ended.
-    pub(crate) suspension: Option<Box<(ClusterTime, DecidingRule)>>,
+    /// The client's last suspension in this generation, also if that has ended.
+    pub(crate) suspension: Option<Box<Suspension>>,
     /// Whether the client's last report has rejected calls and no success.
     pub(crate) is_rejecting: bool,
     pub(crate) recent: RecentCalls,
     pub(crate) load: ClientLoad,
 }
 
-/// The consecutive failures of one client.
-#[derive(Debug, Default)]
-pub(crate) struct Run {
-    pub(crate) began_at: ClusterTime,
-    pub(crate) failures: u64,
-    /// The failures of each class that has a rule of its own, and of all others (`None`).
-    by_class: Vec<(Option<Name>, u64)>,
-    /// With `adaptive`: the failures that answer a wrong request, such as a 404.
-    pub(crate) invalid: u64,
-    /// With `adaptive`: the failures that a rate limit has refused.
-    pub(crate) rate_limited: u64,
-    /// The last of those in a row that have stated a time above [`MAX_PAUSE_MS`].
-    pub(crate) long_refusals: u64,
-    /// The end of the last stated time.
-    pub(crate) retry_at: ClusterTime,
-    /// Whether all failures of the last report answer a wrong request.
-    pub(crate) ends_invalid: bool,
-    /// With `adaptive`: whether a call of the run has timed out.
-    pub(crate) has_timeouts: bool,
-    /// The failures of calls with a permit.
-    pub(crate) probes: u64,
-    /// The rule that the run meets.
-    pub(crate) rule: Option<DecidingRule>,
-    pub(crate) reason: Option<Arc<str>>,
-    /// [`Table::successes`](crate::table::Table::successes) at the first failure.
-    pub(crate) began_after: u64,
-    /// [`Table::successes`](crate::table::Table::successes) at the client's last failure that
-    /// counted for a run of the fleet.
-    pub(crate) witness_of: Option<u64>,
-    /// The table's [`StrayCalls`] at the first failure.
-    pub(crate) stray_calls: StrayCalls,
+/// The times of a client's first and last success.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SuccessSpan {
+    pub(crate) first: ClusterTime,
+    pub(crate) last: ClusterTime,
 }
 
-/// Counts the calls of the clients that work: their fresh successes, and the failures before those.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct StrayCalls {
-    pub(crate) successes: u64,
-    pub(crate) failures: u64,
-}
-
-impl StrayCalls {
-    /// The failure rate since the counts were `earlier`, by Laplace's rule of succession:
-    /// `(failures + 1) / (calls + 2)`.
-    pub(crate) fn failure_rate_since(self, earlier: Self) -> f64 {
-        let failures = self.failures.saturating_sub(earlier.failures) as f64;
-        let successes = self.successes.saturating_sub(earlier.successes) as f64;
-        (failures + 1.0) / (failures + successes + 2.0)
-    }
+/// The start of a suspension, and the rule that the client had met.
+#[derive(Clone, Debug)]
+pub(crate) struct Suspension {
+    pub(crate) since: ClusterTime,
+    pub(crate) rule: DecidingRule,
 }
 
 impl Client {
@@ -101,7 +62,7 @@ impl Client {
     pub(crate) fn recalled(at: ClusterTime, tuning: &Tuning) -> Self {
         Self {
             reported_at: at,
-            succeeded: Some((at, at)),
+            succeeded: Some(SuccessSpan { first: at, last: at }),
             successes: tuning.busy_successes,
             is_proven: true,
             ..Self::default()
@@ -119,10 +80,11 @@ impl Client {
         self.reported_at = at;
         self.is_rejecting = summary.rejected > 0 && summary.successes == 0;
         if summary.successes > 0 {
-            self.succeeded = Some((self.succeeded.map_or(at, |(first, _)| first), at));
+            let first = self.succeeded.map_or(at, |span| span.first);
+            self.succeeded = Some(SuccessSpan { first, last: at });
             self.successes = self.successes.saturating_add(summary.successes);
             self.run = None;
-            // Beside a suspension, it can be the success of an earlier call.
+            // During a suspension, the success can be that of an earlier call.
             self.needs_pause &= self.suspension.is_some();
         }
     }
@@ -136,49 +98,20 @@ impl Client {
         stray_calls: StrayCalls,
         at: ClusterTime,
     ) -> &mut Run {
-        let run = self.run.get_or_insert_with(|| {
-            Box::new(Run {
-                began_at: at,
-                began_after: successes,
-                stray_calls,
-                ..Run::default()
-            })
-        });
-        let added = calls.summary.trailing_failures;
-        let known = run.by_class.iter().position(|(class, _)| *class == calls.class);
-        let length = known
-            .map_or(0, |index| run.by_class.remove(index).1)
-            .saturating_add(added.saturating_sub(calls.adaptive.map_or(0, |details| details.spared)));
-        run.by_class.truncate(MAX_CLASSES);
-        run.by_class.push((calls.class.clone(), length));
-        run.failures = run.failures.saturating_add(added);
-        let invalid = calls.adaptive.map_or(0, |details| details.invalid.min(added));
-        (run.invalid, run.ends_invalid) = (run.invalid.saturating_add(invalid), invalid == added);
-        if let Some(details) = calls
-            .adaptive
-            .filter(|details| details.rate_limited > 0 && calls.class.is_none())
-        {
-            let refusals = details.rate_limited.min(added);
-            run.rate_limited = run.rate_limited.saturating_add(refusals);
-            run.long_refusals = match details.retry_after_ms > MAX_PAUSE_MS {
-                true => run.long_refusals.saturating_add(refusals),
-                false => 0,
-            };
-            run.retry_at = at.plus_ms(details.retry_after_ms);
-        }
-        run.has_timeouts |= calls.adaptive.is_some_and(|details| details.timeouts > 0);
-        run.probes += u64::from(calls.is_probe);
-        run.reason = calls.reason.clone().or(run.reason.take());
-        if length >= calls.limit {
-            run.rule = Some(DecidingRule {
-                kind: (calls.class.as_ref()).map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
-                class: calls.class.clone(),
-                figure: length as f64,
-                threshold: calls.limit as f64,
-                calls: 0,
-            });
-        }
+        let run = self
+            .run
+            .get_or_insert_with(|| Box::new(Run::new(successes, stray_calls, at)));
+        run.count(calls, at);
         run
+    }
+
+    /// Forgets what the client has done in the circuit's last generation.
+    pub(crate) fn on_closed(&mut self) {
+        self.run = None;
+        self.suspension = None;
+        self.recent = RecentCalls::default();
+        self.is_proven = false;
+        self.needs_pause = false;
     }
 
     /// Halves the weight of the gaps so far.
@@ -188,24 +121,16 @@ impl Client {
         }
     }
 
-    /// An estimate of its memory.
+    /// An estimate of the row's memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let of_run = |run: &Run| {
-            let classes = run.by_class.iter().flat_map(|(class, _)| class);
-            size_of::<Run>()
-                + OVERHEAD_BYTES
-                + run.by_class.capacity() * size_of::<(Option<Name>, u64)>()
-                + classes.map(|class| class.len()).sum::<usize>()
-                + run.reason.as_deref().map_or(0, str::len)
-        };
         size_of::<Self>()
             + OVERHEAD_BYTES
-            + self.run.as_deref().map_or(0, of_run)
+            + self.run.as_deref().map_or(0, |run| run.bytes() + OVERHEAD_BYTES)
             + self.suspension.as_deref().map_or(0, size_of_val)
     }
 
-    /// A rank by how much a suspension of this client depends on its row. The highest needs it
-    /// most.
+    /// A rank by how much a suspension of this client depends on its row. A table keeps the rows
+    /// with the highest rank.
     pub(crate) fn retention_rank(&self) -> (bool, u64, bool) {
         (
             self.suspension.is_some(),
@@ -240,8 +165,19 @@ impl Client {
         self.gaps > 0.0
     }
 
+    /// Whether the client has had successes over [`Tuning::steady_ms`].
     pub(crate) fn is_steady(&self, tuning: &Tuning) -> bool {
         self.succeeded
-            .is_some_and(|(first, last)| first.plus_ms(tuning.steady_ms) <= last)
+            .is_some_and(|span| span.first.plus_ms(tuning.steady_ms) <= span.last)
+    }
+
+    /// The time of the client's last success. `None`: it has had none.
+    pub(crate) fn succeeded_at(&self) -> Option<ClusterTime> {
+        self.succeeded.map(|span| span.last)
+    }
+
+    /// Whether the last failures of the client answer wrong requests, so the dependency works.
+    pub(crate) fn ends_with_wrong_requests(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.ends_invalid)
     }
 }

@@ -4,23 +4,51 @@ use brama_core::ClusterTime;
 
 use crate::Tuning;
 
-/// A run is unusual if `failures > LONGER * longest`, for the longest recent run.
-const LONGER: f64 = 3.0;
+/// A run is unusual if `failures > UNUSUAL_RUN_FACTOR * longest`, for the longest recent run.
+const UNUSUAL_RUN_FACTOR: f64 = 3.0;
+/// The number of calls in the recent average. It is so small that one long run with a success at
+/// its end makes the next such run no surprise.
+const RECENT_CALLS: f64 = 5.0;
+/// The recent share of failures above which the failure rate has a [`Spike`].
+const SPIKE_SHARE: f64 = 0.25;
 
 /// Two moving averages: `rate = (rate * memory + failures) / (memory + failures + successes)`.
 #[derive(Debug, Default)]
 pub(crate) struct FailureRate {
     /// The average with a memory of [`Tuning::usual_calls`] calls.
     pub(crate) lasting: f64,
-    /// The average with a memory of [`Tuning::witnesses`] calls. So one long run with a success at
-    /// its end makes the next such run no surprise.
+    /// The average with a memory of [`RECENT_CALLS`] calls.
     recent: f64,
-    /// Since when `recent` is above a quarter, and whether a call from that time has succeeded. At
-    /// the start of an outage, it rises only because earlier calls still succeed.
-    risen: Option<(ClusterTime, bool)>,
+    spike: Spike,
     /// The longest run of failures that a success has ended. It decays with a memory of twice
     /// [`Tuning::usual_calls`] successes.
     longest: f64,
+}
+
+/// Whether the recent share of failures is above [`SPIKE_SHARE`].
+#[derive(Clone, Copy, Debug, Default)]
+enum Spike {
+    #[default]
+    Absent,
+    /// Only calls from before `since` have succeeded, as they also do at the start of an outage.
+    Unconfirmed { since: ClusterTime },
+    /// A call that began during the spike has succeeded, so the dependency is not down.
+    Confirmed,
+}
+
+impl Spike {
+    /// The state after a run that leaves the recent share above [`SPIKE_SHARE`].
+    fn continued_by(self, run: &EndedRun) -> Self {
+        let since = match self {
+            Self::Absent => run.began_at,
+            Self::Unconfirmed { since } => since,
+            Self::Confirmed => return Self::Confirmed,
+        };
+        match since < run.called_at {
+            true => Self::Confirmed,
+            false => Self::Unconfirmed { since },
+        }
+    }
 }
 
 /// A run of failures, and the successes that end it.
@@ -38,27 +66,29 @@ impl FailureRate {
         let (failures, successes) = (run.failures as f64, run.successes as f64);
         for (rate, memory) in [
             (&mut self.lasting, tuning.usual_calls),
-            (&mut self.recent, tuning.witnesses as f64),
+            (&mut self.recent, RECENT_CALLS),
         ] {
             *rate = (*rate * memory + failures) / (memory + failures + successes);
         }
         let kept = tuning.usual_calls / (tuning.usual_calls + successes);
         self.longest = failures.max(kept.sqrt() * self.longest);
-        let (since, is_confirmed) = self.risen.unwrap_or((run.began_at, false));
-        self.risen = (self.recent > 0.25).then_some((since, is_confirmed || since < run.called_at));
+        self.spike = match self.recent > SPIKE_SHARE {
+            true => self.spike.continued_by(run),
+            false => Spike::Absent,
+        };
     }
 
     /// Whether a run is far longer than the recent ones. Retries, nested calls and fan-outs fail
     /// together, so their runs are longer than the failure rate predicts.
     pub(crate) fn is_unusual(&self, failures: f64) -> bool {
-        failures > LONGER * self.longest
+        failures > UNUSUAL_RUN_FACTOR * self.longest
     }
 
     /// The estimate that explains more failures.
     pub(crate) fn highest(&self) -> f64 {
-        match self.risen {
-            Some((_, true)) => self.lasting.max(self.recent),
-            _ => self.lasting,
+        match self.spike {
+            Spike::Confirmed => self.lasting.max(self.recent),
+            Spike::Absent | Spike::Unconfirmed { .. } => self.lasting,
         }
     }
 }

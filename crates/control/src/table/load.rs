@@ -8,6 +8,8 @@ use super::timeout::ObservedTimeout;
 pub(crate) const DEMAND_TIME: f64 = 1.0;
 /// The demand of a client covers at least this many calls, however rarely it calls.
 const DEMAND_CALLS: f64 = 8.0;
+/// The number of successes in the moving average [`ClientLoad::excess`].
+const EXCESS_SUCCESSES: f64 = 8.0;
 
 /// What one client asks of the dependency.
 #[derive(Debug, Default)]
@@ -19,7 +21,7 @@ pub(crate) struct ClientLoad {
     /// The part of `calls` that has ended. The rest is only the client's claim.
     pub(crate) ended: f64,
     pub(crate) running: u32,
-    /// The time after which the client's calls fail. 0: that is not known.
+    /// The milliseconds after which the client's calls fail. 0: that is not known.
     pub(crate) timeout_ms: u64,
     observed: ObservedTimeout,
     /// The seconds that the client's last success took. 0: it states none.
@@ -60,14 +62,15 @@ impl ClientLoad {
         let expected = gap * self.calls / self.time.max(f64::MIN_POSITIVE);
         // `kept = exp(-min(gap / DEMAND_TIME, calls / DEMAND_CALLS))`
         let kept = (-(gap / DEMAND_TIME).min(added.max(expected) / DEMAND_CALLS)).exp();
-        (self.calls, self.time) = ((kept * self.calls + added).max(0.0), kept * self.time + gap);
+        self.calls = (kept * self.calls + added).max(0.0);
+        self.time = kept * self.time + gap;
         self.ended = kept * self.ended + ended;
         begun
     }
 
     /// Counts the time that a success has taken beyond the latency of the fleet.
     pub(crate) fn count_excess(&mut self, excess: f64) {
-        self.excess += (excess.max(0.0) - self.excess) / DEMAND_CALLS;
+        self.excess += (excess.max(0.0) - self.excess) / EXCESS_SUCCESSES;
     }
 
     /// The client's timeout in seconds. `None`: it states none, or the usual call of the fleet

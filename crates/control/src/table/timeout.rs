@@ -4,12 +4,14 @@
 //! every timeout limits the whole call: one for connections does not, and a stream outlasts that of
 //! a read. So a timeout counts only if successes come near it, and until one outlasts it.
 
-/// A success is near a timeout if `took >= NEAR * timeout`.
-const NEAR: f32 = 0.6;
-/// A call outlasts a timeout if `took > OUTLASTS * timeout`. Timers and busy hosts explain less.
-const OUTLASTS: f32 = 1.1;
-/// The seconds for which the longest success is remembered.
-const MEMORY: f32 = 60.0;
+/// A success is near a timeout if `took >= NEAR_TIMEOUT_SHARE * timeout`.
+const NEAR_TIMEOUT_SHARE: f32 = 0.6;
+/// A call outlasts a timeout if `took > OUTLAST_FACTOR * timeout`. Timers and busy hosts explain
+/// less.
+const OUTLAST_FACTOR: f32 = 1.1;
+/// The seconds for which the longest success is remembered. After that, the next success replaces
+/// it, so that the figure can fall.
+const LONGEST_SUCCESS_TIME: f32 = 60.0;
 
 /// What the durations of one client's calls say about its timeout. Each row has one, so it is
 /// small.
@@ -34,7 +36,7 @@ impl ObservedTimeout {
     pub(super) fn on_success(&mut self, took: f64) {
         let took_ms = 1000.0 * took as f32;
         self.refute(took_ms);
-        if took_ms > self.longest_ms || self.age > MEMORY {
+        if took_ms > self.longest_ms || self.age > LONGEST_SUCCESS_TIME {
             self.longest_ms = took_ms;
             self.age = 0.0;
         }
@@ -45,11 +47,11 @@ impl ObservedTimeout {
     pub(super) fn on_timeout(&mut self, after_ms: u32, stated_ms: u64, fleet_latency: f64) {
         let took_ms = after_ms as f32;
         self.refute(took_ms);
-        let is_stated = stated_ms > 0 && stated_ms as f32 <= OUTLASTS * took_ms;
-        let is_reached = self.longest_ms.max(1000.0 * fleet_latency as f32) >= NEAR * took_ms;
-        if self.longest_ms > OUTLASTS * took_ms {
+        let is_stated = stated_ms > 0 && stated_ms as f32 <= OUTLAST_FACTOR * took_ms;
+        let is_reached = self.longest_ms.max(1000.0 * fleet_latency as f32) >= NEAR_TIMEOUT_SHARE * took_ms;
+        if self.longest_ms > OUTLAST_FACTOR * took_ms {
             // One success of a stalled process must not outweigh a series of timeouts.
-            self.longest_ms /= OUTLASTS;
+            self.longest_ms /= OUTLAST_FACTOR;
         } else if is_reached && !is_stated {
             self.timeout_ms = after_ms;
         }
@@ -65,7 +67,7 @@ impl ObservedTimeout {
 
     /// Forgets the timeout if a call of this length has outlasted it.
     fn refute(&mut self, took_ms: f32) {
-        if took_ms > OUTLASTS * self.timeout_ms as f32 {
+        if took_ms > OUTLAST_FACTOR * self.timeout_ms as f32 {
             self.timeout_ms = 0;
         }
     }

@@ -15,6 +15,9 @@ use crate::Tuning;
 /// A call has the weight `WINDOW_DECAY^windows` when the window has moved by `windows` lengths. So
 /// a total outage reaches 50 % after half of a window, as it does in an exact one.
 pub(crate) const WINDOW_DECAY: f64 = 0.25;
+/// The present clients are counted again when the table has gained one row for this many rows. A
+/// count reads all rows, so not every new client may cause one.
+const ROWS_PER_RECOUNT: usize = 8;
 
 /// How far the window of a circuit has moved.
 #[derive(Debug, Default)]
@@ -24,8 +27,10 @@ pub(crate) struct WindowClock {
     moved_at: ClusterTime,
     /// The number of present clients.
     pub(crate) clients: usize,
-    /// The number of rows and the time at which `clients` was counted.
-    counted: (usize, ClusterTime),
+    /// The number of rows when `clients` was counted.
+    counted_rows: usize,
+    /// When `clients` was counted.
+    counted_at: ClusterTime,
 }
 
 /// The calls of one client, with exponential decay.
@@ -49,15 +54,16 @@ impl WindowClock {
         tuning: &Tuning,
         at: ClusterTime,
     ) {
-        let (rows, counted_at) = self.counted;
+        let has_grown = clients.len() > self.counted_rows + self.counted_rows / ROWS_PER_RECOUNT;
         if !calls.window_per_client {
             self.clients = 1;
-        } else if clients.len() > rows + rows / 8 || at >= counted_at.plus_ms(tuning.min_silence_ms) {
+        } else if has_grown || at >= self.counted_at.plus_ms(tuning.min_silence_ms) {
             self.clients = clients
                 .values()
                 .filter(|client| at < client.reported_at.plus_ms(client.overdue_ms(tuning)))
                 .count();
-            self.counted = (clients.len(), at);
+            self.counted_rows = clients.len();
+            self.counted_at = at;
         }
     }
 
