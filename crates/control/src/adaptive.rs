@@ -84,6 +84,10 @@ const STOP_TOLERANCE: f64 = 1.4;
 /// The most milliseconds by which two stated times differ only by their rounding.
 const STATED_TOLERANCE_MS: u64 = 1000;
 
+/// From this many clients with successes on, it takes two of them to overrule the time of another.
+/// In a smaller fleet, the quicker client is right.
+pub(crate) const LARGE_WORKING_FLEET: usize = 3;
+
 /// What the controller knows of the load of one adaptive circuit.
 #[derive(Debug, Default)]
 pub(crate) struct Adaptive {
@@ -116,7 +120,7 @@ struct Pending {
 /// The client of a report.
 pub(crate) struct Reporter<'a> {
     pub(crate) session: u128,
-    /// The clients of the fleet that have had a success, up to three.
+    /// The clients of the fleet that have had a success, up to [`LARGE_WORKING_FLEET`].
     pub(crate) working: usize,
     pub(crate) load: &'a mut ClientLoad,
     /// The time of the client's previous report.

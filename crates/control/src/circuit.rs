@@ -1,32 +1,33 @@
-//! What the controller remembers of one circuit, and the order in which the rules judge it.
+//! What the controller remembers of one circuit, and the order in which the rules evaluate it.
 
 use brama_core::circuit::StateName;
 use brama_core::controller::decision::Action;
-use brama_core::controller::observation::Observation;
+use brama_core::controller::observation::{AdaptiveCalls, Observation, ReportedCalls};
 use brama_core::machine::ControlledCircuit;
 use brama_core::{ClusterTime, Machine};
 
-use crate::adaptive::{Adaptive, Reporter};
-use crate::evaluation::Evaluation;
+use crate::adaptive::{Adaptive, LARGE_WORKING_FLEET, Reporter};
+use crate::evaluation::{Evaluation, Outcome};
 use crate::goodput::Meter;
 use crate::harm::{LostCalls, WrongRequests};
 use crate::table::Table;
-use crate::{Reason, Rule, Tuning};
+use crate::{Rule, Tuning};
 
-/// The rows of a table that the controller judges after each report, also during a stop.
-const FEW_ROWS: usize = 512;
-/// The pause between two such evaluations for each further row, in microseconds. It is about 50
-/// times the cost of the row, and far shorter than the time in which views reach such a fleet.
+/// The most rows of a table that is evaluated after each report, also during a stop.
+const MAX_UNPAUSED_ROWS: usize = 512;
+/// The pause between two evaluations of a stop for each further row, in microseconds. It is about
+/// 50 times the cost of the row, and far shorter than the time in which views reach such a fleet.
 const PAUSE_PER_ROW_US: u64 = 30;
 
+/// What the controller remembers of one circuit.
 #[derive(Debug, Default)]
 pub(crate) struct Circuit {
     pub(crate) table: Table,
     /// `None`: the circuit is not adaptive, or has had no report.
     pub(crate) adaptive: Option<Box<Adaptive>>,
-    /// Only with `adaptive`.
+    /// With `adaptive`: the successes before and under a limit.
     meter: Option<Box<Meter>>,
-    /// Only with `adaptive`.
+    /// With `adaptive`: the counts for an incident of wrong requests.
     wrong_requests: Option<Box<WrongRequests>>,
     /// `None`: no suspension has hit a client lately.
     pub(crate) lost_calls: Option<Box<LostCalls>>,
@@ -37,75 +38,95 @@ pub(crate) struct Circuit {
 impl Circuit {
     /// Counts an observation. Returns whether the circuit must be evaluated.
     pub(crate) fn observe(&mut self, observation: &Observation, machine: &Machine, tuning: &Tuning) -> bool {
-        let (table, session) = (
-            &mut self.table,
-            observation.calls.as_ref().and_then(|calls| calls.client),
-        );
-        let reported_at = session.and_then(|id| Some(table.clients.get(&id)?.reported_at));
-        let is_stopped = self.adaptive.as_deref().is_some_and(Adaptive::is_stopped);
-        let mut is_due = table.observe(observation, is_stopped, tuning);
-        if observation.state != StateName::Closed || observation.is_shedding {
+        let Observation { at, state, .. } = *observation;
+        let calls = observation.calls.as_ref();
+        let row = calls.and_then(|calls| self.table.clients.get(&calls.client?));
+        let previous_report_at = row
+            .map(|client| client.reported_at)
+            .filter(|at| *at != ClusterTime::ZERO);
+
+        let mut is_due = self.table.observe(observation, self.is_stopped(), tuning);
+        if state != StateName::Closed || observation.is_shedding {
             self.lost_calls = None;
-        } else if let Some(calls) =
-            (observation.calls.as_ref()).filter(|calls| calls.is_suspended || self.lost_calls.is_some())
-        {
-            is_due |= self
-                .lost_calls
-                .get_or_insert_default()
-                .count(calls, table, machine, observation.at);
+        } else if let Some(calls) = calls.filter(|calls| calls.is_suspended || self.lost_calls.is_some()) {
+            let lost_calls = self.lost_calls.get_or_insert_default();
+            is_due |= lost_calls.count(calls, &self.table, machine, at);
         }
-        let Some((calls, details)) =
-            (observation.calls.as_ref()).and_then(|calls| Some((calls, calls.adaptive.as_ref()?)))
-        else {
-            return is_due;
-        };
-        let meter = self
-            .meter
-            .get_or_insert_with(|| Box::new(Meter::new(observation.at)));
-        meter.count(calls, observation.at);
-        is_due |= (self.wrong_requests.get_or_insert_default()).count(
-            calls,
-            details,
-            machine.stalls(),
-            tuning,
-            observation.at,
-        );
-        let has_run = calls.summary.trailing_failures > 0 && table.run.length() >= tuning.witnesses as u64;
-        let clients = table.clients.len();
+        if let Some(calls) = calls
+            && let Some(details) = &calls.adaptive
+        {
+            let meter = self.meter.get_or_insert_with(|| Box::new(Meter::new(at)));
+            meter.count(calls, at);
+            let wrong_requests = self.wrong_requests.get_or_insert_default();
+            is_due |= wrong_requests.count(calls, details, machine.stalls(), tuning, at);
+            let has_sign = self.count_load(calls, details, previous_report_at, at);
+            let has_run =
+                calls.summary.trailing_failures > 0 && self.table.run.length() >= tuning.witnesses as u64;
+            is_due |= (has_sign || has_run) && state == StateName::Closed;
+        }
+        is_due
+    }
+
+    /// Counts a report for the option `adaptive`. Returns whether it can change a limit or a stop.
+    fn count_load(
+        &mut self,
+        calls: &ReportedCalls,
+        details: &AdaptiveCalls,
+        previous_report_at: Option<ClusterTime>,
+        at: ClusterTime,
+    ) -> bool {
+        let rows = &mut self.table.clients;
+        let clients = rows.len();
         // The rows of jobs and of sick clients confirm no time. Only a success needs this count.
-        let rows = table.clients.values().take_while(|_| calls.summary.successes > 0);
-        let working = rows.filter(|client| client.successes > 0).take(3).count();
-        let reporter = session.and_then(|session| {
+        let working = match calls.summary.successes {
+            0 => 0,
+            _ => rows
+                .values()
+                .filter(|client| client.successes > 0)
+                .take(LARGE_WORKING_FLEET)
+                .count(),
+        };
+        let reporter = calls.client.and_then(|session| {
             Some(Reporter {
                 session,
                 working,
-                load: &mut table.clients.get_mut(&session)?.load,
-                reported_at: reported_at.filter(|at| *at != ClusterTime::ZERO),
+                load: &mut rows.get_mut(&session)?.load,
+                reported_at: previous_report_at,
             })
         });
         let adaptive = self.adaptive.get_or_insert_default();
-        let has_sign = adaptive.count(calls, details, reporter, clients, observation.at);
-        is_due || ((has_sign || has_run) && observation.state == StateName::Closed)
+        adaptive.count(calls, details, reporter, clients, at)
     }
 
-    /// Returns the actions, and when the circuit must be evaluated again without a report.
+    fn is_stopped(&self) -> bool {
+        self.adaptive.as_deref().is_some_and(Adaptive::is_stopped)
+    }
+
+    /// Applies all rules to the circuit.
     pub(crate) fn evaluate(
         &mut self,
         replicated: &ControlledCircuit,
         machine: &Machine,
         tuning: &Tuning,
         now: ClusterTime,
-    ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
-        self.adaptive.take_if(|_| !replicated.policy.adaptive);
-        self.meter.take_if(|_| !replicated.policy.adaptive);
+    ) -> Outcome {
+        if !replicated.policy.adaptive {
+            self.adaptive = None;
+            self.meter = None;
+        }
         let mut evaluation = Evaluation::new(&self.table, replicated, tuning, now);
+        evaluation.latency = self.adaptive.as_deref().map_or(0.0, Adaptive::latency);
         evaluation.has_regular_successes = replicated.pages_for_harm
             && self
                 .wrong_requests
                 .as_deref()
                 .is_some_and(WrongRequests::has_regular_successes);
-        evaluation.run(self.adaptive.as_deref_mut());
-        if replicated.state == StateName::Closed && replicated.pages_for_harm {
+
+        if replicated.state != StateName::Closed {
+            evaluation.resume_after_opening();
+            evaluation.order_probes();
+        } else if replicated.pages_for_harm {
+            evaluation.evaluate_closed(self.adaptive.as_deref_mut());
             // An incident must end even if this controller has not seen it begin.
             if replicated.incident.is_some() || self.lost_calls.is_some() {
                 self.lost_calls
@@ -118,34 +139,40 @@ impl Circuit {
                     .get_or_insert_default()
                     .evaluate(&mut evaluation);
             }
-        } else if replicated.state == StateName::Closed {
-            evaluation.evaluate_lasting_suspension();
-        }
-        self.wrong_requests
-            .take_if(|_| !replicated.policy.adaptive && replicated.incident.is_none());
-        let wake_at = if evaluation.actions.is_empty() {
-            evaluation.wake_at
         } else {
-            Some(now)
-        };
-        let mut actions = evaluation.actions;
+            evaluation.evaluate_closed(self.adaptive.as_deref_mut());
+            evaluation.evaluate_suspended_count();
+        }
+        let mut outcome = evaluation.finish();
+
+        if !replicated.policy.adaptive && replicated.incident.is_none() {
+            self.wrong_requests = None;
+        }
         let effect = self
             .meter
             .as_mut()
             .and_then(|meter| meter.follow(replicated, now));
-        if let Some(effect) = effect.filter(|_| !actions.is_empty()) {
-            // It comes first, because another action can end the incident or the generation.
-            actions.insert(0, (Action::Measure(effect), Rule::Measure.with([])));
+        if let Some(effect) = effect.filter(|_| !outcome.actions.is_empty()) {
+            // The figures come first, because another action can end the incident or the
+            // generation.
+            outcome
+                .actions
+                .insert(0, (Action::Measure(effect), Rule::Measure.with([])));
         }
-        let rows = self.table.clients.len().saturating_sub(FEW_ROWS) as u64;
-        self.paused_until = match rows > 0 && self.adaptive.as_deref().is_some_and(Adaptive::is_stopped) {
-            true => ClusterTime::from_micros(now.as_micros() + rows * PAUSE_PER_ROW_US),
-            false => ClusterTime::ZERO,
-        };
-        (actions, wake_at)
+        self.paused_until = self.end_of_pause(now);
+        outcome
     }
 
-    /// An estimate of its memory. O(1).
+    /// When a report can cause the next evaluation after one at `now`. Zero: at once.
+    fn end_of_pause(&self, now: ClusterTime) -> ClusterTime {
+        let rows = self.table.clients.len().saturating_sub(MAX_UNPAUSED_ROWS) as u64;
+        match rows > 0 && self.is_stopped() {
+            true => ClusterTime::from_micros(now.as_micros() + rows * PAUSE_PER_ROW_US),
+            false => ClusterTime::ZERO,
+        }
+    }
+
+    /// An estimate of the circuit's memory, in bytes. O(1).
     pub(crate) fn bytes(&self) -> usize {
         self.table.bytes()
             + size_of_val(&self.adaptive)
@@ -173,12 +200,13 @@ impl Circuit {
         self.table.trim(max_rows, tuning, now);
     }
 
-    /// Whether it has a stop or a limit, applied or not.
+    /// Whether the circuit has a stop or a limit, applied or not.
     pub(crate) fn limits_calls(&self) -> bool {
         self.adaptive.as_ref().is_some_and(|adaptive| !adaptive.is_free())
     }
 
-    /// As [`Table::retention_rank`]. A stop or a limit counts as trouble.
+    /// The controller keeps the circuits with the highest rank: see [`Table::retention_rank`]. A
+    /// stop or a limit counts as trouble.
     pub(crate) fn retention_rank(&self) -> (bool, u64) {
         let (has_trouble, reports) = self.table.retention_rank();
         (has_trouble || self.limits_calls(), reports)
@@ -186,28 +214,27 @@ impl Circuit {
 }
 
 impl Evaluation<'_> {
-    /// Applies the rules in their order.
-    fn run(&mut self, mut adaptive: Option<&mut Adaptive>) {
-        self.latency = adaptive.as_deref().map_or(0.0, Adaptive::latency);
-        if self.circuit.state != StateName::Closed {
-            self.resume_after_opening();
-            self.order_probes();
-        } else {
-            let has_grace = self.circuit.grace_ends_at.is_some_and(|end| !self.has_come(end));
-            if !has_grace {
-                self.evaluate_opening();
+    /// Applies the rules for a closed circuit in their order.
+    fn evaluate_closed(&mut self, mut adaptive: Option<&mut Adaptive>) {
+        let grace_ends_at = self.circuit.grace_ends_at.filter(|end| self.now < *end);
+        match grace_ends_at {
+            Some(end) => self.schedule(end),
+            None => self.evaluate_opening(),
+        }
+        match &mut adaptive {
+            Some(adaptive) if !self.has_acted() && grace_ends_at.is_none() => adaptive.evaluate(self),
+            None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
+                self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
             }
-            match &mut adaptive {
-                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.evaluate(self),
-                None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
-                    self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
-                }
-                _ => {}
-            }
-            if self.actions.is_empty() {
-                self.failures_of_load = adaptive.map_or(0.0, |adaptive| adaptive.failures_of_load(self.now));
-                self.suspend_sick_clients(has_grace);
-            }
+            _ => {}
+        }
+        if self.has_acted() {
+            return;
+        }
+        self.failures_of_load = adaptive.map_or(0.0, |adaptive| adaptive.failures_of_load(self.now));
+        match grace_ends_at {
+            Some(_) => self.continue_suspensions(),
+            None => self.suspend_sick_clients(),
         }
     }
 }

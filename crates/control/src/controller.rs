@@ -1,4 +1,4 @@
-//! Feeds the tables, and judges the circuits that are due.
+//! Feeds the tables, and evaluates the circuits that are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,6 +13,11 @@ use crate::{Explained, Tuning};
 
 /// The fewest rows to which a table is cut, so that it still tells a fleet from a single client.
 const MIN_ROWS: usize = 8;
+/// Tables may grow again when less than one byte in this many is used. Tables with twice the rows
+/// then have room.
+const GROWS_BELOW_ONE_IN: usize = 3;
+/// A full controller frees one byte in this many, so that it is seldom full.
+const FREES_ONE_IN: usize = 8;
 
 /// The controller of one node.
 #[derive(Debug, Default)]
@@ -44,23 +49,18 @@ impl Controller {
         let observations = machine.observations();
         for observation in observations.since(self.position) {
             let max_rows = self.max_rows();
-            self.change(observation.circuit, |known, tuning| {
-                let is_due = known.observe(observation, machine, tuning);
-                known.trim(max_rows, tuning, observation.at);
-                known
-                    .table
-                    .due_at
-                    .into_iter()
-                    .chain(is_due.then_some(observation.at.max(known.paused_until)))
-                    .min()
+            self.change(observation.circuit, |circuit, tuning| {
+                let is_due = circuit.observe(observation, machine, tuning);
+                circuit.trim(max_rows, tuning, observation.at);
+                let due_by_report = is_due.then_some(observation.at.max(circuit.paused_until));
+                circuit.table.due_at.into_iter().chain(due_by_report).min()
             });
             if self.bytes > self.tuning.max_bytes {
                 self.shrink(observation.at);
             }
         }
         self.position = observations.end();
-        // Tables with twice the rows then have room.
-        if self.bytes < self.tuning.max_bytes / 3 {
+        if self.bytes < self.tuning.max_bytes / GROWS_BELOW_ONE_IN {
             self.halvings = self.halvings.saturating_sub(1);
         }
     }
@@ -77,7 +77,7 @@ impl Controller {
 
     /// Whether a circuit needs [`Controller::decide`], as of the last [`Controller::follow`].
     pub fn is_due(&self, id: CircuitId, now: ClusterTime) -> bool {
-        let due_at = self.circuits.get(&id).and_then(|known| known.table.due_at);
+        let due_at = self.circuits.get(&id).and_then(|circuit| circuit.table.due_at);
         due_at.is_some_and(|at| at <= now)
     }
 
@@ -92,24 +92,25 @@ impl Controller {
     /// proposal is repeated. O(n log n) in its clients if it is due.
     pub fn decide(&mut self, machine: &Machine, id: CircuitId, now: ClusterTime) -> Vec<Explained> {
         self.follow(machine);
-        let (now, mut decisions) = (now.max(machine.time()), Vec::new());
+        let now = now.max(machine.time());
+        let mut decisions = Vec::new();
         if !self.is_due(id, now) {
             return decisions;
         }
-        self.change(id, |known, tuning| {
+        self.change(id, |circuit, tuning| {
             let replicated = machine.controlled(id)?;
-            let sweep_at = known.table.update(&replicated, tuning, now);
-            let (actions, wake_at) = known.evaluate(&replicated, machine, tuning, now);
-            let (circuit, generation) = (id, replicated.generation);
-            decisions.extend(actions.into_iter().map(|(action, reason)| Explained {
+            let sweep_at = circuit.table.update(&replicated, tuning, now);
+            let outcome = circuit.evaluate(&replicated, machine, tuning, now);
+
+            decisions.extend(outcome.actions.into_iter().map(|(action, reason)| Explained {
                 decision: Decision {
-                    circuit,
-                    generation,
+                    circuit: id,
+                    generation: replicated.generation,
                     action,
                 },
                 reason,
             }));
-            wake_at.into_iter().chain(sweep_at).min()
+            outcome.next_at.into_iter().chain(sweep_at).min()
         });
         decisions
     }
@@ -118,8 +119,8 @@ impl Controller {
     /// The controller cannot tell whether they pause or have left: see [`Controller::forget`].
     /// O(n) in the circuits.
     pub fn silent_clients(&self, now: ClusterTime) -> Vec<(CircuitId, Vec<u128>)> {
-        let silent = self.circuits.iter().filter_map(|(id, known)| {
-            let sessions: Vec<_> = known.lost_calls.as_ref()?.silent_victims(now).collect();
+        let silent = self.circuits.iter().filter_map(|(id, circuit)| {
+            let sessions: Vec<_> = circuit.lost_calls.as_ref()?.silent_victims(now).collect();
             (!sessions.is_empty()).then_some((*id, sessions))
         });
         silent.collect()
@@ -130,7 +131,7 @@ impl Controller {
         if let Some(lost) = self
             .circuits
             .get_mut(&id)
-            .and_then(|known| known.lost_calls.as_mut())
+            .and_then(|circuit| circuit.lost_calls.as_mut())
         {
             lost.forget(sessions);
         }
@@ -138,7 +139,9 @@ impl Controller {
 
     /// Whether the controller has a stop or a limit for an adaptive circuit, applied or not.
     pub fn limits_calls(&self, id: CircuitId) -> bool {
-        self.circuits.get(&id).is_some_and(|known| known.limits_calls())
+        self.circuits
+            .get(&id)
+            .is_some_and(|circuit| circuit.limits_calls())
     }
 
     /// The mean time of the last successes of an adaptive circuit. `None`: its clients state none.
@@ -147,7 +150,8 @@ impl Controller {
         Duration::try_from_secs_f64(seconds).ok()
     }
 
-    /// An estimate of all its memory. Reports never raise it above [`Tuning::max_bytes`].
+    /// An estimate of the controller's memory, in bytes. Reports never raise it above
+    /// [`Tuning::max_bytes`].
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -163,19 +167,21 @@ impl Controller {
     /// All nodes feed the same reports to their controllers, so one panic would stop them all.
     /// Instead it removes the table, which is all that `change` can have left inconsistent.
     fn change(&mut self, id: CircuitId, change: impl FnOnce(&mut Circuit, &Tuning) -> Option<ClusterTime>) {
-        let known = self.circuits.entry(id).or_default();
-        let earlier = known.table.due_at;
-        self.bytes -= earlier.map_or(0, |_| known.bytes());
-        let changed = catch_unwind(AssertUnwindSafe(|| change(known, &self.tuning)));
+        let circuit = self.circuits.entry(id).or_default();
+        let earlier = circuit.table.due_at;
+        self.bytes -= earlier.map_or(0, |_| circuit.bytes());
+        let changed = catch_unwind(AssertUnwindSafe(|| change(circuit, &self.tuning)));
         self.panics += u64::from(changed.is_err());
         let due_at = changed.ok().flatten();
         if due_at != earlier {
-            earlier.inspect(|at| _ = self.schedule.remove(&(*at, id)));
+            if let Some(at) = earlier {
+                self.schedule.remove(&(at, id));
+            }
             self.schedule.extend(due_at.map(|at| (at, id)));
         }
-        known.table.due_at = due_at;
+        circuit.table.due_at = due_at;
         match due_at {
-            Some(_) => self.bytes += known.bytes(),
+            Some(_) => self.bytes += circuit.bytes(),
             None => drop(self.circuits.remove(&id)),
         }
     }
@@ -184,18 +190,21 @@ impl Controller {
         MAX_CLIENTS >> self.halvings
     }
 
-    /// Frees an eighth of the memory, so that this is rare. It cuts the largest tables first, and
+    /// Frees a part of the memory. It cuts the largest tables first, and
     /// then removes those that matter least.
     fn shrink(&mut self, now: ClusterTime) {
-        let target = self.tuning.max_bytes - self.tuning.max_bytes / 8;
+        let target = self.tuning.max_bytes - self.tuning.max_bytes / FREES_ONE_IN;
         while self.bytes > target && self.max_rows() > MIN_ROWS {
             self.halvings += 1;
             let max_rows = self.max_rows();
-            let large = self.circuits.iter().filter(|(_, known)| known.exceeds(max_rows));
+            let large = self
+                .circuits
+                .iter()
+                .filter(|(_, circuit)| circuit.exceeds(max_rows));
             for id in large.map(|(id, _)| *id).collect::<Vec<_>>() {
-                self.change(id, |known, tuning| {
-                    known.trim(max_rows, tuning, now);
-                    known.table.due_at
+                self.change(id, |circuit, tuning| {
+                    circuit.trim(max_rows, tuning, now);
+                    circuit.table.due_at
                 });
             }
         }
@@ -205,7 +214,7 @@ impl Controller {
         let mut ranked: Vec<_> = self
             .circuits
             .iter()
-            .map(|(id, known)| (known.retention_rank(), *id))
+            .map(|(id, circuit)| (circuit.retention_rank(), *id))
             .collect();
         ranked.sort_unstable();
         for (_, id) in ranked {

@@ -16,7 +16,7 @@ const MIN_MEASURED_MS: u64 = 1000;
 #[derive(Clone, Copy, Debug, Default)]
 struct Successes {
     count: u64,
-    /// Those whose clients state a time.
+    /// The successes whose clients state a time.
     timed: u64,
     /// The sum of these times, in microseconds.
     total_us: u64,
@@ -46,10 +46,40 @@ struct Limits {
     incident: u64,
     before: Option<Goodput>,
     under: Successes,
-    /// The length of the limits that have ended.
-    ended_ms: u64,
-    /// The start of the limit that applies now.
-    since: Option<ClusterTime>,
+    clock: Stopwatch,
+}
+
+/// The time for which limits have applied.
+#[derive(Clone, Copy, Debug)]
+enum Stopwatch {
+    /// No limit applies now.
+    Paused { total_ms: u64 },
+    /// A limit applies, and those that have ended took `earlier_ms`.
+    Running { since: ClusterTime, earlier_ms: u64 },
+}
+
+impl Stopwatch {
+    fn elapsed_ms(self, now: ClusterTime) -> u64 {
+        match self {
+            Self::Paused { total_ms } => total_ms,
+            Self::Running { since, earlier_ms } => earlier_ms + since.ms_until(now),
+        }
+    }
+
+    fn start(&mut self, now: ClusterTime) {
+        if let Self::Paused { total_ms } = *self {
+            *self = Self::Running {
+                since: now,
+                earlier_ms: total_ms,
+            };
+        }
+    }
+
+    fn pause(&mut self, now: ClusterTime) {
+        *self = Self::Paused {
+            total_ms: self.elapsed_ms(now),
+        };
+    }
 }
 
 /// The successes of one adaptive circuit.
@@ -91,11 +121,14 @@ impl Meter {
         };
         self.advance(at);
         self.recent[RECENT_SECONDS - 1] = self.recent[RECENT_SECONDS - 1].plus(added);
-        if let Some(limits) = self.limits.as_mut().filter(|limits| limits.since.is_some()) {
+        if let Some(limits) = &mut self.limits
+            && let Stopwatch::Running { .. } = limits.clock
+        {
             limits.under = limits.under.plus(added);
         }
     }
 
+    /// Drops the seconds that are no longer recent.
     fn advance(&mut self, now: ClusterTime) {
         let passed = (self.began_at.ms_until(now) / 1000).saturating_sub(self.second);
         let outdated = passed.min(RECENT_SECONDS as u64) as usize;
@@ -104,8 +137,8 @@ impl Meter {
         self.second += passed;
     }
 
-    fn recent(&mut self, now: ClusterTime) -> Option<Goodput> {
-        self.advance(now);
+    /// The successes of the last seconds. The meter must have [advanced](Self::advance) to `now`.
+    fn recent(&self, now: ClusterTime) -> Option<Goodput> {
         let first_second = (self.second + 1).saturating_sub(RECENT_SECONDS as u64);
         let sum = self.recent.into_iter().reduce(Successes::plus)?;
         sum.within(self.began_at.plus_ms(1000 * first_second).ms_until(now))
@@ -121,21 +154,20 @@ impl Meter {
             shed.shedding.capacity.is_some() && shed.shedding.rejects_calls() && !circuit.has_mode
         });
         if is_limited && self.limits.is_none() {
+            self.advance(now);
             self.limits = Some(Box::new(Limits {
                 incident: incident.id,
                 // A controller that has started during the incident has not seen that time.
                 before: self.recent(now).filter(|_| self.began_at < incident.started_at),
                 under: Successes::default(),
-                ended_ms: 0,
-                since: None,
+                clock: Stopwatch::Paused { total_ms: 0 },
             }));
         }
         let limits = self.limits.as_mut()?;
-        let measured_ms = limits.ended_ms + limits.since.map_or(0, |since| since.ms_until(now));
-        if is_limited {
-            limits.since.get_or_insert(now);
-        } else {
-            (limits.since, limits.ended_ms) = (None, measured_ms);
+        let measured_ms = limits.clock.elapsed_ms(now);
+        match is_limited {
+            true => limits.clock.start(now),
+            false => limits.clock.pause(now),
         }
         let stored = incident.limit_effect.as_deref();
         let is_news = stored.is_none_or(|stored| measured_ms >= stored.under.measured_ms + MIN_MEASURED_MS);

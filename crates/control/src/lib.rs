@@ -4,15 +4,32 @@
 //! one, and the leader proposes the [decisions](brama_core::controller::decision) of its own. Its
 //! memory is not replicated and can be lost, so any release can change these rules and their
 //! [numbers](Tuning).
-//!
 //! Each decision names its [`Rule`] and the figures behind it, for the log of the leader.
+//!
+//! # How a rule is written
+//! One *evaluation* applies the rules to one circuit (`evaluation.rs`). A rule has two parts:
+//!
+//! - **A question** takes `&self`, and returns the case that applies. If the answer depends on the
+//!   time, it is a `Verdict`, which can name the time of the next check (`verdict.rs`).
+//! - **An effect** takes `&mut self`. It adds an action with `act`, or sets the time of the next
+//!   evaluation with `schedule`.
+//!
+//! # Terms
+//! | term | meaning |
+//! | --- | --- |
+//! | run | the failures of a client, or of the fleet, since its last success |
+//! | sample | a call that a client reports at once. The protocol and the manual call it *picked* |
+//! | stray failure | a failure of a client that also has successes |
+//! | witness | a client with a failure that counts for the current run of the fleet |
+//! | formula | the computation that moves the rate of an adaptive limit |
+//! | slot | the room for one running call in a client's concurrency limit |
 //!
 //! # The table
 //! Each circuit has one table of its clients (`table/`). A client is:
 //!
 //! | term | if |
 //! | --- | --- |
-//! | present | its next report is not overdue, by its own rhythm, or samples have only just begun |
+//! | present | its next report is not overdue, by its own rhythm, or sampling has only just begun |
 //! | healthy | it is present, has had a success, is not suspended, and has not just failed twice |
 //! | steady | it has had successes over five seconds |
 //! | proven | it has had a success since the circuit last closed |
@@ -47,11 +64,12 @@
 //! A [stall](brama_core::types::stalls) of the cluster is no silence of a client. Right after it,
 //! the failures of a few clients do not open the circuit.
 //!
-//! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
+//! With the option `adaptive`, a limit of calls replaces rules 2 and 4 (`adaptive.rs`).
 
 // The modules, from the lowest layer to the highest. Each imports only those before it.
 mod reason;
 mod tuning;
+mod verdict;
 
 // What the reports say about each client.
 mod table;

@@ -1,10 +1,19 @@
 //! The numbers of the controller.
 
-/// The seconds within which a client reports a sampled call. Failures within this time can be one
-/// short blip.
+/// The seconds within which a client reports a sampled call.
 pub(crate) const REPORT_TIME: f64 = 0.25;
+/// A call of under this many seconds is quick: its outcome is known within the time of a report.
+pub(crate) const QUICK_CALL_TIME: f64 = REPORT_TIME;
 /// A figure is an outlier from this multiple of comparable ones on, as in a loop of retries.
 pub(crate) const OUTLIER: f64 = 4.0;
+
+/// How long a closed circuit must harm its users before that is an incident, in milliseconds.
+pub(crate) const INCIDENT_AFTER_MS: u64 = 60_000;
+/// The time between two checks whether such an incident begins or ends, in milliseconds.
+pub(crate) const INCIDENT_CHECK_MS: u64 = 2000;
+/// The fewest suspended clients that are an incident. One sick replica pages nobody, even if it is
+/// the only one that calls.
+pub(crate) const MIN_INCIDENT_CLIENTS: usize = 2;
 
 /// The numbers of the rules for all policies. Nodes with different numbers can be in one cluster.
 /// Times are milliseconds.

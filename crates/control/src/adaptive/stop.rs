@@ -16,6 +16,7 @@ use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 use crate::table::run::Run;
 use crate::tuning::{OUTLIER, REPORT_TIME};
+use crate::verdict::Verdict;
 
 /// The shortest run of sampled failures that stops a fleet.
 const MIN_RUN: u64 = 10;
@@ -78,13 +79,20 @@ impl Refused {
             && self.failures >= 2.0 * MEASURED
             && self.accepted <= ACCEPTED * self.failures
             && seconds(self.since, self.failed_at) >= SETTLING.max(OF_LATENCY * fleet.traffic.latency)
-            && evaluation.is_no_chance(self.failures as u64)
+            && evaluation.is_significant(self.failures as u64)
             && failing.count() as f64 >= (MOST_CLIENTS * evaluation.present().count() as f64).max(least)
             && !evaluation.present().any(|(_, client)| works(client))
     }
 }
 
 impl Evaluation<'_> {
+    fn is_met_or_schedule<Case>(&mut self, verdict: Verdict<Case>) -> bool {
+        if let Verdict::NotBefore(at) = verdict {
+            self.schedule(at);
+        }
+        matches!(verdict, Verdict::Met(_))
+    }
+
     /// Opens the circuit of a single client with few calls at `max_attempts`. Unless a user has set
     /// that option, throttled calls count only if they state a long time.
     pub(super) fn opens_for_single_client(&mut self) -> bool {
@@ -181,14 +189,14 @@ impl Evaluation<'_> {
         let has_times = fleet.traffic.latency > 0.0;
         let length = if has_times { run.length() } else { run.failures };
         let is_long = length >= MIN_RUN && failing.max(1) >= self.circuit.policy.min_reporters as usize;
-        let is_certain = run.proven >= MIN_RUN && self.is_no_chance(run.counted);
-        let is_alone = self.is_no_chance(run.failures) && !self.make_calls(self.healthy());
+        let is_certain = run.proven >= MIN_RUN && self.is_significant(run.counted);
+        let is_alone = self.is_significant(run.failures) && !self.are_calling(self.healthy());
         let is_fresh = failed_at >= Some(due_at);
-        if is_long && is_fresh && (is_alone || (is_certain && self.has_witnesses())) {
+        if is_long && is_fresh && (is_alone || (is_certain && self.is_met_or_schedule(self.witnessed()))) {
             return true;
         }
         // Silence does not turn the last failures of a fleet that has left into an outage.
-        let has_left = fleet.demand.clients == 0.0 && failing > 0 && !self.is_no_chance(run.failures);
+        let has_left = fleet.demand.clients == 0.0 && failing > 0 && !self.is_significant(run.failures);
         // Callers of the plain API have no row.
         let is_late = self.has_come(latest)
             && !has_left
@@ -197,8 +205,8 @@ impl Evaluation<'_> {
                 || failed_at >= Some(after(began_at, REPORT_TIME).max(blip_ends_at)));
         (is_long && is_late)
             || (!self.circuit.suspended.is_empty()
-                && (is_late || (is_fresh && self.is_no_chance(run.failures)))
-                && self.rule_if_none_works().is_some())
+                && (is_late || (is_fresh && self.is_significant(run.failures)))
+                && self.is_met_or_schedule(self.none_works()))
     }
 
     /// How long a run of failures can last although a success is on its way.

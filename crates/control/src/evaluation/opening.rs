@@ -1,30 +1,72 @@
 //! Decides whether a closed circuit opens, and for how long.
 
+use brama_core::ClusterTime;
 use brama_core::controller::decision::{Action, Waiting};
 use brama_core::event::{DecidingRule, RuleKind};
 
 use crate::Rule;
 use crate::evaluation::Evaluation;
+use crate::verdict::Verdict;
+
+/// Above this usual failure rate, most calls fail anyway. The few successes can then be those of
+/// slow calls from before the outage, so the rate is not trusted to explain a run.
+const MAX_TRUSTED_FAILURE_RATE: f64 = 0.5;
+
+/// What ends the wait of a circuit whose run of failures has reached its limit.
+enum RunCase {
+    /// The run needs this many failures of unproven clients, and a proven client works.
+    NeedsUnproven { unproven: f64 },
+    /// No healthy client makes calls, so no success can be expected.
+    NoHealthyCaller,
+    /// Enough clients have failed to speak for the fleet.
+    Witnessed,
+    /// The wait ends without a success.
+    WaitOver,
+    /// The wait ends right after a stall, and only a few clients have failed. The others can still
+    /// be looking for a node.
+    FewAfterStall { failing: usize, present: usize },
+}
 
 impl Evaluation<'_> {
     /// Opens a closed circuit, dismisses the rule that it waits for, or lets it wait.
     pub(crate) fn evaluate_opening(&mut self) {
-        let Some(waiting) = &self.circuit.waiting else {
-            if !self.circuit.policy.adaptive
-                && let Some(rule) = self.rule_if_none_works()
-            {
-                self.open(Some(rule), Rule::NoneWorks);
-            }
-            return;
-        };
-        match waiting.rule.kind {
-            RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.evaluate_run(waiting),
-            RuleKind::FailureRate | RuleKind::SlowCallRate => self.evaluate_rate(waiting),
-            _ => self.open(None, Rule::RuleMet),
+        match &self.circuit.waiting {
+            Some(waiting) => match waiting.rule.kind {
+                RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.evaluate_run(waiting),
+                RuleKind::FailureRate | RuleKind::SlowCallRate => self.evaluate_rate(waiting),
+                _ => self.open(None, Rule::RuleMet),
+            },
+            None if self.circuit.policy.adaptive => {}
+            None => match self.none_works() {
+                Verdict::Met(rule) => self.open(Some(rule), Rule::NoneWorks),
+                Verdict::NotBefore(at) => self.schedule(at),
+                Verdict::NotMet => {}
+            },
         }
     }
 
     fn evaluate_run(&mut self, waiting: &Waiting) {
+        let reason = match self.run_case(waiting) {
+            Verdict::NotMet => return,
+            Verdict::NotBefore(at) => return self.schedule(at),
+            Verdict::Met(RunCase::NoHealthyCaller | RunCase::Witnessed | RunCase::WaitOver) => {
+                return self.open(None, Rule::RuleMet);
+            }
+            Verdict::Met(RunCase::NeedsUnproven { unproven }) => Rule::UnprovenRun.with([
+                ("failures", waiting.rule.figure),
+                ("unproven", unproven),
+                ("threshold", waiting.rule.threshold),
+            ]),
+            Verdict::Met(RunCase::FewAfterStall { failing, present }) => {
+                Rule::AfterStall.with([("failing", failing as f64), ("clients", present as f64)])
+            }
+        };
+        self.suspend_sick_clients();
+        let rule = waiting.rule.kind;
+        self.act(Action::Dismiss { rule }, reason);
+    }
+
+    fn run_case(&self, waiting: &Waiting) -> Verdict<RunCase> {
         let run = &self.table.run;
         // A job, a new release and a stale connection all fail before their first success.
         let unproven = (run.counted - run.proven) as f64;
@@ -33,92 +75,114 @@ impl Evaluation<'_> {
                 .healthy()
                 .any(|(_, client)| client.is_proven && client.is_steady(self.tuning))
         {
-            self.suspend_sick_clients(false);
-            let inputs = [
-                ("failures", waiting.rule.figure),
-                ("unproven", unproven),
-                ("threshold", waiting.rule.threshold),
-            ];
-            self.act(
-                Action::Dismiss {
-                    rule: waiting.rule.kind,
-                },
-                Rule::UnprovenRun.with(inputs),
-            );
-        } else if !self.make_calls(self.healthy()) || self.has_witnesses() {
-            self.open(None, Rule::RuleMet);
-        } else if self.is_near(waiting.ends_at) {
-            self.end_wait(waiting);
+            return Verdict::Met(RunCase::NeedsUnproven { unproven });
         }
+        if !self.are_calling(self.healthy()) {
+            return Verdict::Met(RunCase::NoHealthyCaller);
+        }
+        let end_of_wait = || {
+            self.met_shortly_before(waiting.ends_at)
+                .map(|()| self.case_at_end_of_wait())
+        };
+        self.witnessed().map(|()| RunCase::Witnessed).or_else(end_of_wait)
     }
 
-    /// Ends the wait for a success that has not come. Right after a stall, most clients can still
-    /// be looking for a node, so the failures of the others open nothing.
-    fn end_wait(&mut self, waiting: &Waiting) {
-        let has_stalled = (self.circuit.stalls.last_end())
-            .is_some_and(|end| self.now < end.plus_ms(self.tuning.min_silence_ms));
+    fn case_at_end_of_wait(&self) -> RunCase {
+        let stall_end = self.circuit.stalls.last_end();
+        let is_after_stall = stall_end.is_some_and(|end| self.now < end.plus_ms(self.tuning.min_silence_ms));
         let failing = self.present().filter(|(_, client)| client.failures() > 0).count();
         let present = self.present().count();
-        if !has_stalled || !(1..self.tuning.witnesses).contains(&failing) || 2 * failing > present {
-            return self.open(None, Rule::RuleMet);
+        let are_few = (1..self.tuning.witnesses).contains(&failing) && failing <= present - failing;
+        match is_after_stall && are_few {
+            true => RunCase::FewAfterStall { failing, present },
+            false => RunCase::WaitOver,
         }
-        self.suspend_sick_clients(false);
-        let inputs = [("failing", failing as f64), ("clients", present as f64)];
-        let rule = waiting.rule.kind;
-        self.act(Action::Dismiss { rule }, Rule::AfterStall.with(inputs));
     }
 
-    /// Whether the run is neither chance nor the trouble of a few clients.
-    pub(crate) fn has_witnesses(&mut self) -> bool {
-        let (table, tuning) = (self.table, self.tuning);
+    /// Met if the run of the fleet is neither chance nor the trouble of a few clients.
+    pub(crate) fn witnessed(&self) -> Verdict {
+        let table = self.table;
         let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
         let witnesses = runs.filter(|run| run.witness_of == Some(table.successes));
-        // If most calls fail, the few successes can be those of slow calls from before the outage.
-        // That doubt is worth the whole wait only if a wrong opening costs a whole expiry.
-        let is_costly = !self.circuit.has_built_in_expiry && !self.circuit.policy.adaptive;
-        let usual = table.usual_failures.lasting;
-        let is_chance = match is_costly {
-            true => !self.is_no_chance(table.run.counted),
-            false => usual <= 0.5 && usual.powf(table.run.counted as f64) > tuning.chance,
-        };
-        witnesses.count() >= tuning.witnesses
-            && !is_chance
-            && table
-                .run
-                .began_at()
-                .is_some_and(|at| table.run.is_sampled || self.has_come(at.plus_ms(tuning.round_trip_ms)))
+        if witnesses.count() < self.tuning.witnesses || self.run_can_be_chance() {
+            return Verdict::NotMet;
+        }
+        match table.run.began_at() {
+            None => Verdict::NotMet,
+            Some(_) if table.run.is_sampled => Verdict::Met(()),
+            // Without sampling, the node must first ask the clients for a success.
+            Some(at) => self.met_from(at.plus_ms(self.tuning.round_trip_ms)),
+        }
     }
 
-    /// The rule of a client that has failed since the last success, if no other can still work.
-    pub(crate) fn rule_if_none_works(&mut self) -> Option<DecidingRule> {
-        let (run, tuning) = (&self.table.run, self.tuning);
-        let began_at = run.began_at().filter(|_| run.failures > 0)?;
+    /// Whether the usual failure rate explains the run of the fleet.
+    fn run_can_be_chance(&self) -> bool {
+        let (failures, usual) = (self.table.run.counted, self.table.usual_failures.lasting);
+        // Every doubt is worth the whole wait only if a wrong opening costs a whole expiry.
+        let is_costly = !self.circuit.has_built_in_expiry && !self.circuit.policy.adaptive;
+        match is_costly {
+            true => !self.is_significant(failures),
+            false => usual <= MAX_TRUSTED_FAILURE_RATE && usual.powf(failures as f64) > self.tuning.chance,
+        }
+    }
+
+    /// Met if no client can still work. The case is the rule of a client that has failed since the
+    /// last success.
+    pub(crate) fn none_works(&self) -> Verdict<DecidingRule> {
+        let run = &self.table.run;
+        let Some(began_at) = run.began_at().filter(|_| run.failures > 0) else {
+            return Verdict::NotMet;
+        };
+        let Some(rule) = self.rule_of_sick_client(began_at) else {
+            return Verdict::NotMet;
+        };
+        self.met_from(self.others_are_gone_at(began_at))
+            .map(|()| rule.clone())
+    }
+
+    /// The rule of a sick client that has failed since `began_at`. `None`: there is no such client,
+    /// or fewer than `min_reporters` clients fail.
+    fn rule_of_sick_client(&self, began_at: ClusterTime) -> Option<&DecidingRule> {
         let failing = || self.clients().filter(|(_, client)| client.failures() > 0);
         if failing().count() < self.circuit.policy.min_reporters as usize {
             return None;
         }
-        let mut sick =
+        let mut recent =
             failing().filter(|(_, client)| client.failed_at >= began_at && self.is_present(client));
-        let rule = sick.find_map(|(id, client)| match self.circuit.suspended.get(&id) {
+        recent.find_map(|(id, client)| match self.circuit.suspended.get(&id) {
             Some(suspended) => Some(&suspended.rule),
-            None => client.met_rule().filter(|_| run.met_at.is_some()),
-        })?;
-        let others = self.clients().filter(|(id, client)| !self.is_sick(*id, client));
-        let gone_at = others.map(|(_, client)| self.expected_until(client)).max();
+            None => client.met_rule().filter(|_| self.table.run.met_at.is_some()),
+        })
+    }
+
+    /// When the wait for the clients that are not sick ends, in a run that began at `began_at`.
+    fn others_are_gone_at(&self, began_at: ClusterTime) -> ClusterTime {
+        let tuning = self.tuning;
+        let longest_silence_from = |from| self.silence_ends(from, tuning.max_silence_ms);
         // A client that is only idle must not lose a whole expiry.
-        let silence_ms = if self.has_short_periods() {
-            tuning.min_silence_ms
-        } else {
-            tuning.max_silence_ms
+        let silence_ms = match self.has_short_periods() {
+            true => tuning.min_silence_ms,
+            false => tuning.max_silence_ms,
         };
-        let gone_at = gone_at.map_or(began_at, |at| at.max(self.silence_ends(began_at, silence_ms)));
+        let others = self.clients().filter(|(id, client)| !self.is_sick(*id, client));
+        let mut gone_at = match others.map(|(_, client)| self.expected_until(client)).max() {
+            Some(expected_until) => expected_until.max(self.silence_ends(began_at, silence_ms)),
+            None => began_at,
+        };
         // A table that is newer than a suspension can lack the clients that work.
-        let is_restarted = |at: &_| self.circuit.suspended.values().any(|own| own.since < *at);
-        let restarted_at = self.table.began_at.filter(is_restarted);
-        let longest = |from| self.silence_ends(from, tuning.max_silence_ms);
-        let gone_at = restarted_at.map_or(gone_at, |at| gone_at.max(longest(at)));
-        let latest = run.met_at.map_or(gone_at, longest);
-        self.has_come(gone_at.min(latest)).then(|| rule.clone())
+        if let Some(table_began_at) = self.table.began_at
+            && self
+                .circuit
+                .suspended
+                .values()
+                .any(|own| own.since < table_began_at)
+        {
+            gone_at = gone_at.max(longest_silence_from(table_began_at));
+        }
+        match self.table.run.met_at {
+            Some(met_at) => gone_at.min(longest_silence_from(met_at)),
+            None => gone_at,
+        }
     }
 
     /// Opens the circuit. `rule`: `None` for the rule that the circuit waits for.
@@ -147,18 +211,20 @@ impl Evaluation<'_> {
     /// Whether several clients have had successes for a while. One process that restarts is no
     /// fleet, so two clients must have succeeded side by side, or many one after the other.
     fn is_established(&self) -> bool {
-        let mut times: Vec<_> = self
+        let mut spans: Vec<_> = self
             .clients()
             .filter_map(|(_, client)| client.succeeded)
             .collect();
-        times.sort_unstable();
-        let is_old = times
+        spans.sort_unstable();
+        let is_old = spans
             .iter()
-            .any(|span| times[0].first.plus_ms(self.tuning.steady_ms) <= span.last);
-        let are_many = times.len() >= self.tuning.witnesses;
-        if times.len() == 2 {
-            times.retain(|span| span.first < span.last);
-        }
-        is_old && (are_many || times.windows(2).any(|pair| pair[1].first < pair[0].last))
+            .any(|span| spans[0].first.plus_ms(self.tuning.steady_ms) <= span.last);
+        let are_many = spans.len() >= self.tuning.witnesses;
+        let have_overlapped = match spans[..] {
+            // If there are only two clients, each needs more than one success.
+            [a, b] => a.first < a.last && b.first < b.last && b.first < a.last,
+            _ => spans.windows(2).any(|pair| pair[1].first < pair[0].last),
+        };
+        is_old && (are_many || have_overlapped)
     }
 }

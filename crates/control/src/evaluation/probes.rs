@@ -8,29 +8,40 @@ use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 use crate::tuning::OUTLIER;
+use crate::verdict::Verdict;
+
+/// Stale connections are suspected while the failed probes that were a client's first failure are
+/// at least this many times as frequent as the other failed probes.
+const FIRST_FAILURES_PER_LATER: usize = 2;
+
+/// The position of a client in the order of probes. The lowest rank probes first, and earlier
+/// fields weigh more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_suspended: bool,
+    meets_rule: bool,
+    has_never_succeeded: bool,
+    failures: u64,
+    /// The busiest client wins the race for a permit. If only busy clients are sick, they would
+    /// fail one probe after the other. So among equals, much quieter clients go first.
+    is_busy: bool,
+}
 
 impl Evaluation<'_> {
     /// Says which clients probe first. It waits until the open period almost ends, because calls
     /// that were in flight still fail.
     pub(crate) fn order_probes(&mut self) {
-        let (circuit, tuning) = (self.circuit, self.tuning);
-        let Some(starts_at) = circuit.half_opens_at.filter(|at| self.is_near(*at)) else {
+        let Some(starts_at) = self.circuit.half_opens_at else {
             return;
         };
-        let expiry_ms = circuit.policy.opening_ms(1).unwrap_or(MAX_EXPIRY_MS);
-        let order = match (circuit.probe_order, circuit.period_ms) {
-            (Some(order), Some(_)) => self.spare_the_sick(order, starts_at, expiry_ms),
-            (Some(_), None) => None,
-            (None, period_ms) => {
-                let mut order = self.delays_by_rank(expiry_ms);
-                order.next_period_ms = period_ms.map(|ms| self.grown(ms, 0).min(expiry_ms));
-                if period_ms.is_none() && order.delays_ms.values().any(|delay_ms| *delay_ms > 0) {
-                    order.spare_probes = tuning.spare_probes;
-                }
-                Some(order)
-            }
+        let mut order = match self
+            .met_shortly_before(starts_at)
+            .and_then(|()| self.next_order(starts_at))
+        {
+            Verdict::Met(order) => order,
+            Verdict::NotBefore(at) => return self.schedule(at),
+            Verdict::NotMet => return,
         };
-        let Some(mut order) = order else { return };
         order
             .delays_ms
             .retain(|_, delay_ms| *delay_ms != order.default_delay_ms);
@@ -46,64 +57,110 @@ impl Evaluation<'_> {
         }
     }
 
+    /// Met if the half-open state that begins at `starts_at` needs a new order of probes.
+    fn next_order(&self, starts_at: ClusterTime) -> Verdict<ProbeOrder> {
+        let circuit = self.circuit;
+        let expiry_ms = circuit.policy.opening_ms(1).unwrap_or(MAX_EXPIRY_MS);
+        match (circuit.probe_order, circuit.period_ms) {
+            (None, _) => Verdict::Met(self.first_order(expiry_ms)),
+            // With the open periods of the policy, the first order stays.
+            (Some(_), None) => Verdict::NotMet,
+            (Some(last), Some(_)) if last.spare_probes == 0 => self.order_with_spare_probes(last, starts_at),
+            (Some(last), Some(period_ms)) if last.spare_probes < self.tuning.spare_probes => {
+                // A spare probe has failed, so only the sick clients wait for another period.
+                let elapsed_ms = starts_at.ms_until(self.now);
+                let next_period_ms = self.grown(period_ms, elapsed_ms).min(expiry_ms);
+                Verdict::Met(ProbeOrder {
+                    next_period_ms: Some(next_period_ms),
+                    default_delay_ms: elapsed_ms + next_period_ms,
+                    ..self.healthier_first(last)
+                })
+            }
+            (Some(_), Some(_)) => Verdict::NotMet,
+        }
+    }
+
+    /// The order with which a half-open state begins.
+    fn first_order(&self, expiry_ms: u64) -> ProbeOrder {
+        let period_ms = self.circuit.period_ms;
+        let mut order = self.delays_by_rank(expiry_ms);
+        order.next_period_ms = period_ms.map(|ms| self.grown(ms, 0).min(expiry_ms));
+        if period_ms.is_none() && order.delays_ms.values().any(|delay_ms| *delay_ms > 0) {
+            order.spare_probes = self.tuning.spare_probes;
+        }
+        order
+    }
+
     /// The next short open period, after `elapsed_ms` further milliseconds without a success:
     /// `period + (growth - 1) * (period + elapsed)`.
     fn grown(&self, period_ms: u64, elapsed_ms: u64) -> u64 {
         period_ms + ((self.tuning.period_growth - 1.0) * (period_ms + elapsed_ms) as f64) as u64
     }
 
-    /// With short periods: the next order of a half-open state in which the sick get their turn.
-    ///
-    /// If healthier clients are present, the probes of the sick ones become spare. After such a
-    /// probe has failed, only the sick clients wait for another period.
-    fn spare_the_sick(
-        &mut self,
-        last: &ProbeOrder,
-        starts_at: ClusterTime,
-        expiry_ms: u64,
-    ) -> Option<ProbeOrder> {
-        let (sick, healthier): (Vec<_>, Vec<_>) =
-            self.clients().partition(|(id, client)| self.is_sick(*id, client));
-        // A client without a row has the delay of the sick ones, so its probe would be spare too.
-        let spares =
-            !self.table.is_partial() && healthier.iter().any(|(_, client)| self.asks_for_permits(client));
-        let mut order = ProbeOrder {
-            delays_ms: healthier.iter().map(|(id, _)| (*id, 0)).collect(),
-            spare_probes: if spares { self.tuning.spare_probes } else { 0 },
-            ..*last
+    /// With short periods: met when the first sick client may probe while healthier clients are
+    /// present. The probes of the sick clients are spare from then on.
+    fn order_with_spare_probes(&self, last: &ProbeOrder, starts_at: ClusterTime) -> Verdict<ProbeOrder> {
+        let sick = self.clients().filter(|(id, client)| self.is_sick(*id, client));
+        let delays_ms: Vec<_> = sick.map(|(id, _)| (id, last.delay_ms(id))).collect();
+        let first_ms = delays_ms.iter().map(|(_, delay_ms)| *delay_ms).min();
+        let Some(first_ms) = first_ms.filter(|_| self.spares_the_sick()) else {
+            return Verdict::NotMet;
         };
-        if last.spare_probes == 0 {
-            let turns = sick.iter().map(|(id, _)| (*id, last.delay_ms(*id)));
-            order.delays_ms.extend(turns.clone());
-            let first_ms = turns.map(|(_, delay_ms)| delay_ms).min()?;
-            (spares && self.is_near(starts_at.plus_ms(first_ms))).then_some(order)
-        } else if last.spare_probes < self.tuning.spare_probes {
-            let elapsed_ms = starts_at.ms_until(self.now);
-            let period_ms = self.grown(self.circuit.period_ms?, elapsed_ms).min(expiry_ms);
-            (order.next_period_ms, order.default_delay_ms) = (Some(period_ms), elapsed_ms + period_ms);
-            Some(order)
-        } else {
-            None
+        self.met_shortly_before(starts_at.plus_ms(first_ms)).map(|()| {
+            let mut order = self.healthier_first(last);
+            order.delays_ms.extend(delays_ms);
+            order
+        })
+    }
+
+    /// A successor of `last` in which all clients that are not sick may probe at once.
+    fn healthier_first(&self, last: &ProbeOrder) -> ProbeOrder {
+        let healthier = self.clients().filter(|(id, client)| !self.is_sick(*id, client));
+        ProbeOrder {
+            delays_ms: healthier.map(|(id, _)| (id, 0)).collect(),
+            spare_probes: if self.spares_the_sick() {
+                self.tuning.spare_probes
+            } else {
+                0
+            },
+            ..*last
         }
+    }
+
+    /// Whether the failed probe of a sick client should not count, because a healthier one calls.
+    fn spares_the_sick(&self) -> bool {
+        // A client without a row has the delay of the sick ones, so its probe would be spare too.
+        !self.table.is_partial()
+            && self
+                .clients()
+                .any(|(id, client)| !self.is_sick(id, client) && self.asks_for_permits(client))
     }
 
     /// The delay of each client. Each rank waits until the better ones are overdue with a call.
     fn delays_by_rank(&self, expiry_ms: u64) -> ProbeOrder {
-        let (tuning, retries) = (self.tuning, self.suspects_stale_connections());
-        // The busiest client wins the race for a permit. If only busy clients are sick, they would
-        // fail one probe after the other. So within a rank, much quieter clients go first.
+        let tuning = self.tuning;
+        let prefers_retries = self.suspects_stale_connections();
         let failed = self.clients().filter(|(_, client)| client.failures() > 0);
         let least_failed = failed.map(|(_, client)| client.rate()).reduce(f64::min);
-        let is_busy = |client: &Client| OUTLIER * client.rate() >= least_failed.unwrap_or(0.0);
+        let rank = |id, client: &Client| Rank {
+            is_suspended: self.is_suspended(id),
+            meets_rule: client.met_rule().is_some(),
+            has_never_succeeded: !self.table.has_succeeded(id, client),
+            failures: ranked_failures(client, prefers_retries),
+            is_busy: OUTLIER * client.rate() >= least_failed.unwrap_or(0.0),
+        };
         let mut ranked: Vec<_> = self
             .clients()
-            .map(|(id, client)| ((self.rank(id, client, retries), is_busy(client)), id, client))
+            .map(|(id, client)| (rank(id, client), id, client))
             .collect();
         ranked.sort_by_key(|(rank, ..)| *rank);
         let of_period = (self.circuit.period_ms).map_or(0, |ms| ms.min(expiry_ms.saturating_sub(ms)));
         let longest_ms = of_period.max((tuning.head_start * expiry_ms as f64) as u64);
         let assumed_rate = self.table.assumed_rate();
-        let (mut order, mut rate, mut delay_ms) = (ProbeOrder::default(), 0.0, 0);
+        let mut order = ProbeOrder::default();
+        // The calls in a millisecond of all better ranks, and the delay of the current rank.
+        let mut rate = 0.0;
+        let mut delay_ms = 0;
         for group in ranked.chunk_by(|a, b| a.0 == b.0) {
             order
                 .delays_ms
@@ -129,21 +186,6 @@ impl Evaluation<'_> {
         order
     }
 
-    /// Clients with a lower rank probe first. `retries`: one failure is better than none.
-    fn rank(&self, id: u128, client: &Client, retries: bool) -> (bool, bool, bool, u64) {
-        let failures = match client.run.as_deref() {
-            Some(run) if run.rule.is_some() => run.probes,
-            _ if retries && client.failures() <= 1 => 1 - client.failures(),
-            _ => client.failures(),
-        };
-        (
-            self.is_suspended(id),
-            client.met_rule().is_some(),
-            !self.table.has_succeeded(id, client),
-            failures,
-        )
-    }
-
     /// After a restart of the dependency, the first call of each client can fail. So second calls
     /// go first if the last failure was a first one, and less often if such probes have failed too.
     fn suspects_stale_connections(&self) -> bool {
@@ -152,7 +194,8 @@ impl Evaluation<'_> {
         let (first, later): (Vec<_>, Vec<_>) = runs
             .filter(|run| run.probes > 0)
             .partition(|run| run.failures == 1);
-        last.is_some_and(|(_, client)| client.failures() == 1) && 2 * later.len() <= first.len()
+        last.is_some_and(|(_, client)| client.failures() == 1)
+            && FIRST_FAILURES_PER_LATER * later.len() <= first.len()
     }
 
     /// Whether the client makes calls during the outage, as far as its reports can show that.
@@ -162,5 +205,14 @@ impl Evaluation<'_> {
             .outage_since
             .is_some_and(|since| since < client.reported_at);
         self.is_present(client) && (has_reported || self.circuit.period_ms.is_some())
+    }
+}
+
+/// The failures by which a client is ranked. `prefers_retries`: one failure is better than none.
+fn ranked_failures(client: &Client, prefers_retries: bool) -> u64 {
+    match client.run.as_deref() {
+        Some(run) if run.rule.is_some() => run.probes,
+        _ if prefers_retries && client.failures() <= 1 => 1 - client.failures(),
+        _ => client.failures(),
     }
 }

@@ -8,12 +8,43 @@ use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 use crate::table::window::WINDOW_DECAY;
+use crate::verdict::Verdict;
+
+/// Some clients cause a rate if the rest of the fleet stays below this share of the threshold.
+const REST_OF_THRESHOLD: f64 = 0.5;
+/// The weight that the calls of one window have on average, with [`WINDOW_DECAY`].
+const MEAN_WEIGHT: f64 = 0.5;
+/// The highest threshold that a decayed rate must reach, because no success decays to 0. A total
+/// outage reaches it after two windows.
+const HIGHEST_THRESHOLD: f64 = 1.0 - WINDOW_DECAY * WINDOW_DECAY;
+
+/// What ends the wait of a circuit whose rate has reached its threshold.
+enum RateCase {
+    /// With `window_per_client`: the fleet has not reached the threshold with `minimum_calls` for
+    /// each client.
+    TooEarly,
+    /// Some clients cause the rate, and the rest of the fleet works.
+    SomeClients,
+    /// No clients can be blamed, or the rest of the fleet does not show that it works.
+    WholeFleet,
+}
+
+/// The present clients, divided by whether they can be the cause of a rate.
+struct Split<'a> {
+    sick: Vec<(u128, &'a Client)>,
+    rest: Vec<(u128, &'a Client)>,
+    rate_of_all: Rate,
+    rate_of_rest: Rate,
+}
 
 /// The rate of some clients by one rule.
 #[derive(Default)]
 struct Rate {
+    /// The failed or slow calls, with decay.
     bad: f64,
+    /// All calls, with decay.
     calls: f64,
+    /// All calls, without decay.
     total: u64,
 }
 
@@ -24,52 +55,84 @@ impl Rate {
 }
 
 impl<'a> Evaluation<'a> {
+    /// Opens the circuit for the rate that it waits for, suspends the clients that cause that rate,
+    /// or lets the circuit wait.
     pub(crate) fn evaluate_rate(&mut self, waiting: &Waiting) {
-        let DecidingRule { kind, threshold, .. } = waiting.rule;
-        let present = || self.clients().filter(|(_, client)| self.is_present(client));
-        let (sick, rest): (Vec<_>, Vec<_>) = present().partition(|(id, client)| {
+        let split = self.split(&waiting.rule);
+        match self.rate_case(waiting, &split) {
+            Verdict::NotMet => return,
+            Verdict::NotBefore(at) => return self.schedule(at),
+            Verdict::Met(RateCase::WholeFleet) => return self.open(None, Rule::RuleMet),
+            Verdict::Met(RateCase::TooEarly) => self.suspend_sick_clients(),
+            Verdict::Met(RateCase::SomeClients) => {
+                for (id, client) in &split.sick {
+                    if !self.is_suspended(*id) {
+                        self.suspend(*id, client, waiting.rule.clone(), self.now);
+                    }
+                }
+            }
+        }
+        let reason = Rule::RateOfFew.with([
+            ("rate", split.rate_of_all.share()),
+            ("rate_of_rest", split.rate_of_rest.share()),
+            ("threshold", waiting.rule.threshold),
+            ("sick", split.sick.len() as f64),
+        ]);
+        let rule = waiting.rule.kind;
+        self.act(Action::Dismiss { rule }, reason);
+    }
+
+    fn split(&self, rule: &DecidingRule) -> Split<'a> {
+        let DecidingRule { kind, threshold, .. } = *rule;
+        let (sick, rest): (Vec<_>, Vec<_>) = self.present().partition(|(id, client)| {
             let has_run = kind == RuleKind::FailureRate && client.failures() >= self.tuning.min_bad_calls;
             let has_rate =
                 client.recent.has_bad_calls(self.tuning) && self.rate(kind, [*client]).share() >= threshold;
             has_run || has_rate || self.is_suspended(*id)
         });
-        let rest_calls = self.make_calls(rest.iter().copied());
-        let of_all = self.rate(kind, present().map(|(_, client)| client));
-        let is_too_early = self.circuit.policy.window_per_client
-            && of_all.bad > 0.0
-            && !self.is_met(&of_all, threshold, present().count());
+        Split {
+            rate_of_all: self.rate(kind, self.present().map(|(_, client)| client)),
+            rate_of_rest: self.rate(kind, rest.iter().map(|(_, client)| *client)),
+            sick,
+            rest,
+        }
+    }
+
+    fn rate_case(&self, waiting: &Waiting, split: &Split<'a>) -> Verdict<RateCase> {
+        let Split {
+            sick,
+            rest,
+            rate_of_all,
+            rate_of_rest,
+        } = split;
+        let threshold = waiting.rule.threshold;
+        let is_per_client = self.circuit.policy.window_per_client;
+        let rest_is_calling = self.are_calling(rest.iter().copied());
+
+        let lacks_calls =
+            rate_of_all.bad > 0.0 && !self.is_met(rate_of_all, threshold, sick.len() + rest.len());
+        if is_per_client && lacks_calls && rest_is_calling {
+            return Verdict::Met(RateCase::TooEarly);
+        }
+        if sick.is_empty() || rate_of_rest.share() >= threshold * REST_OF_THRESHOLD {
+            return Verdict::Met(RateCase::WholeFleet);
+        }
         // Just after its start, a fleet has reported few successes. The next one decides then.
         let successes = rest.iter().map(|(_, client)| client.successes).sum::<u64>();
-        let is_starting = self.circuit.policy.window_per_client && successes > 1;
-        let of_rest = self.rate(kind, rest.iter().map(|(_, client)| *client));
-        let reason = Rule::RateOfFew.with([
-            ("rate", of_all.share()),
-            ("rate_of_rest", of_rest.share()),
-            ("threshold", threshold),
-            ("sick", sick.len() as f64),
-        ]);
-        if rest_calls && is_too_early {
-            self.suspend_sick_clients(false);
-            return self.act(Action::Dismiss { rule: kind }, reason);
+        let is_starting = is_per_client && successes > 1;
+        if !rest_is_calling && !is_starting {
+            return Verdict::Met(RateCase::WholeFleet);
         }
-        if !(rest_calls || is_starting) || sick.is_empty() || of_rest.share() >= threshold / 2.0 {
-            return self.open(None, Rule::RuleMet);
+        let has_new_success =
+            |client: &Client| client.failures() == 0 && client.succeeded_at() > Some(waiting.began_at);
+        if rest.iter().any(|(_, client)| has_new_success(client)) {
+            return Verdict::Met(RateCase::SomeClients);
         }
-        let succeeds = |(_, client): &(_, &Client)| {
-            client.failures() == 0 && client.succeeded_at() > Some(waiting.began_at)
-        };
-        let has_success = rest.iter().any(succeeds);
-        if has_success || self.is_near(waiting.ends_at) {
-            if !has_success && !rest_calls {
-                return self.open(None, Rule::RuleMet);
-            }
-            for (id, client) in sick {
-                if !self.is_suspended(id) {
-                    self.suspend(id, client, waiting.rule.clone(), self.now);
-                }
-            }
-            self.act(Action::Dismiss { rule: kind }, reason);
-        }
+        self.met_shortly_before(waiting.ends_at)
+            .map(|()| match rest_is_calling {
+                true => RateCase::SomeClients,
+                false => RateCase::WholeFleet,
+            })
     }
 
     /// With `window_per_client`: the rate that a client reaches by itself, beside a healthy one.
@@ -120,8 +183,7 @@ impl<'a> Evaluation<'a> {
             Window::Ms(_) => policy.minimum_calls,
         };
         let needed = f64::from(minimum) * clients as f64;
-        // The calls of one window have about half of their weight, and no success decays to 0.
-        let has_calls = rate.total as f64 >= needed && rate.calls >= needed / 2.0;
-        threshold > 0.0 && has_calls && rate.share() >= threshold.min(1.0 - WINDOW_DECAY * WINDOW_DECAY)
+        let has_calls = rate.total as f64 >= needed && rate.calls >= needed * MEAN_WEIGHT;
+        threshold > 0.0 && has_calls && rate.share() >= threshold.min(HIGHEST_THRESHOLD)
     }
 }

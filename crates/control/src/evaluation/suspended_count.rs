@@ -7,46 +7,47 @@ use brama_core::event::incident::{SuspendedFleet, Trigger};
 use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
+use crate::tuning::{INCIDENT_AFTER_MS, INCIDENT_CHECK_MS, MIN_INCIDENT_CLIENTS};
+use crate::verdict::Verdict;
 
-/// How long the clients must stay suspended, in milliseconds.
-const LASTING_MS: u64 = 60_000;
-/// One sick replica pages nobody, even if it is the only one that calls.
-const MIN_CLIENTS: usize = 2;
 /// A client makes calls if it is present, or has reported within this many milliseconds.
 const CALLING_MS: u64 = 30_000;
-/// The time between two counts, in milliseconds. A client that leaves causes no report.
-const COUNT_EVERY_MS: u64 = 2000;
+/// The incident begins when more than one in this many calling clients stays suspended.
+const BEGINS_ABOVE_ONE_IN: usize = 2;
+/// The incident ends when at most one in this many calling clients is suspended. That is fewer than
+/// at its start, so that clients that come and go do not make it flap.
+const ENDS_AT_ONE_IN: usize = 3;
+
+/// Numbers of clients that make calls.
+struct Counts {
+    calling: usize,
+    suspended: usize,
+    /// The present clients that have been suspended for [`INCIDENT_AFTER_MS`].
+    lasting: usize,
+}
 
 impl Evaluation<'_> {
-    /// Begins the incident at over half of the calling clients. It ends only at a third, so that
-    /// clients that come and go do not make it flap.
-    pub(crate) fn evaluate_lasting_suspension(&mut self) {
-        let (circuit, now) = (self.circuit, self.now);
-        let lasts =
-            (circuit.incident).is_some_and(|incident| matches!(incident.trigger, Trigger::Suspension(_)));
-        if !lasts && !self.may_begin_incident() {
-            return;
+    /// Begins or ends the incident of a fleet whose clients are mostly suspended.
+    pub(crate) fn evaluate_suspended_count(&mut self) {
+        let has_incident = (self.circuit.incident)
+            .is_some_and(|incident| matches!(incident.trigger, Trigger::Suspension(_)));
+        match Verdict::when(has_incident).or_else(|| self.may_begin_incident()) {
+            // A client that leaves causes no report.
+            Verdict::Met(()) => self.schedule(self.now.plus_ms(INCIDENT_CHECK_MS)),
+            Verdict::NotBefore(at) => return self.schedule(at),
+            Verdict::NotMet => return,
         }
-        self.has_come(now.plus_ms(COUNT_EVERY_MS));
-        let makes_calls =
-            |client: &Client| self.is_present(client) || now < client.reported_at.plus_ms(CALLING_MS);
-        let (mut suspended, mut lasting) = (0, 0);
-        for (id, own) in circuit.suspended {
-            let (calls, is_present) = match self.table.clients.get(id) {
-                Some(client) => (makes_calls(client), self.is_present(client)),
-                None => (own.lasts(now), own.lasts(now) && self.table.is_partial()),
-            };
-            suspended += usize::from(calls);
-            lasting += usize::from(is_present && own.since.plus_ms(LASTING_MS) <= now);
-        }
-        let others = self
-            .clients()
-            .filter(|(id, client)| !self.is_suspended(*id) && makes_calls(client));
-        let calling = suspended + (others.count() as f64 * self.table.clients_per_row()) as usize;
+        let Counts {
+            calling,
+            suspended,
+            lasting,
+        } = self.count_clients();
         let inputs = [("suspended", suspended as f64), ("calling", calling as f64)];
-        if lasts && (suspended < MIN_CLIENTS || 3 * suspended <= calling) {
-            self.act(Action::EndSuspensionIncident, Rule::FewSuspended.with(inputs));
-        } else if !lasts && lasting >= MIN_CLIENTS && 2 * lasting > calling {
+        if has_incident {
+            if suspended < MIN_INCIDENT_CLIENTS || ENDS_AT_ONE_IN * suspended <= calling {
+                self.act(Action::EndSuspensionIncident, Rule::FewSuspended.with(inputs));
+            }
+        } else if lasting >= MIN_INCIDENT_CLIENTS && BEGINS_ABOVE_ONE_IN * lasting > calling {
             let fleet = SuspendedFleet {
                 suspended: lasting as u32,
                 calling: calling as u32,
@@ -55,6 +56,29 @@ impl Evaluation<'_> {
                 Action::BeginSuspensionIncident(fleet),
                 Rule::MostSuspended.with(inputs),
             );
+        }
+    }
+
+    fn count_clients(&self) -> Counts {
+        let now = self.now;
+        let is_calling =
+            |client: &Client| self.is_present(client) || now < client.reported_at.plus_ms(CALLING_MS);
+        let (mut suspended, mut lasting) = (0, 0);
+        for (id, own) in self.circuit.suspended {
+            let (calls, is_present) = match self.table.clients.get(id) {
+                Some(client) => (is_calling(client), self.is_present(client)),
+                None => (own.lasts(now), own.lasts(now) && self.table.is_partial()),
+            };
+            suspended += usize::from(calls);
+            lasting += usize::from(is_present && own.since.plus_ms(INCIDENT_AFTER_MS) <= now);
+        }
+        let others = self
+            .clients()
+            .filter(|(id, client)| !self.is_suspended(*id) && is_calling(client));
+        Counts {
+            calling: suspended + (others.count() as f64 * self.table.clients_per_row()) as usize,
+            suspended,
+            lasting,
         }
     }
 
@@ -69,7 +93,7 @@ impl Evaluation<'_> {
             .suspended
             .keys()
             .filter(|id| is_member(**id) && is_present(**id));
-        let suspended = suspended.count().max(MIN_CLIENTS) as u32;
+        let suspended = suspended.count().max(MIN_INCIDENT_CLIENTS) as u32;
         let others = self
             .present()
             .filter(|(id, _)| is_member(*id) && !self.is_suspended(*id));
@@ -79,15 +103,20 @@ impl Evaluation<'_> {
         }
     }
 
-    fn may_begin_incident(&mut self) -> bool {
+    /// Met if the circuit can get an incident, and enough clients can have been suspended for long
+    /// enough.
+    fn may_begin_incident(&self) -> Verdict {
         let circuit = self.circuit;
         let is_free = circuit.describes_incidents && circuit.incident.is_none() && !circuit.has_mode;
-        let first = circuit.suspended.values().map(|own| own.since).min();
+        if !is_free || circuit.suspended.len() < MIN_INCIDENT_CLIENTS {
+            return Verdict::NotMet;
+        }
+        let first_since = circuit.suspended.values().map(|own| own.since).min();
+        let Some((first_since, table_began_at)) = first_since.zip(self.table.began_at) else {
+            return Verdict::NotMet;
+        };
         // A new table does not know the quiet clients yet.
-        (first.zip(self.table.began_at))
-            .filter(|_| is_free && circuit.suspended.len() >= MIN_CLIENTS)
-            .is_some_and(|(first, known)| {
-                self.has_come(first.plus_ms(LASTING_MS).max(known.plus_ms(CALLING_MS)))
-            })
+        let knows_fleet_at = table_began_at.plus_ms(CALLING_MS);
+        self.met_from(first_since.plus_ms(INCIDENT_AFTER_MS).max(knows_fleet_at))
     }
 }

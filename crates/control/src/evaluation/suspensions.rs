@@ -9,7 +9,9 @@ use brama_core::types::text::cut;
 
 use crate::Rule;
 use crate::evaluation::Evaluation;
-use crate::table::client::Client;
+use crate::table::client::{Client, Suspension};
+use crate::table::run::Run;
+use crate::tuning::{OUTLIER, QUICK_CALL_TIME};
 
 /// With `adaptive`, a pause grows to `suspended_clients * ADAPTIVE_PROBE_MS` milliseconds, so all
 /// suspended clients together probe at a fixed rate.
@@ -25,40 +27,130 @@ const ANNOUNCED_MS: u64 = 60_000;
 const WHOLE_REASONS: usize = 256;
 /// The bytes of a reason that a circuit stores beyond [`WHOLE_REASONS`] suspensions.
 const SHORT_REASON_BYTES: usize = 64;
+/// After [`ANNOUNCED_MS`], a suspension needs a decision only if it would end within this many
+/// milliseconds: three pauses of a client that decides alone.
+const RENEW_AHEAD_MS: u64 = 3 * MAX_PAUSE_MS;
+/// The clients of a zone are suspended together, and must not all probe together. So the session of
+/// a client shortens its pause by up to `pause / JITTER_DIVISOR`.
+const JITTER_DIVISOR: u64 = 4;
+
+/// With `adaptive`: what explains the run of one client.
+#[derive(PartialEq)]
+enum RunCause {
+    /// The run meets its rule only through wrong requests.
+    WrongRequests,
+    /// The run is shorter than a call, so successes can still be on their way.
+    PendingCalls,
+    /// Clients that work have recently had runs of a similar length.
+    UsualRuns,
+    /// The stray failures of the fleet, or its load, explain the run.
+    Chance,
+    /// Nothing else explains the run: the client is sick.
+    Client,
+}
 
 impl Evaluation<'_> {
-    /// Begins or continues the suspension of each sick client. In the grace period, none begins:
-    /// the successes are still on their way.
-    pub(crate) fn suspend_sick_clients(&mut self, has_grace: bool) {
-        let others_call = self.make_calls(self.healthy());
-        let is_limited = self
-            .circuit
-            .shed
-            .is_some_and(|(shed, _)| shed.shedding.rejects_calls());
+    /// Begins or continues the suspension of each sick client.
+    pub(crate) fn suspend_sick_clients(&mut self) {
+        let others_are_calling = self.are_calling(self.healthy());
         for (id, client) in self.clients().filter(|(_, client)| client.needs_pause) {
-            let current = self
-                .circuit
-                .suspended
-                .get(&id)
-                .map(|own| (own.since, own.rule.clone()));
-            // The success of an earlier call can end a suspension that the client still obeys.
-            let obeyed = || {
-                client
-                    .suspension
-                    .as_deref()
-                    .filter(|_| client.is_rejecting && !is_limited)
-                    .map(|own| (own.since, own.rule.clone()))
-            };
-            if let Some((since, rule)) = current.or_else(obeyed) {
+            if let Some(Suspension { since, rule }) = self.current_suspension(id, client) {
                 self.suspend(id, client, rule, since);
-            } else if !has_grace
-                && (others_call || self.others_succeeded(client))
-                && (!self.circuit.policy.adaptive || self.fails_alone(client))
-                && let Some(rule) = client.met_rule().cloned().or_else(|| self.own_rate(id, client))
+            } else if (others_are_calling || self.others_succeeded(client))
+                && let Some(rule) = self.rule_for_suspension(id, client)
             {
                 self.suspend(id, client, rule, self.now);
             }
         }
+    }
+
+    /// Continues the suspensions, and begins none. In the grace period, the successes of the
+    /// clients are still on their way.
+    pub(crate) fn continue_suspensions(&mut self) {
+        for (id, client) in self.clients().filter(|(_, client)| client.needs_pause) {
+            if let Some(Suspension { since, rule }) = self.current_suspension(id, client) {
+                self.suspend(id, client, rule, since);
+            }
+        }
+    }
+
+    /// The suspension that a client has in the replicated state, or that it still obeys.
+    fn current_suspension(&self, id: u128, client: &Client) -> Option<Suspension> {
+        if let Some(own) = self.circuit.suspended.get(&id) {
+            return Some(Suspension {
+                since: own.since,
+                rule: own.rule.clone(),
+            });
+        }
+        // The success of an earlier call can end a suspension that the client still obeys. Under a
+        // limit, its rejections do not show that.
+        let is_limited = self
+            .circuit
+            .shed
+            .is_some_and(|(shed, _)| shed.shedding.rejects_calls());
+        let obeyed = client
+            .suspension
+            .as_deref()
+            .filter(|_| client.is_rejecting && !is_limited);
+        obeyed.cloned()
+    }
+
+    /// The rule by which a client is sick. `None`: it meets none, or the client is not the cause.
+    fn rule_for_suspension(&self, id: u128, client: &Client) -> Option<DecidingRule> {
+        if self.circuit.policy.adaptive && self.cause_of_run(client) != RunCause::Client {
+            return None;
+        }
+        client.met_rule().cloned().or_else(|| self.own_rate(id, client))
+    }
+
+    /// With `adaptive`: the first explanation of a client's run that applies.
+    fn cause_of_run(&self, client: &Client) -> RunCause {
+        let Some(run) = &client.run else {
+            return RunCause::Client;
+        };
+        let failures = client.failures() as f64;
+        let latency = self.latency_of(client);
+        let lasted = client.failed_at.since(run.began_at).as_secs_f64();
+        if run.rule.as_ref().is_some_and(|rule| failures < rule.threshold) {
+            RunCause::WrongRequests
+        } else if latency >= QUICK_CALL_TIME && lasted < latency {
+            // A probe would take as long as the calls that still run.
+            RunCause::PendingCalls
+        } else if !self.table.stray_failures.is_unusual(failures) {
+            RunCause::UsualRuns
+        } else if self.explained_failure_rate(run, latency).powf(failures) > self.tuning.chance {
+            RunCause::Chance
+        } else {
+            RunCause::Client
+        }
+    }
+
+    /// The seconds that a success of this client takes. The fleet bounds that time, or one wrong
+    /// time would keep a sick client calling.
+    fn latency_of(&self, client: &Client) -> f64 {
+        match client.load.latency > 0.0 {
+            true => client
+                .load
+                .latency
+                .min((OUTLIER * self.latency).max(QUICK_CALL_TIME)),
+            false => self.latency,
+        }
+    }
+
+    /// The failure rate that a client which works can have had during this run.
+    fn explained_failure_rate(&self, run: &Run, latency: f64) -> f64 {
+        // When all clients begin to fail often, the usual rate is outdated. But if nobody succeeds,
+        // a suspension spares the dependency, and with quick calls a wrong one ends soon.
+        let is_quick = latency < QUICK_CALL_TIME && !run.has_timeouts;
+        let during_run = match is_quick && self.table.run.length() >= run.failures {
+            true => 0.0,
+            false => self.table.stray_calls.failure_rate_since(run.stray_calls),
+        };
+        self.table
+            .stray_failures
+            .highest()
+            .max(during_run)
+            .max(self.failures_of_load)
     }
 
     /// Begins a pause of `now - since + first_pause`, up to the longest pause. So each pause is
@@ -117,21 +209,21 @@ impl Evaluation<'_> {
         let (suspended, now) = (self.circuit.suspended, self.now);
         // Later pauses would fill the event log. The client then probes as without a cluster.
         let is_known = since.ms_until(now) > ANNOUNCED_MS
-            && (suspended.get(&id)).is_some_and(|own| own.lasts(now.plus_ms(3 * MAX_PAUSE_MS)));
+            && (suspended.get(&id)).is_some_and(|own| own.lasts(now.plus_ms(RENEW_AHEAD_MS)));
         if is_known || client.failed_at.plus_ms(MAX_PAUSE_MS) < now {
             return None;
         }
         // A client returns only with a success, so one that fails like all others probes at once.
-        if !self.fails_alone(client) || client.run.as_ref().is_some_and(|run| run.ends_invalid) {
+        if self.cause_of_run(client) != RunCause::Client || client.ends_with_wrong_requests() {
             return Some(self.tuning.round_trip_ms);
         }
         let longest_ms = match self.others_succeeded(client) {
             true => (suspended.len() as u64 * ADAPTIVE_PROBE_MS).clamp(MIN_ADAPTIVE_PAUSE_MS, MAX_PAUSE_MS),
-            // It can be an outage that the quiet clients have not shown yet.
+            // The cause can be an outage that the quiet clients have not shown yet.
             false => MAX_PAUSE_MS,
         };
-        // The clients of a zone are suspended together, and must not all probe together.
-        Some(longest_ms - (id % u128::from(longest_ms / 4)) as u64)
+        let jitter_ms = (id % u128::from(longest_ms / JITTER_DIVISOR)) as u64;
+        Some(longest_ms - jitter_ms)
     }
 
     /// Ends the suspensions of the clients that were only the first to notice the outage.

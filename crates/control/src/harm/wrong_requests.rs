@@ -10,16 +10,21 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::event::incident::{Ending, Incident, Trigger};
 use brama_core::types::stalls::Stalls;
 
-use super::{LASTING_MS, PAUSE_MS, silence_ms};
+use super::{PAUSE_MS, silence_ms};
 use crate::evaluation::Evaluation;
+use crate::tuning::{INCIDENT_AFTER_MS, INCIDENT_CHECK_MS};
+use crate::verdict::Verdict;
 use crate::{Rule, Tuning};
 
-/// The fewest successes that are regular, and the fewest wrong requests that are an incident.
-const MIN_CALLS: f32 = 10.0;
+/// The fewest successes that are regular.
+const MIN_REGULAR_SUCCESSES: f32 = 10.0;
+/// The fewest wrong requests that are an incident.
+const MIN_WRONG_REQUESTS: u64 = 10;
+/// The usual number of wrong requests is raised by this many for each success, as if a third of
+/// all calls had been wrong.
+const ASSUMED_WRONG_PER_SUCCESS: f32 = 0.5;
 /// The counts are halved at this many successes, so that they follow a change.
 const REMEMBERED_SUCCESSES: f32 = 1000.0;
-/// The time between two evaluations while a run is long enough, in milliseconds.
-const EVALUATE_EVERY_MS: u64 = 2000;
 
 /// The successes and the wrong requests of one circuit.
 #[derive(Debug, Default)]
@@ -28,13 +33,47 @@ pub(crate) struct WrongRequests {
     successes: f32,
     /// The wrong requests between those successes.
     usual: f32,
-    first_success_at: Option<ClusterTime>,
-    is_regular: bool,
+    history: History,
     /// Whether the last report with outcomes had a success or a routine answer.
     is_answered: bool,
     /// Whether an incident waited for such a report at the last evaluation.
     is_awaited: bool,
     run: Option<Box<Run>>,
+}
+
+/// Whether a circuit has had regular successes.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum History {
+    #[default]
+    NoSuccess,
+    /// The successes are still too few, or too close together.
+    Irregular {
+        first_at: ClusterTime,
+    },
+    Regular,
+}
+
+impl History {
+    /// The state after a report with successes. `successes`: the number of all so far.
+    fn after_success(self, successes: f32, tuning: &Tuning, at: ClusterTime) -> Self {
+        let first_at = match self {
+            Self::NoSuccess => at,
+            Self::Irregular { first_at } => first_at,
+            Self::Regular => return Self::Regular,
+        };
+        match successes >= MIN_REGULAR_SUCCESSES && first_at.plus_ms(tuning.steady_ms) <= at {
+            true => Self::Regular,
+            false => Self::Irregular { first_at },
+        }
+    }
+}
+
+/// Why the incident of wrong requests ends.
+enum EndCase {
+    /// A call has succeeded, or has got a routine answer.
+    Answered,
+    /// No call has failed for this many milliseconds.
+    Silence { ms: u64 },
 }
 
 /// The wrong requests since the last success or routine answer.
@@ -44,21 +83,24 @@ struct Run {
     /// The time in which they came, in milliseconds. A pause counts as [`PAUSE_MS`].
     active_ms: u64,
     longest_pause_ms: u64,
+    /// The time of the last wrong request.
     last_at: ClusterTime,
+    /// The earliest time at which a report causes the next evaluation.
     evaluate_at: ClusterTime,
     /// The session that has made all of them. `None`: several have.
     only_client: Option<u128>,
+    /// Whether the run has had an incident.
     has_paged: bool,
 }
 
 impl WrongRequests {
-    /// An estimate of its memory.
+    /// An estimate of the memory of these counts, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>() + self.run.as_deref().map_or(0, size_of_val)
     }
 
     pub(crate) fn has_regular_successes(&self) -> bool {
-        self.is_regular
+        self.history == History::Regular
     }
 
     /// Counts a report. Returns whether the circuit must be evaluated.
@@ -77,7 +119,7 @@ impl WrongRequests {
             return self.is_awaited;
         }
         self.is_answered &= summary.failures == 0;
-        if wrong == 0 || !(self.is_regular || self.is_awaited) {
+        if wrong == 0 || !(self.has_regular_successes() || self.is_awaited) {
             self.usual += wrong as f32;
             return false;
         }
@@ -93,9 +135,9 @@ impl WrongRequests {
         run.active_ms += gap_ms.min(PAUSE_MS);
         run.longest_pause_ms = run.longest_pause_ms.max(gap_ms);
         run.only_client.take_if(|only| Some(*only) != calls.client);
-        let is_due = run.active_ms >= LASTING_MS && run.evaluate_at <= at;
+        let is_due = run.active_ms >= INCIDENT_AFTER_MS && run.evaluate_at <= at;
         if is_due {
-            run.evaluate_at = at.plus_ms(EVALUATE_EVERY_MS);
+            run.evaluate_at = at.plus_ms(INCIDENT_CHECK_MS);
         }
         is_due
     }
@@ -108,20 +150,21 @@ impl WrongRequests {
             return;
         }
         self.successes += successes as f32;
-        let first_at = *self.first_success_at.get_or_insert(at);
-        self.is_regular |= self.successes >= MIN_CALLS && first_at.plus_ms(tuning.steady_ms) <= at;
+        self.history = self.history.after_success(self.successes, tuning, at);
         if self.successes >= REMEMBERED_SUCCESSES {
-            (self.successes, self.usual) = (self.successes / 2.0, self.usual / 2.0);
+            self.successes /= 2.0;
+            self.usual /= 2.0;
         }
     }
 
     /// The probability of `count` wrong requests without a success: `(w / (w + count))^successes`.
-    /// `w` is their usual number, raised as if a third of all calls had been wrong.
+    /// `w` is their usual number, raised by [`ASSUMED_WRONG_PER_SUCCESS`].
     fn chance_of(&self, count: u64) -> f64 {
-        let usual = f64::from(self.usual + self.successes / 2.0 + 1.0);
+        let usual = f64::from(self.usual + self.successes * ASSUMED_WRONG_PER_SUCCESS + 1.0);
         (usual / (usual + count as f64)).powf(self.successes.into())
     }
 
+    /// Begins or ends the incident of wrong requests, or confirms the recovery from an outage.
     pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation) {
         let circuit = evaluation.circuit;
         let own =
@@ -147,8 +190,8 @@ impl WrongRequests {
             run.active_ms = 0;
         }
         let (count, only_client) = (run.count, run.only_client);
-        if run.active_ms < LASTING_MS
-            || (count as f32) < MIN_CALLS
+        if run.active_ms < INCIDENT_AFTER_MS
+            || count < MIN_WRONG_REQUESTS
             || self.chance_of(count) > evaluation.tuning.chance
         {
             return;
@@ -171,25 +214,39 @@ impl WrongRequests {
 
     fn evaluate_end(&mut self, incident: &Incident, evaluation: &mut Evaluation) {
         let has_success = evaluation.circuit.last_success_at > Some(incident.started_at);
-        if has_success || (self.is_answered && self.run.is_none()) {
-            return evaluation.act(Action::EndIncident(None), Rule::WrongRequestsOver.with([]));
+        let verdict = if has_success || (self.is_answered && self.run.is_none()) {
+            Verdict::Met(EndCase::Answered)
+        } else {
+            // A new controller has not seen the run.
+            let run = self.run.get_or_insert_with(|| {
+                Box::new(Run {
+                    last_at: evaluation.now,
+                    ..Run::default()
+                })
+            });
+            run.has_paged = true;
+            run.silence(evaluation)
+        };
+        match verdict {
+            Verdict::Met(EndCase::Answered) => {
+                evaluation.act(Action::EndIncident(None), Rule::WrongRequestsOver.with([]));
+            }
+            Verdict::Met(EndCase::Silence { ms }) => {
+                let reason = Rule::WrongRequestsOver.with([("silent_for", ms as f64 / 1000.0)]);
+                evaluation.act(Action::EndIncident(Some(Ending::Silence)), reason);
+            }
+            Verdict::NotBefore(at) => evaluation.schedule(at),
+            Verdict::NotMet => {}
         }
-        // A new controller has not seen the run.
-        let run = self.run.get_or_insert_with(|| {
-            Box::new(Run {
-                last_at: evaluation.now,
-                ..Run::default()
-            })
-        });
-        run.has_paged = true;
-        let silent_ms = silence_ms(run.longest_pause_ms);
-        let failed_at = evaluation
-            .clients()
-            .map(|(_, client)| client.failed_at)
-            .fold(run.last_at, ClusterTime::max);
-        if evaluation.has_come(evaluation.silence_ends(failed_at, silent_ms)) {
-            let reason = Rule::WrongRequestsOver.with([("silent_for", silent_ms as f64 / 1000.0)]);
-            evaluation.act(Action::EndIncident(Some(Ending::Silence)), reason);
-        }
+    }
+}
+
+impl Run {
+    /// Met when no call has failed for so long that the incident of this run ends.
+    fn silence(&self, evaluation: &Evaluation) -> Verdict<EndCase> {
+        let ms = silence_ms(self.longest_pause_ms);
+        let failures = evaluation.clients().map(|(_, client)| client.failed_at);
+        let ends_at = evaluation.silence_ends(failures.fold(self.last_at, ClusterTime::max), ms);
+        evaluation.met_from(ends_at).map(|()| EndCase::Silence { ms })
     }
 }
