@@ -3,6 +3,7 @@
 mod opening;
 mod probes;
 mod rates;
+mod single_client;
 mod suspended_count;
 mod suspensions;
 
@@ -188,18 +189,5 @@ impl<'a> Evaluation<'a> {
             successes += client.successes.min(self.tuning.busy_successes);
             successes >= self.tuning.busy_successes || client.is_steady(self.tuning)
         })
-    }
-
-    /// Whether the time `at` has come. If not, the circuit is evaluated again then.
-    pub(crate) fn has_come(&mut self, at: ClusterTime) -> bool {
-        self.schedule(at);
-        at <= self.now
-    }
-
-    /// As [`Evaluation::has_come`], for the last moment at which a decision is applied before `at`.
-    pub(crate) fn is_near(&mut self, at: ClusterTime) -> bool {
-        self.has_come(ClusterTime::from_micros(
-            at.as_micros().saturating_sub(1000 * self.tuning.round_trip_ms),
-        ))
     }
 }

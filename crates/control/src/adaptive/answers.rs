@@ -1,18 +1,24 @@
 //! Selects the successes whose time says something about a queue.
 //!
 //! A queue delays the quickest calls too. So a call that much quicker ones have overtaken was slow
-//! for a reason of its own, such as its path or its host. Each evaluation needs two clients, so
+//! for a reason of its own, such as its path or its host. Each conclusion needs two clients, so
 //! that a single one can neither show a queue nor hide it. In a fleet of two, the quicker one is
 //! right.
 
 use brama_core::ClusterTime;
 
-use super::demand::LONGEST_CALL;
-use super::queue::NOISE;
-use super::{Reporter, seconds};
+use super::demand::DEFAULT_LONGEST_CALL;
+use super::queue::LATENCY_NOISE;
+use super::{LARGE_WORKING_FLEET, Reporter, seconds};
 
 /// Two successes belong to different kinds of calls if their times differ by more than this factor.
-const APART: f64 = 3.0;
+const KIND_FACTOR: f64 = 3.0;
+/// The number of clients whose last success is kept: that of the report, and two to compare with.
+const KEPT_ANSWERS: usize = 3;
+/// The fewest clients with much slower successes that make a time doubtful.
+const MIN_SLOWER_CLIENTS: usize = 2;
+/// A success is recent for this many seconds, or for as long as it took.
+const RECENT_ANSWER_TIME: f64 = 1.0;
 
 /// The last success of one client.
 #[derive(Clone, Copy, Debug)]
@@ -20,12 +26,13 @@ struct Answer {
     /// The low 64 bits of the client's session.
     client: u64,
     at: ClusterTime,
+    /// The seconds that the call took.
     took: f64,
 }
 
 /// The last successes of three clients, the newest first. None of them was overtaken.
 #[derive(Debug, Default)]
-pub(super) struct LastAnswers([Option<Answer>; 3]);
+pub(super) struct LastAnswers([Option<Answer>; KEPT_ANSWERS]);
 
 /// What the time of a success says about a queue.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -39,33 +46,60 @@ pub(super) enum Timing {
 }
 
 impl LastAnswers {
-    /// Judges a success that has just ended.
-    pub(super) fn evaluate(&mut self, reporter: &Reporter, at: ClusterTime) -> Timing {
-        let (client, load, clients) = (reporter.session as u64, &reporter.load, reporter.working);
-        let (took, answers) = (load.latency, || self.0.iter().flatten());
+    /// Counts a success that has just ended, and returns what its time says.
+    pub(super) fn count(&mut self, reporter: &Reporter, at: ClusterTime) -> Timing {
+        let answer = Answer {
+            client: reporter.session as u64,
+            at,
+            took: reporter.load.latency,
+        };
+        let timing = self.timing(answer, reporter);
+        if !matches!(timing, Timing::Overtaken(_)) {
+            self.insert(answer);
+        }
+        timing
+    }
+
+    fn answers(&self) -> impl Iterator<Item = &Answer> {
+        self.0.iter().flatten()
+    }
+
+    fn timing(&self, Answer { client, at, took }: Answer, reporter: &Reporter) -> Timing {
         let age = |other: &Answer| other.took + seconds(other.at, at);
-        let overtaking = || answers().filter(|other| age(other) < NOISE * took && APART * other.took < took);
+        let overtaking = || {
+            self.answers()
+                .filter(|other| age(other) < LATENCY_NOISE * took && KIND_FACTOR * other.took < took)
+        };
+        let needed = if reporter.working >= LARGE_WORKING_FLEET {
+            2
+        } else {
+            1
+        };
         // A client can always discount its own time.
-        if overtaking().count() > usize::from(clients > 2) || overtaking().any(|other| other.client == client)
-        {
+        if overtaking().count() >= needed || overtaking().any(|other| other.client == client) {
             // After a silence, the age of an answer says nothing about a queue.
-            let explained = |other: &Answer| APART * age(other).min(APART * other.took);
+            let explained = |other: &Answer| KIND_FACTOR * age(other).min(KIND_FACTOR * other.took);
             return Timing::Overtaken(overtaking().map(explained).fold(0.0, f64::max));
         }
-        let is_recent = |other: &Answer| seconds(other.at, at) < other.took.max(1.0);
-        let slower =
-            answers().filter(|other| other.client != client && is_recent(other) && other.took > APART * took);
-        let others = answers().filter(|other| other.client != client).count();
-        let is_doubtful =
-            slower.count() >= others.max(2) || (others == 0 && took > LONGEST_CALL && load.timeout_ms == 0);
-        let own = answers().position(|other| other.client == client);
-        let index = own.unwrap_or(self.0.len() - 1);
-        self.0[index] = Some(Answer { client, at, took });
-        self.0[..=index].rotate_right(1);
+        let others = || self.answers().filter(|other| other.client != client);
+        let is_recent = |other: &Answer| seconds(other.at, at) < other.took.max(RECENT_ANSWER_TIME);
+        let slower = others().filter(|other| is_recent(other) && other.took > KIND_FACTOR * took);
+        let is_doubtful = match others().count() {
+            0 => took > DEFAULT_LONGEST_CALL && reporter.load.timeout_ms == 0,
+            others => slower.count() >= others.max(MIN_SLOWER_CLIENTS),
+        };
         if is_doubtful {
             Timing::Doubtful
         } else {
             Timing::Typical
         }
+    }
+
+    /// Makes an answer the newest. It replaces that of the same client, or else the oldest.
+    fn insert(&mut self, answer: Answer) {
+        let own = self.answers().position(|other| other.client == answer.client);
+        let index = own.unwrap_or(KEPT_ANSWERS - 1);
+        self.0[index] = Some(answer);
+        self.0[..=index].rotate_right(1);
     }
 }

@@ -5,54 +5,49 @@
 //! 1. **It must not cost successes.** A full dependency serves as many calls under a limit as
 //!    without one.
 //! 2. **It needs recent evidence.** Ignored and rejected calls are none.
-//! 3. **After a limit that did not help, the next try waits**, twice as long each time. The wait
-//!    ends early if the fleet does no better without the limit.
+//! 3. **After a limit that did not help, the next try waits**, twice as long each time
+//!    (`waits.rs`). The wait ends early if the fleet does no better without the limit.
 
-use brama_core::controller::decision::LimitWait;
 use brama_core::{ClusterTime, Summary};
 
-use super::numbers::{FEW, LAG, QUICK_SAMPLES, SETTLING};
+use super::numbers::{
+    CHANCE_CALLS, LAG, LONGEST_CALL_TIMEOUTS, MIN_EVIDENCE_CALLS, QUICK_SAMPLES, SETTLING_TIME,
+};
 use super::tally::{Cancelled, Tally, Yield};
-use super::{Fleet, after, seconds};
+use super::{Fleet, seconds};
 use crate::{Reason, Rule};
 
 /// The part of the successes that a limit may lose, against a measurement without it.
-const LOST: f64 = 0.04;
-/// A limit without a baseline fails the check if `successes < KEPT_OF_BEST * best` and
-/// `rate < KEPT_OF_BEST * first_rate` while the sign of load stays. Elsewhere, a figure within this
-/// factor of another counts as unchanged.
-const KEPT_OF_BEST: f64 = 0.6;
+const TOLERATED_LOSS: f64 = 0.04;
+/// Each failure that a limit avoids raises its tolerated loss as much as this many successes do.
+const AVOIDED_FAILURE_WEIGHT: f64 = 2.0;
+/// The lowest share of successes by which the avoided failures are estimated. That estimate divides
+/// by the share.
+const MIN_BASELINE_SHARE: f64 = 0.04;
+/// A limit without a baseline fails the check if its successes and its rate have both fallen below
+/// this part, while the sign of load stays.
+const FALLEN_PART: f64 = 0.6;
+/// A figure counts as unchanged by a limit while it is within this factor of its baseline.
+const UNCHANGED_FACTOR: f64 = 0.6;
 /// The number of calls for which a rejected call can stand: itself, and a call inside it.
-const WITH_INNER: f64 = 2.0;
+const CALLS_PER_REJECTION: f64 = 2.0;
 /// The factor by which the baseline of a limit for 429s can be too low, because its measurement is
 /// short. After a collapse, calls fail for a while under any limit, so that baseline stays.
-const LOW_BASELINE: f64 = 1.25;
-/// Evidence is recent for `max(RECENT, longest_call)` seconds. It is also the time constant with
-/// which the calls of a trial decay.
-pub(super) const RECENT: f64 = 20.0;
-/// The seconds from a limit that did not help to the next try by the same rule.
-pub(super) const FIRST_WAIT: f64 = 120.0;
-/// The longest wait between two tries, in seconds.
-const LONGEST_WAIT: f64 = 960.0;
-/// The rules that begin a limit. A decision names one by its place, so a new one goes to the end.
-const SIGNS: [Rule; 5] = [
-    Rule::Queue,
-    Rule::Throttled,
-    Rule::Collapse,
-    Rule::SlowCalls,
-    Rule::Recovery,
-];
-
-/// The waits after the limits that did not help.
-#[derive(Debug, Default)]
-pub(super) struct Waits {
-    /// At most one for each sign, with its start.
-    applied: Vec<(LimitWait, ClusterTime)>,
-    /// The wait for the next decision. It begins when that is applied, so all nodes have the same.
-    pub(super) proposed: Option<LimitWait>,
-    /// The calls that the last such limit has cancelled, if they were many, and when it ended.
-    cancelled: Option<Box<(Cancelled, ClusterTime)>>,
-}
+const BASELINE_ERROR: f64 = 1.25;
+/// The most running calls of each client that count as not yet reported.
+const UNREPORTED_PER_CLIENT: f64 = 3.0;
+/// Evidence is recent for this many seconds, or for the time of the longest call.
+const RECENT_EVIDENCE_TIME: f64 = 20.0;
+/// The time constant with which the calls of a trial decay, in seconds.
+const TRIAL_MEMORY_TIME: f64 = 20.0;
+/// A success is overdue after the time of this many calls in a row.
+const OUTCOME_WAIT_CALLS: f64 = 3.0;
+/// The shortest time after which a success is overdue, in seconds.
+const MIN_OUTCOME_WAIT: f64 = 1.0;
+/// With few successes, a measurement of a fall takes the time of this many calls in a row.
+const SPARSE_MEASUREMENT_CALLS: f64 = 3.0;
+/// The fewest seconds for which a call counts in such a measurement of few successes.
+const MIN_SPARSE_CALL_TIME: f64 = 1.0;
 
 /// What a limit states about itself at each evaluation.
 #[derive(Clone, Copy, Debug)]
@@ -68,12 +63,12 @@ pub(super) struct LimitStatus {
 /// The calls since a limit began.
 #[derive(Debug)]
 pub(super) struct Trial {
-    rule: Rule,
+    /// The rule that has begun the limit.
+    pub(super) rule: Rule,
     since: ClusterTime,
-    /// What the dependency served without a limit, if that was measured and steady.
-    baseline: Option<Yield>,
+    reference: Reference,
     pub(super) cancelled: Cancelled,
-    /// The calls of the trial after [`SETTLING`]. They decay with the time constant [`RECENT`].
+    /// The calls of the trial after [`SETTLING_TIME`]. They decay exponentially.
     calls: Tally,
     /// The last success or failure.
     outcome_at: ClusterTime,
@@ -83,7 +78,24 @@ pub(super) struct Trial {
     evidence_at: ClusterTime,
     /// The rejected calls since `evidence_at`.
     rejected: f64,
-    fall: Option<Fall>,
+}
+
+/// What a trial compares the successes of its limit with.
+#[derive(Clone, Copy, Debug)]
+enum Reference {
+    /// What the dependency served without a limit. It was measured, and steady.
+    Baseline(Yield),
+    /// There is no baseline, and the rate does not fall.
+    Unknown,
+    /// There is no baseline, so the best successes since the rate began to fall count.
+    Fall(Fall),
+}
+
+/// Why a limit must end.
+pub(super) struct Objection {
+    pub(super) reason: Reason,
+    /// The yield that ends the wait after this limit early. `None`: the next limit need not wait.
+    pub(super) ends_wait: Option<Yield>,
 }
 
 /// A time in which the rate falls, and the sign of load stays.
@@ -95,85 +107,25 @@ struct Fall {
     measures_from: ClusterTime,
 }
 
-impl Waits {
-    /// The wait of a rule, if it has ended less than `within` seconds ago.
-    fn find(&self, rule: Rule, within: f64, now: ClusterTime) -> Option<LimitWait> {
-        let is_own = |wait: &LimitWait| SIGNS.get(usize::from(wait.sign)) == Some(&rule);
-        let (wait, since) = self.applied.iter().find(|(wait, _)| is_own(wait))?;
-        (now < after(*since, f64::from(wait.seconds) + within)).then_some(*wait)
-    }
-
-    /// The yield that ends the wait of a rule early: with no more, the limit has caused no loss.
-    fn least(&self, rule: Rule, now: ClusterTime) -> Option<Yield> {
-        self.find(rule, 0.0, now).map(|wait| Yield {
-            rate: f64::from(wait.successes) / 1e3,
-            share: f64::from(wait.share_ppm) / 1e6,
-        })
-    }
-
-    /// Whether a rule may begin a limit. `free`: what the dependency serves without one.
-    pub(super) fn allows(&self, rule: Rule, free: Yield, now: ClusterTime) -> bool {
-        (self.least(rule, now)).is_none_or(|least| free.rate <= least.rate && free.share <= least.share)
-    }
-
-    /// What a new limit must keep. A measurement that has ended a wait early can be low by chance.
-    pub(super) fn baseline(&self, rule: Rule, calls: Tally, now: ClusterTime) -> Yield {
-        let free = calls.free_yield();
-        self.least(rule, now).map_or(free, |least| free.midpoint(least))
-    }
-
-    /// Follows an objection. `least`: see [`Waits::least`]. `None`: the next limit need not wait.
-    pub(super) fn propose(&mut self, trial: &Trial, least: Option<Yield>, now: ClusterTime) {
-        let Trial { rule, cancelled, .. } = *trial;
-        self.cancelled = cancelled.are_many().then(|| Box::new((cancelled, now)));
-        let last = self.find(rule, LONGEST_WAIT, now);
-        let sign = SIGNS.iter().position(|sign| *sign == rule);
-        self.proposed = sign.zip(least).map(|(sign, least)| LimitWait {
-            sign: sign as u8,
-            seconds: last.map_or(FIRST_WAIT, |last| LONGEST_WAIT.min(2.0 * f64::from(last.seconds))) as u16,
-            successes: (1e3 * least.rate) as u32,
-            share_ppm: (1e6 * least.share) as u32,
-        });
-    }
-
-    /// The count with which a limit or a stop begins. It continues a recent one, because a trickle
-    /// cancels only one call of each request, and would need many requests to find that out again.
-    pub(super) fn cancelled(&self, counted_share: f64, now: ClusterTime) -> Cancelled {
-        let recent = (self.cancelled.as_deref()).filter(|(_, at)| seconds(*at, now) < FIRST_WAIT);
-        recent.map_or(Cancelled::new(counted_share), |(cancelled, _)| *cancelled)
-    }
-
-    pub(super) fn insert(&mut self, wait: LimitWait, now: ClusterTime) {
-        self.applied.retain(|(last, _)| last.sign != wait.sign);
-        self.applied.push((wait, now));
-    }
-
-    pub(super) fn heap_bytes(&self) -> usize {
-        self.applied.capacity() * size_of::<(LimitWait, ClusterTime)>()
-            + self.cancelled.as_deref().map_or(0, size_of_val)
-    }
-}
-
 impl Trial {
     pub(super) fn new(rule: Rule, baseline: Option<Yield>, cancelled: Cancelled, now: ClusterTime) -> Self {
         Self {
             rule,
             since: now,
-            baseline,
+            reference: baseline.map_or(Reference::Unknown, Reference::Baseline),
             cancelled,
             calls: Tally::default(),
             outcome_at: now,
             explained_at: now,
             evidence_at: now,
             rejected: 0.0,
-            fall: None,
         }
     }
 
     /// Counts the calls of a report.
     pub(super) fn count(&mut self, new: &Tally, all: &Summary, at: ClusterTime) {
-        if seconds(self.since, at) - new.time >= SETTLING {
-            self.calls.add((-new.time / RECENT).exp(), new);
+        if seconds(self.since, at) - new.time >= SETTLING_TIME {
+            self.calls.add((-new.time / TRIAL_MEMORY_TIME).exp(), new);
         }
         self.rejected += new.rejected;
         self.cancelled.count(all);
@@ -185,100 +137,157 @@ impl Trial {
         }
     }
 
-    /// Why the limit must end, and the yield for [`Waits::propose`]. `None`: it may stay.
-    pub(super) fn objection(
-        &mut self,
-        status: LimitStatus,
-        fleet: &Fleet,
-    ) -> Option<(Reason, Option<Yield>)> {
-        let loss = self.lacks_outcomes(fleet).or_else(|| match self.baseline {
-            Some(baseline) => self.loses_against(baseline, fleet),
-            None => self.falls_in_vain(status, fleet),
-        });
-        let (reason, least) = loss.unzip();
-        Some((reason.or_else(|| self.lacks_evidence(status, fleet))?, least))
+    /// Brings the trial up to date with the limit's status. Returns why the limit must end.
+    pub(super) fn check(&mut self, status: LimitStatus, fleet: &Fleet) -> Option<Objection> {
+        self.note_evidence(status);
+        let measured = self.follow_fall(status, fleet);
+        let loss = || match self.reference {
+            Reference::Baseline(baseline) => self.loses_against(baseline, fleet),
+            Reference::Fall(fall) => fall.falls_in_vain(measured?, status, fleet),
+            Reference::Unknown => None,
+        };
+        self.lacks_outcomes(fleet)
+            .or_else(loss)
+            .or_else(|| self.lacks_evidence(fleet))
+    }
+
+    fn note_evidence(&mut self, status: LimitStatus) {
+        // A formula can repeat an old result while no call ends.
+        let evidence_at = status.evidence_at.min(self.outcome_at);
+        if evidence_at > self.evidence_at {
+            self.evidence_at = evidence_at;
+            self.rejected = 0.0;
+        }
+    }
+
+    /// Begins, continues or ends the [`Fall`] of a limit without a baseline. Returns the successes
+    /// a second if a measurement has just ended.
+    fn follow_fall(&mut self, status: LimitStatus, fleet: &Fleet) -> Option<f64> {
+        self.reference = match (self.reference, status.is_falling) {
+            (Reference::Unknown, true) => Reference::Fall(Fall::new(status.rate, fleet)),
+            (Reference::Fall(_), false) => Reference::Unknown,
+            (unchanged, _) => unchanged,
+        };
+        match &mut self.reference {
+            Reference::Fall(fall) => fall.measure(fleet),
+            Reference::Baseline(_) | Reference::Unknown => None,
+        }
     }
 
     /// Finds that the admitted calls are [`Cancelled`], and that no success is on its way.
-    fn lacks_outcomes(&self, fleet: &Fleet) -> Option<(Reason, Yield)> {
+    fn lacks_outcomes(&self, fleet: &Fleet) -> Option<Objection> {
         let silence = seconds(self.explained_at, fleet.now);
-        let inputs = [("ignored", self.cancelled.excess), ("silence", silence)];
         // Each admitted call has an outcome within its timeout.
-        let longest = fleet.demand.timeout.map_or(f64::MAX, |timeout| 2.0 * timeout);
-        let is_overdue = silence > (FEW * fleet.traffic.latency).min(longest).max(1.0);
-        let limited = self.calls.to_yield(self.cancelled.counted_share);
-        (is_overdue && self.cancelled.are_many()).then(|| (Rule::NoEvidence.with(inputs), limited))
+        let longest = fleet
+            .demand
+            .timeout
+            .map_or(f64::MAX, |timeout| LONGEST_CALL_TIMEOUTS * timeout);
+        let wait = (OUTCOME_WAIT_CALLS * fleet.traffic.latency)
+            .min(longest)
+            .max(MIN_OUTCOME_WAIT);
+        (silence > wait && self.cancelled.are_many()).then(|| Objection {
+            reason: Rule::NoEvidence.with([("ignored", self.cancelled.excess), ("silence", silence)]),
+            ends_wait: Some(self.calls.to_yield(self.cancelled.counted_share)),
+        })
     }
 
     /// Finds that calls are rejected although no recent call speaks for the limit.
-    fn lacks_evidence(&mut self, status: LimitStatus, fleet: &Fleet) -> Option<Reason> {
-        // A formula can repeat an old verdict while no call ends.
-        let evidence_at = status.evidence_at.min(self.outcome_at);
-        if evidence_at > self.evidence_at {
-            (self.evidence_at, self.rejected) = (evidence_at, 0.0);
-        }
+    fn lacks_evidence(&self, fleet: &Fleet) -> Option<Objection> {
         let age = seconds(self.evidence_at, fleet.now);
-        let is_stale = age > RECENT.max(fleet.demand.longest_call) && self.rejected >= FEW;
-        is_stale.then(|| Rule::NoEvidence.with([("age", age), ("rejected", self.rejected)]))
+        let is_stale = age > RECENT_EVIDENCE_TIME.max(fleet.demand.longest_call);
+        (is_stale && self.rejected >= MIN_EVIDENCE_CALLS).then(|| Objection {
+            reason: Rule::NoEvidence.with([("age", age), ("rejected", self.rejected)]),
+            ends_wait: None,
+        })
     }
 
-    /// Compares the successes with those without a limit. The limit may lose
-    /// `LOST * (expected successes + 2 * avoided failures) + FEW + sqrt(unreported calls)`.
-    fn loses_against(&self, baseline: Yield, fleet: &Fleet) -> Option<(Reason, Yield)> {
+    /// Finds that the limit loses more successes than is tolerated, against those without a limit.
+    fn loses_against(&self, baseline: Yield, fleet: &Fleet) -> Option<Objection> {
         let (calls, counted_share) = (&self.calls, self.cancelled.counted_share);
-        let wanted = calls.wanted(counted_share);
-        // A full dependency keeps the rate of its successes. Any other one keeps their share, and
-        // so fails as large a part of the admitted calls as before.
-        let fails_as_before = 1.0 - calls.free_yield().share > KEPT_OF_BEST * (1.0 - baseline.share);
-        let most = baseline.rate * calls.time / if fails_as_before { KEPT_OF_BEST } else { 1.0 };
-        let mut expected = (baseline.share * wanted).min(most);
-        if fails_as_before {
-            // Nobody counts the calls inside a rejected one, but the earlier rate has them.
-            let with_inner = baseline.share * calls.wanted(WITH_INNER * counted_share);
-            let is_short = self.rule == Rule::Throttled;
-            let error = if is_short { LOW_BASELINE } else { 1.0 };
-            expected = expected.max(with_inner.min(error * baseline.rate * calls.time));
-        }
-        let avoided = (expected / baseline.share.max(LOST) - expected - calls.failures).clamp(0.0, expected);
-        let running = (baseline.rate * fleet.traffic.latency).min(FEW * fleet.demand.clients);
-        let chance = FEW * counted_share + (baseline.rate + running).sqrt();
-        if expected - calls.accepted() < LOST * (expected + 2.0 * avoided) + chance {
+        let expected = self.expected_successes(baseline);
+        let expected_failures = expected / baseline.share.max(MIN_BASELINE_SHARE) - expected;
+        let avoided = (expected_failures - calls.failures).clamp(0.0, expected);
+        let running =
+            (baseline.rate * fleet.traffic.latency).min(UNREPORTED_PER_CLIENT * fleet.demand.clients);
+        // The calls of the last second and the running ones are not all reported yet.
+        let chance = CHANCE_CALLS * counted_share + (baseline.rate + running).sqrt();
+        let tolerated = TOLERATED_LOSS * (expected + AVOIDED_FAILURE_WEIGHT * avoided) + chance;
+        if expected - calls.accepted() < tolerated {
             return None;
         }
         let limited = calls.to_yield(counted_share);
-        let inputs = [("successes", limited.rate), ("without_limit", baseline.rate)];
-        Some((Rule::CostsSuccesses.with(inputs), limited.midpoint(baseline)))
+        Some(Objection {
+            reason: Rule::CostsSuccesses
+                .with([("successes", limited.rate), ("without_limit", baseline.rate)]),
+            ends_wait: Some(limited.midpoint(baseline)),
+        })
     }
 
-    /// Finds that the successes fall with the rate, while the sign of load stays.
-    fn falls_in_vain(&mut self, status: LimitStatus, fleet: &Fleet) -> Option<(Reason, Yield)> {
-        let Fleet { traffic, demand, now } = *fleet;
-        if !status.is_falling {
-            self.fall = None;
-            return None;
+    /// The successes that the calls of the trial would have had without a limit.
+    fn expected_successes(&self, baseline: Yield) -> f64 {
+        let (calls, counted_share) = (&self.calls, self.cancelled.counted_share);
+        let by_share = baseline.share * calls.wanted(counted_share);
+        let by_rate = baseline.rate * calls.time;
+        // A full dependency keeps the rate of its successes. Any other one keeps their share, and
+        // so fails as large a part of the admitted calls as before.
+        let fails_as_before = 1.0 - calls.free_yield().share > UNCHANGED_FACTOR * (1.0 - baseline.share);
+        if !fails_as_before {
+            return by_share.min(by_rate);
         }
-        let fall = self.fall.get_or_insert_with(|| {
-            let last = traffic.last(0.0, QUICK_SAMPLES, now);
-            Fall {
-                first_rate: status.rate,
-                best_successes: status.rate * last.share(last.successes),
-                measures_from: now,
-            }
-        });
-        let calls = traffic.last_since(fall.measures_from, f64::MAX, 0.0, now);
+        // Nobody counts the calls inside a rejected one, but the earlier rate has them.
+        let with_inner = baseline.share * calls.wanted(CALLS_PER_REJECTION * counted_share);
+        let error = if self.rule == Rule::Throttled {
+            BASELINE_ERROR
+        } else {
+            1.0
+        };
+        let with_inner = with_inner.min(error * baseline.rate * calls.time);
+        by_share.min(by_rate / UNCHANGED_FACTOR).max(with_inner)
+    }
+}
+
+impl Fall {
+    /// A fall that begins now, at the limit's `rate`.
+    fn new(rate: f64, fleet: &Fleet) -> Self {
+        let last = fleet.traffic.last(0.0, QUICK_SAMPLES, fleet.now);
+        Self {
+            first_rate: rate,
+            best_successes: rate * last.share(last.successes),
+            measures_from: fleet.now,
+        }
+    }
+
+    /// Ends the current measurement if it is long enough, and returns its successes a second.
+    fn measure(&mut self, fleet: &Fleet) -> Option<f64> {
+        let Fleet { traffic, now, .. } = *fleet;
+        let calls = traffic.last_since(self.measures_from, f64::MAX, 0.0, now);
         let needed = match calls.samples_of(calls.successes) >= QUICK_SAMPLES {
             true => traffic.latency.max(LAG),
-            false => FEW * traffic.latency.max(1.0),
+            false => SPARSE_MEASUREMENT_CALLS * traffic.latency.max(MIN_SPARSE_CALL_TIME),
         };
         if calls.time < needed {
             return None;
         }
-        let rate = calls.rate(calls.successes);
-        (fall.best_successes, fall.measures_from) = (fall.best_successes.max(rate), now);
-        let best = fall.best_successes;
-        let has_fallen = rate < KEPT_OF_BEST * best && status.rate < KEPT_OF_BEST * fall.first_rate;
-        let inputs = [("successes", rate), ("best", best), ("rate", status.rate)];
-        let share = rate / demand.total;
-        (has_fallen && rate > 0.0).then(|| (Rule::CostsSuccesses.with(inputs), Yield { rate, share }))
+        let successes = calls.rate(calls.successes);
+        self.best_successes = self.best_successes.max(successes);
+        self.measures_from = now;
+        Some(successes)
+    }
+
+    /// Finds that the `successes` a second fall with the rate, while the sign of load stays.
+    fn falls_in_vain(self, successes: f64, status: LimitStatus, fleet: &Fleet) -> Option<Objection> {
+        let best = self.best_successes;
+        let has_fallen = successes < FALLEN_PART * best && status.rate < FALLEN_PART * self.first_rate;
+        (has_fallen && successes > 0.0).then(|| Objection {
+            reason: Rule::CostsSuccesses.with([
+                ("successes", successes),
+                ("best", best),
+                ("rate", status.rate),
+            ]),
+            ends_wait: Some(Yield {
+                rate: successes,
+                share: successes / fleet.demand.total,
+            }),
+        })
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use brama_core::limits::MAX_RUNNING_CALLS;
 use brama_core::status::shedding::RunningLimit;
 
-use super::numbers::FEW;
+use super::numbers::{LONGEST_CALL_TIMEOUTS, MIN_EVIDENCE_CALLS};
 use super::seconds;
 use super::traffic::Traffic;
 use crate::evaluation::Evaluation;
@@ -17,42 +17,73 @@ use crate::table::load::DEMAND_TIME;
 use crate::tuning::OUTLIER;
 
 /// Clients form one group if their demands differ by less than this factor.
-const GROUP: f64 = 1.5;
+const GROUP_FACTOR: f64 = 1.5;
 /// The calls a second below which the token bucket of a client acts too late. A share then sets the
 /// rate of the fleet.
 const MIN_TOKEN_RATE: f64 = 0.5;
-/// Where another part of the limit sets the rate, tokens and places only hold a client that retries
+/// Where another part of the limit sets the rate, tokens and slots only hold a client that retries
 /// to this multiple of its part.
-const SPARE_TOKENS: f64 = 2.0;
+const SPARE_FACTOR: f64 = 2.0;
 /// The admitted share during a pause of the trickle. With 0 there would be no limit, and each
 /// client would get a new token.
 const LEAST_SHARE: f64 = 1e-9;
 /// The sum of the clients' rates is the whole demand if less than this part of the clients has no
 /// rate yet.
-const FEW_UNKNOWN: f64 = 0.125;
-/// The seconds after which a call gives its place back, while no client has stated a timeout.
-pub(super) const LONGEST_CALL: f64 = 30.0;
+const MAX_UNKNOWN_SHARE: f64 = 0.125;
+/// The seconds after which a call gives its slot back, while no client has stated a timeout.
+pub(super) const DEFAULT_LONGEST_CALL: f64 = 30.0;
+/// The lowest demand of a fleet, in calls a second. Formulas divide by the demand.
+const LEAST_DEMAND: f64 = 1.0 / 30.0;
+/// The shortest time over which the rate of a client is measured, in seconds.
+const MIN_RATE_TIME: f64 = DEMAND_TIME / 2.0;
+/// The running calls that a client has stated count for the time of this many calls in a row.
+const RUNNING_VALID_CALLS: f64 = 2.0;
+/// One slot in each client may exceed the wanted running calls by this many standard deviations.
+/// Slots act sooner than a rate does, so they stay while they are only a little too many.
+const SLOT_TOLERANCE: f64 = 0.5;
+/// The search for a share begins at this part of `rate / demand`, which is surely too low.
+const LOWEST_SHARE_PART: f64 = 0.5;
+/// The steps of a bisection. They leave an error of a thousandth if its bounds differ by a factor
+/// of 100.
+const BISECTION_STEPS: usize = 12;
 
 /// What one client that is not suspended asks for.
 #[derive(Clone, Copy, Default)]
 struct ClientDemand {
+    /// The calls a second that the client wants to make.
     rate: f64,
+    /// The part of `rate` that has ended.
     ended_rate: f64,
     running: f64,
+    /// The mean seconds that the client's calls take beyond the latency of the fleet.
     excess: f64,
+}
+
+/// Clients with a similar demand.
+#[derive(Clone, Copy)]
+struct Group {
+    clients: f64,
+    /// The calls a second of one client.
+    rate: f64,
+}
+
+/// The sums of the clients whose rates are known, for one [`Group`].
+#[derive(Default)]
+struct GroupSums {
+    clients: f64,
+    rates: f64,
 }
 
 /// What the clients ask for that are present and not suspended.
 pub(super) struct Demand {
-    /// The groups of clients, the quietest first. Each has its number of clients, and the rate of
-    /// one.
-    groups: Vec<(f64, f64)>,
+    /// The groups of clients, the quietest first.
+    groups: Vec<Group>,
     pub(super) clients: f64,
     /// The calls a second that the fleet wants to make.
     pub(super) total: f64,
     /// The running calls, without those that only [`Demand::excess`] explains.
     pub(super) running: f64,
-    /// The mean time for which a call keeps its place beyond the latency.
+    /// The mean time for which a call keeps its slot beyond the latency.
     excess: f64,
     /// The median of the clients' timeouts, if most clients state one.
     pub(super) timeout: Option<f64>,
@@ -66,13 +97,19 @@ pub(super) struct Demand {
 impl Demand {
     pub(super) fn of(evaluation: &Evaluation, traffic: &Traffic) -> Self {
         let (mut demands, mut timeouts) = (Vec::new(), Vec::new());
-        let (mut clients, mut unknown, mut without_timeout) = (0.0, 0.0, 0);
-        let (usual, counted_share) = (traffic.usual_rate(), traffic.counted_share());
+        let mut clients = 0.0;
+        let mut without_rate = 0.0;
+        let mut without_timeout = 0;
+        let usual = traffic.usual_rate();
+        let counted_share = traffic.counted_share();
         // One short gap between two calls says little about a client that calls rarely.
         let usual_gap = (evaluation.table.clients.len() as f64 / usual.max(1.0)).max(DEMAND_TIME);
         let weight = evaluation.table.clients_per_row();
-        let is_sampled = |client: &Client| weight == 1.0 || client.is_followed();
-        for (id, client) in evaluation.present().filter(|(_, client)| is_sampled(client)) {
+        let stands_for_fleet = |client: &Client| weight == 1.0 || client.is_followed();
+        for (id, client) in evaluation
+            .present()
+            .filter(|(_, client)| stands_for_fleet(client))
+        {
             let load = &client.load;
             clients += weight;
             timeouts.extend(load.timeout(traffic.usual_latency()));
@@ -80,11 +117,11 @@ impl Demand {
             if evaluation.is_suspended(id) {
                 continue;
             }
-            let is_current =
-                seconds(client.reported_at, evaluation.now) <= (2.0 * traffic.latency).max(DEMAND_TIME);
-            unknown += weight * f64::from(load.time == 0.0);
-            let is_rare = load.calls < FEW;
-            let time = load.time.max(if is_rare { usual_gap } else { DEMAND_TIME / 2.0 });
+            let is_current = seconds(client.reported_at, evaluation.now)
+                <= (RUNNING_VALID_CALLS * traffic.latency).max(DEMAND_TIME);
+            without_rate += weight * f64::from(load.time == 0.0);
+            let is_rare = load.calls < MIN_EVIDENCE_CALLS;
+            let time = load.time.max(if is_rare { usual_gap } else { MIN_RATE_TIME });
             demands.push(ClientDemand {
                 rate: counted_share * load.calls / time,
                 ended_rate: counted_share * load.ended / time,
@@ -96,27 +133,35 @@ impl Demand {
         let median = timeouts.get(timeouts.len().saturating_sub(1) / 2);
         let timeout = median.filter(|_| timeouts.len() > without_timeout).copied();
         let longest_call = timeout
-            .map_or(LONGEST_CALL, |timeout| 2.0 * timeout)
+            .map_or(DEFAULT_LONGEST_CALL, |timeout| LONGEST_CALL_TIMEOUTS * timeout)
             .max(OUTLIER * traffic.latency);
         bound_claims(&mut demands, usual / weight, longest_call / counted_share);
-        let mut groups = BTreeMap::<i32, (f64, f64)>::new();
+        let mut groups = BTreeMap::<i32, GroupSums>::new();
         for own in demands.iter().filter(|own| own.rate > 0.0) {
-            let group = groups.entry(own.rate.log(GROUP).floor() as i32).or_default();
-            *group = (group.0 + weight, group.1 + weight * own.rate);
+            let group = groups
+                .entry(own.rate.log(GROUP_FACTOR).floor() as i32)
+                .or_default();
+            group.clients += weight;
+            group.rates += weight * own.rate;
         }
         let sum = |of_client: fn(&ClientDemand) -> f64| weight * demands.iter().map(of_client).sum::<f64>();
         let in_excess = sum(|own| own.ended_rate * own.excess);
-        let known: f64 = groups.values().map(|(_, sum)| sum).sum();
+        let known: f64 = groups.values().map(|sums| sums.rates).sum();
         // Thousands of clients, and short processes, report too seldom for a rate of their own.
         // A client that states no load hides the calls that wait in a queue.
-        let is_complete = unknown < FEW_UNKNOWN * clients && known > 0.0 && traffic.latency > 0.0;
-        let total = known
-            .max(if is_complete { 0.0 } else { usual })
-            .max(1.0 / LONGEST_CALL);
-        let of_group = |(count, sum): (f64, f64)| (count * total / known, sum / count);
+        let is_complete = without_rate < MAX_UNKNOWN_SHARE * clients && known > 0.0 && traffic.latency > 0.0;
+        let total = known.max(if is_complete { 0.0 } else { usual }).max(LEAST_DEMAND);
+        let of_group = |sums: GroupSums| Group {
+            clients: sums.clients * total / known,
+            rate: sums.rates / sums.clients,
+        };
         let mut groups: Vec<_> = groups.into_values().map(of_group).collect();
         if groups.is_empty() {
-            groups.push((f64::max(clients, 1.0), total / f64::max(clients, 1.0)));
+            let clients = f64::max(clients, 1.0);
+            groups.push(Group {
+                clients,
+                rate: total / clients,
+            });
         }
         let slow_ms = evaluation.circuit.policy.slow_call_duration_ms;
         Self {
@@ -135,25 +180,35 @@ impl Demand {
     /// The concurrency limit at which the fleet runs `total` calls that take `time` each. A client
     /// cannot run less than one call, so a larger fleet is held to `rate` instead.
     pub(super) fn running(&self, total: f64, time: f64, rate: f64) -> RunningLimit {
-        let (total, time) = (total * (1.0 + self.excess / time), time + self.excess);
+        let total = total * (1.0 + self.excess / time);
+        let time = time + self.excess;
         let fleet = |slots: f64| self.sum(|rate| used_slots(rate * time, slots));
-        // More places than the busiest client needs would only let a burst in.
-        let busiest = self.groups.last().map_or(0.0, |(_, rate)| rate * time);
+        // More slots than the busiest client needs would only let a burst in.
+        let busiest = self.groups.last().map_or(0.0, |group| group.rate * time);
         let most = (1.0 + busiest).min(total).max(1.0);
-        // Places act sooner than a rate does, so they stay while they are only a little too many.
-        let (mut limit, running) = match fleet(1.0) <= total + total.sqrt() / 2.0 {
-            true => (self.unlimited(), solve(fleet, total, 1.0, most)),
-            false => (self.pace(rate, |rate| used_slots(rate * time, 1.0) / time), 1.0),
-        };
-        (limit.running, limit.total) = (running, total);
-        limit
+        if fleet(1.0) <= total + SLOT_TOLERANCE * total.sqrt() {
+            let running = solve(fleet, total, 1.0, most);
+            RunningLimit {
+                running,
+                total,
+                ..self.unlimited()
+            }
+        } else {
+            let paced = self.pace(rate, |rate| used_slots(rate * time, 1.0) / time);
+            RunningLimit {
+                running: 1.0,
+                total,
+                ..paced
+            }
+        }
     }
 
     /// The limit at which the fleet begins `rate` calls that take `time` each.
     pub(super) fn rate(&self, rate: f64, time: f64) -> RunningLimit {
-        let (paced, time) = (self.pace(rate, |rate| rate), time + self.excess);
+        let paced = self.pace(rate, |rate| rate);
+        let time = time + self.excess;
         RunningLimit {
-            running: SPARE_TOKENS * (1.0 + paced.rate * time),
+            running: SPARE_FACTOR * (1.0 + paced.rate * time),
             total: rate * time,
             ..paced
         }
@@ -162,16 +217,17 @@ impl Demand {
     /// The limit at which clients like the median one begin `rate` calls a second together. No
     /// client exceeds its part of `most`.
     pub(super) fn trickle(&self, rate: f64, most: f64, time: f64) -> RunningLimit {
-        let (clients, time) = (self.sum(|_| 1.0), time + self.excess);
+        let clients = self.sum(|_| 1.0);
+        let time = time + self.excess;
         let mut below = 0.0;
-        let median = self.groups.iter().find(|(count, _)| {
-            below += count;
+        let median = self.groups.iter().find(|group| {
+            below += group.clients;
             2.0 * below >= clients
         });
         let level = self.level(most, |rate| rate);
-        let typical = median.map_or(level, |(_, rate)| *rate);
+        let typical = median.map_or(level, |group| group.rate);
         RunningLimit {
-            running: SPARE_TOKENS * (1.0 + level * time),
+            running: SPARE_FACTOR * (1.0 + level * time),
             rate: level / self.counted_share,
             share: (rate / self.sum(|rate| rate.min(OUTLIER * typical))).clamp(LEAST_SHARE, 1.0),
             total: (rate * time).max(1.0),
@@ -179,24 +235,32 @@ impl Demand {
         }
     }
 
-    /// The limit that rejects all calls or none. An exempt client has no limit.
-    pub(super) fn all_or_none(&self, admits: bool) -> RunningLimit {
+    /// The limit of a stop that admits all calls for a moment.
+    pub(super) fn admit_all(&self) -> RunningLimit {
         RunningLimit {
             running: f64::from(MAX_RUNNING_CALLS),
-            share: if admits { 1.0 } else { LEAST_SHARE },
             total: 1.0,
             ..self.unlimited()
+        }
+    }
+
+    /// The limit that rejects all calls. An exempt client has no limit.
+    pub(super) fn admit_none(&self) -> RunningLimit {
+        RunningLimit {
+            share: LEAST_SHARE,
+            ..self.admit_all()
         }
     }
 
     /// The token rate and the share at which the fleet begins `rate` calls a second. `begun` maps
     /// the calls that a client checks to those that it begins.
     fn pace(&self, rate: f64, begun: impl Fn(f64) -> f64) -> RunningLimit {
-        let (mut level, mut share) = (self.level(rate, &begun), 1.0);
+        let mut level = self.level(rate, &begun);
+        let mut share = 1.0;
         if level < MIN_TOKEN_RATE {
-            level *= SPARE_TOKENS;
+            level *= SPARE_FACTOR;
             let fleet = |share: f64| self.sum(|rate| begun(share * rate).min(level));
-            share = solve(fleet, rate, (rate / self.total).min(1.0) / 2.0, 1.0);
+            share = solve(fleet, rate, (rate / self.total).min(1.0) * LOWEST_SHARE_PART, 1.0);
         }
         RunningLimit {
             rate: level / self.counted_share,
@@ -226,10 +290,11 @@ impl Demand {
         }
     }
 
+    /// The sum over all clients of a figure that `of_client` derives from the rate of one.
     fn sum(&self, of_client: impl Fn(f64) -> f64) -> f64 {
         self.groups
             .iter()
-            .map(|(count, rate)| count * of_client(*rate))
+            .map(|group| group.clients * of_client(group.rate))
             .sum()
     }
 }
@@ -267,10 +332,10 @@ fn largest(
     Some((&mut demands[index], next))
 }
 
-/// The mean running calls of a client with a concurrency limit of `places`, which would run
-/// `wanted` calls without it. With `k = sqrt(places)`, the result is
-/// `(wanted^-k + places^-k)^(-1 / k)`. That is Erlang's loss formula within a few percent, also for
-/// a fraction of a place.
+/// The mean running calls of a client with a concurrency limit of `slots`, which would run
+/// `wanted` calls without it. With `k = sqrt(slots)`, the result is
+/// `(wanted^-k + slots^-k)^(-1 / k)`. That is Erlang's loss formula within a few percent, also for
+/// a fraction of a slot.
 fn used_slots(wanted: f64, slots: f64) -> f64 {
     let (least, sharpness) = (wanted.min(slots), slots.sqrt());
     least / (1.0 + (least / wanted.max(slots)).powf(sharpness)).powf(1.0 / sharpness)
@@ -279,8 +344,7 @@ fn used_slots(wanted: f64, slots: f64) -> f64 {
 /// Finds by bisection the value between two positive bounds at which a rising function reaches
 /// `target`.
 fn solve(function: impl Fn(f64) -> f64, target: f64, mut low: f64, mut high: f64) -> f64 {
-    // This leaves an error of a thousandth if the bounds differ by a factor of 100.
-    for _ in 0..12 {
+    for _ in 0..BISECTION_STEPS {
         let middle = (low * high).sqrt();
         match function(middle) < target {
             true => low = middle,

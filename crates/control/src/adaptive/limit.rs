@@ -1,38 +1,53 @@
 //! Begins a limit, lets its formula move the rate, and ends it.
 //!
-//! A limit is *pressed* while the sign of too much load lasts. Its rate then falls.
+//! The dependency counts as *overloaded* while the sign of too much load lasts. The rate then
+//! falls.
 
 use brama_core::ClusterTime;
 
-use super::check::{LimitStatus, Waits};
-use super::numbers::{BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, PAUSE, QUICK_SAMPLES};
+use super::check::LimitStatus;
+use super::numbers::{
+    BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, OWN_PAUSE_TIME, QUICK_SAMPLES, STEP_VIEWS_PER_SECOND,
+};
 use super::queue::Queue;
 use super::refusals::Refusal;
 use super::streak::Streaks;
 use super::tally::{Tally, Yield};
 use super::traffic::Traffic;
+use super::waits::Waits;
 use super::{Admitted, Fleet, after, queue, ramp, refusals, seconds};
 use crate::evaluation::Evaluation;
 use crate::tuning::OUTLIER;
 use crate::{Reason, Rule};
 
-/// The seconds between two steps of a formula are
-/// `max(STEP_TIME, latency / 4, clients / VIEWS_PER_SECOND)`.
-const STEP_TIME: f64 = 0.15;
-/// The most views a second that the steps of one limit cause. Each step can send one to each
-/// client.
-pub(super) const VIEWS_PER_SECOND: f64 = 10_000.0;
-/// After a stop without a known capacity, the rate begins at `OF_DEMAND * demand`. The formula of a
-/// queue begins at half of that, because it admits more while calls are quick.
-const OF_DEMAND: f64 = 0.4;
+/// The shortest time between two steps of a formula, in seconds.
+const MIN_STEP_TIME: f64 = 0.15;
+/// The most steps in the time of one call. The effect of a step shows only when its calls end.
+const STEPS_PER_CALL: f64 = 4.0;
+/// The largest factor by which one step raises or lowers the rate.
+const MAX_STEP_FACTOR: f64 = 2.0;
+/// A step leaves at least one call in this many seconds, or in the time of a call.
+const LONGEST_GAP: f64 = OWN_PAUSE_TIME;
+/// After a stop without a known capacity, a ramp begins at this part of the demand.
+const RAMP_OF_DEMAND: f64 = 0.4;
+/// After a stop without a known capacity, the formula of a queue begins at this part of the demand.
+/// It is lower than [`RAMP_OF_DEMAND`], because that formula admits more while calls are quick.
+const QUEUE_OF_DEMAND: f64 = 0.2;
 /// A rate of up to this many calls a second needs no ramp after a stop.
 const LIGHT_LOAD: f64 = 40.0;
-/// A limit ends when `rate >= ABOVE_DEMAND * demand`.
+/// After an overload, a limit ends when `rate >= ABOVE_DEMAND * demand`.
 const ABOVE_DEMAND: f64 = 1.3;
 /// The part of the rate that passes while a queue drains or a quota is blocked.
-const DRAINING: f64 = 0.2;
-/// The lowest rate, in calls a second. Laws multiply the rate, so 0 could never grow.
+const DRAINING_SHARE: f64 = 0.2;
+/// The lowest first rate, in calls a second. Formulas multiply the rate, so 0 could never grow.
 const LEAST_RATE: f64 = 0.001;
+/// The fewest sampled successes from which a step takes the capacity.
+const CAPACITY_SAMPLES: f64 = 6.0;
+/// A limit for refusals gives way to one for a queue only after this many seconds without an
+/// overload, or after the time of a call.
+const HANDOVER_TIME: f64 = 1.0;
+/// The fewest failing clients that speak for a fleet. One alone can be sick.
+const SEVERAL_CLIENTS: f64 = 2.0;
 
 /// A rate of calls for the whole fleet, and the formula that moves it.
 #[derive(Debug)]
@@ -41,10 +56,18 @@ pub(super) struct Limit {
     pub(super) rate: f64,
     pub(super) since: ClusterTime,
     stepped_at: ClusterTime,
-    /// The last step with a sign of too much load. `None`: the fleet recovers from an outage.
-    overloaded_at: Option<ClusterTime>,
-    /// The last step at which only a part of the rate passed.
+    purpose: Purpose,
+    /// The last step at which only a part of the rate passed. Zero: there was none.
     pub(super) drained_at: ClusterTime,
+}
+
+/// Why a limit exists.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    /// The fleet returns from an outage, and has seen no sign of too much load.
+    Recovery,
+    /// The dependency has been overloaded, last at this step.
+    Overload { seen_at: ClusterTime },
 }
 
 /// The limit that a formula proposes.
@@ -56,6 +79,7 @@ pub(super) struct Start {
     pub(super) baseline: Option<Tally>,
 }
 
+/// The computation that moves the rate.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Formula {
     Queue(Queue),
@@ -63,25 +87,46 @@ pub(super) enum Formula {
     Ramp,
 }
 
+/// The result of one step of a formula.
+pub(super) struct Step {
+    /// The next rate, in calls a second.
+    pub(super) rate: f64,
+    pub(super) pressure: Pressure,
+}
+
 /// What a formula makes of the last calls.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Pressure {
+    /// There is no sign of too much load.
     Relieved,
     Overloaded,
     /// The dependency needs a break to work again.
     Draining,
 }
 
+/// Whether a limit still has a use.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Usage {
+    Needed,
+    /// The rate is above the demand.
+    Unused,
+}
+
 impl Limit {
-    pub(super) fn new(formula: Formula, rate: f64, is_overloaded: bool, now: ClusterTime) -> Self {
+    fn new(formula: Formula, rate: f64, purpose: Purpose, now: ClusterTime) -> Self {
         Self {
             formula,
             rate: rate.max(LEAST_RATE),
             since: now,
             stepped_at: now,
-            overloaded_at: is_overloaded.then_some(now),
+            purpose,
             drained_at: ClusterTime::ZERO,
         }
+    }
+
+    /// The limit for a sign of too much load that is seen now.
+    pub(super) fn for_overload(formula: Formula, rate: f64, now: ClusterTime) -> Self {
+        Self::new(formula, rate, Purpose::Overload { seen_at: now }, now)
     }
 
     /// The proposal for a sign of too much load that the current limit does not follow.
@@ -92,36 +137,43 @@ impl Limit {
         fleet: &Fleet,
         evaluation: &Evaluation,
     ) -> Option<Start> {
-        let free = |start: &Start| {
-            start
+        let is_allowed = |start: &Start| {
+            let free = start
                 .baseline
-                .map_or_else(|| fleet.last_yield(), Tally::best_yield)
+                .map_or_else(|| fleet.last_yield(), Tally::best_yield);
+            waits.allows(start.reason.rule, free, fleet.now)
         };
-        let is_allowed = |start: &Start| waits.allows(start.reason.rule, free(start), fleet.now);
         let refused = |refusal| refusals::begin(refusal, streaks, fleet, evaluation).filter(is_allowed);
         let queue = || queue::begin(fleet, evaluation).filter(is_allowed);
-        let is_overloaded = |limit: &Self| limit.relieved_for(fleet.now) <= fleet.traffic.latency.max(1.0);
         let ramp = || ramp::begin(current, fleet, evaluation).filter(is_allowed);
-        let mut start = match current.map(Self::overload_formula) {
+        let Some(limit) = current else {
             // Refusals need a measurement without any limit.
-            None => (refused(Refusal::Throttled).or_else(|| refused(Refusal::Failures)))
+            return refused(Refusal::Throttled)
+                .or_else(|| refused(Refusal::Failures))
                 .or_else(queue)
-                .or_else(ramp),
-            Some(None) => queue().or_else(ramp),
-            Some(Some(Formula::Refusals(_))) if !current.is_some_and(is_overloaded) => queue(),
-            Some(Some(_)) => None,
+                .or_else(ramp);
+        };
+        let is_relieved = limit.relieved_for(fleet.now) > fleet.traffic.latency.max(HANDOVER_TIME);
+        let mut start = match (limit.purpose, limit.formula) {
+            (Purpose::Recovery, _) => queue().or_else(ramp),
+            (Purpose::Overload { .. }, Formula::Refusals(_)) if is_relieved => queue(),
+            (Purpose::Overload { .. }, _) => None,
         }?;
-        start.rate = current.map_or(start.rate, |limit| start.rate.min(limit.rate));
+        start.rate = start.rate.min(limit.rate);
         Some(start)
     }
 
-    /// Continues a limit at `rate`, without a sign of load.
+    /// Continues a limit at `rate`, without a new sign of load. `capacity`: that of the incident,
+    /// if it has had an overload.
     pub(super) fn resume(rate: f64, capacity: Option<f64>, traffic: &Traffic, now: ClusterTime) -> Self {
         let formula = match traffic.latency > 0.0 {
             true => Formula::Queue(Queue::empty(traffic)),
             false => Formula::Ramp,
         };
-        Self::new(formula, rate, capacity.is_some(), now)
+        match capacity {
+            Some(_) => Self::for_overload(formula, rate, now),
+            None => Self::new(formula, rate, Purpose::Recovery, now),
+        }
     }
 
     /// The ramp with which the fleet returns from a stop.
@@ -132,66 +184,99 @@ impl Limit {
             0.0 => fleet.demand.total,
             usual => usual.max(fleet.wanted()),
         };
-        let part = OF_DEMAND / if fleet.traffic.latency > 0.0 { 2.0 } else { 1.0 };
+        let part = if fleet.traffic.latency > 0.0 {
+            QUEUE_OF_DEMAND
+        } else {
+            RAMP_OF_DEMAND
+        };
         let gentle = (part * demand).max(if is_relapse { 0.0 } else { LIGHT_LOAD.min(demand) });
         let rate = capacity.map_or(gentle, |capacity| BELOW_CAPACITY * capacity);
         Self::resume(rate, capacity, fleet.traffic, fleet.now)
     }
 
+    /// Whether the fleet only recovers from an outage.
     pub(super) fn is_recovering(&self) -> bool {
-        self.overloaded_at.is_none()
+        self.overloaded_at().is_none()
+    }
+
+    /// The last step with a sign of too much load. `None`: the fleet only recovers from an outage.
+    fn overloaded_at(&self) -> Option<ClusterTime> {
+        match self.purpose {
+            Purpose::Recovery => None,
+            Purpose::Overload { seen_at } => Some(seen_at),
+        }
     }
 
     /// The formula of the limit. `None`: the fleet only recovers from an outage.
     pub(super) fn overload_formula(&self) -> Option<Formula> {
-        self.overloaded_at.map(|_| self.formula)
+        self.overloaded_at().map(|_| self.formula)
     }
 
-    /// The seconds since the limit was last pressed.
+    /// The seconds since the last sign of too much load, or else since the limit began.
     pub(super) fn relieved_for(&self, now: ClusterTime) -> f64 {
-        seconds(self.overloaded_at.unwrap_or(self.since), now)
+        seconds(self.overloaded_at().unwrap_or(self.since), now)
     }
 
+    /// When the formula moves the rate next.
     pub(super) fn next_step_at(&self, fleet: &Fleet) -> ClusterTime {
-        let time = (fleet.traffic.latency / 4.0).max(fleet.demand.clients / VIEWS_PER_SECOND);
-        after(self.stepped_at, time.max(STEP_TIME))
+        let time = (fleet.traffic.latency / STEPS_PER_CALL).max(fleet.demand.clients / STEP_VIEWS_PER_SECOND);
+        after(self.stepped_at, time.max(MIN_STEP_TIME))
     }
 
-    /// Moves the rate if a step is due, as the first one is at once. A pressed limit measures the
-    /// `capacity`. Returns whether the limit is unused: well above the demand.
-    pub(super) fn step(&mut self, capacity: &mut Option<f64>, fleet: &Fleet) -> bool {
+    /// Moves the rate if a step is due, as the first one is at once. During an overload, it also
+    /// measures the `capacity`.
+    pub(super) fn step(&mut self, capacity: &mut Option<f64>, fleet: &Fleet) -> Usage {
         let Fleet { traffic, now, .. } = *fleet;
         if now < self.next_step_at(fleet) && now > self.since {
-            return false;
+            return Usage::Needed;
         }
-        let time = seconds(std::mem::replace(&mut self.stepped_at, now), now);
+        let time = seconds(self.stepped_at, now);
+        self.stepped_at = now;
         let mut formula = self.formula;
-        let (rate, pressure) = match &mut formula {
+        let Step { rate, pressure } = match &mut formula {
             Formula::Queue(queue) => queue.step(self, fleet, time),
             Formula::Refusals(refusal) => refusals::step(self, *refusal, fleet, time),
             Formula::Ramp => ramp::step(self, fleet, time),
         };
         self.formula = formula;
-        self.rate = (rate.clamp(self.rate / 2.0, 2.0 * self.rate)).max(1.0 / traffic.latency.max(PAUSE));
-        if pressure == Pressure::Relieved {
-            return self.rate >= fleet.wanted() * if self.is_recovering() { 1.0 } else { ABOVE_DEMAND };
+        let least = 1.0 / traffic.latency.max(LONGEST_GAP);
+        self.rate = rate
+            .clamp(self.rate / MAX_STEP_FACTOR, MAX_STEP_FACTOR * self.rate)
+            .max(least);
+        match pressure {
+            Pressure::Relieved => return self.usage(fleet),
+            Pressure::Overloaded => *capacity = self.measured_capacity(fleet).or(*capacity),
+            Pressure::Draining => self.drained_at = now,
         }
-        self.overloaded_at = Some(now);
+        self.purpose = Purpose::Overload { seen_at: now };
+        Usage::Needed
+    }
+
+    fn usage(&self, fleet: &Fleet) -> Usage {
+        let unused_from = match self.purpose {
+            Purpose::Recovery => fleet.wanted(),
+            Purpose::Overload { .. } => fleet.wanted() * ABOVE_DEMAND,
+        };
+        if self.rate >= unused_from {
+            Usage::Unused
+        } else {
+            Usage::Needed
+        }
+    }
+
+    /// The successes a second since the last drain. `None`: they are too few.
+    fn measured_capacity(&self, fleet: &Fleet) -> Option<f64> {
+        let Fleet { traffic, now, .. } = *fleet;
         let calls = traffic.last_since(
             self.since.max(self.drained_at),
             traffic.latency,
             QUICK_SAMPLES,
             now,
         );
-        if pressure == Pressure::Draining {
-            self.drained_at = now;
-        } else if calls.samples_of(calls.successes) >= QUICK_SAMPLES / 2.0 {
-            *capacity = Some(calls.rate(calls.successes));
-        }
-        false
+        (calls.samples_of(calls.successes) >= CAPACITY_SAMPLES).then(|| calls.rate(calls.successes))
     }
 
-    /// What the [check](super::check) judges.
+    /// What the [check](super::check) needs to know of the limit.
     pub(super) fn status(&self, fleet: &Fleet) -> LimitStatus {
         let Fleet { traffic, now, .. } = *fleet;
         // A queue that the limit keeps short shows only in the latency.
@@ -199,8 +284,8 @@ impl Limit {
         let has_relief = self.is_recovering() || self.relieved_for(now) > traffic.latency.max(LAG);
         LimitStatus {
             rate: self.rate,
-            evidence_at: self.overloaded_at.max(risen_at).unwrap_or(self.since),
-            is_falling: !has_relief && !self.drains(),
+            evidence_at: self.overloaded_at().max(risen_at).unwrap_or(self.since),
+            is_falling: !has_relief && !self.is_draining(),
         }
     }
 
@@ -216,24 +301,30 @@ impl Limit {
         ])
     }
 
-    pub(super) fn drains(&self) -> bool {
+    /// Whether the latest step drains. During a step, that is the step itself, so a formula does
+    /// not see the drain of an earlier time here.
+    pub(super) fn is_draining(&self) -> bool {
         self.drained_at == self.stepped_at
     }
 
-    pub(super) fn admit(&self, fleet: &Fleet) -> Admitted {
-        let rate = self.rate * if self.drains() { DRAINING } else { 1.0 };
+    /// What the limit admits now.
+    pub(super) fn admitted(&self, fleet: &Fleet) -> Admitted {
+        let rate = self.rate * if self.is_draining() { DRAINING_SHARE } else { 1.0 };
         match self.formula {
-            Formula::Queue(queue) => queue.admit(self, rate, fleet),
-            _ => (rate, fleet.demand.rate(rate, fleet.traffic.latency)),
+            Formula::Queue(queue) => queue.admitted(self, rate, fleet),
+            Formula::Refusals(_) | Formula::Ramp => Admitted {
+                rate,
+                limit: fleet.demand.rate(rate, fleet.traffic.latency),
+            },
         }
     }
 }
 
 impl Fleet<'_> {
-    /// Whether `clients` clients are enough to speak for the fleet. One alone can be sick.
+    /// Whether `clients` clients are enough to speak for the fleet.
     pub(super) fn are_several(&self, clients: usize, evaluation: &Evaluation) -> bool {
         let least = evaluation.circuit.policy.min_reporters;
-        clients as f64 >= self.demand.clients.min(2.0).max(least.into())
+        clients as f64 >= self.demand.clients.min(SEVERAL_CLIENTS).max(least.into())
     }
 
     /// Whether several clients have failed within the last `time` seconds and `samples` samples.

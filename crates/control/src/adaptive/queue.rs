@@ -4,37 +4,45 @@
 //! dependency with a queue answers at its capacity, so the rate follows the answers. By Little's
 //! formula, the fleet may then run that rate times the target latency.
 
-use super::limit::{Formula, Limit, Pressure, Start};
-use super::numbers::{BELOW_CAPACITY, CAREFUL_SAMPLES, FEW, LAG, MOST_GROWTH, QUEUE_TIMEOUTS, QUICK_SAMPLES};
+use super::limit::{Formula, Limit, Pressure, Start, Step};
+use super::numbers::{
+    BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, MAX_RATE_PER_ANSWERS, MIN_EVIDENCE_CALLS, QUICK_SAMPLES, RATE_CUT,
+};
 use super::tally::Tally;
-use super::traffic::{Calls, RISEN, Rise, Traffic};
+use super::traffic::{Calls, RISE_FACTOR, Rise, Traffic};
 use super::{Admitted, Fleet, seconds};
 use crate::Rule;
 use crate::evaluation::Evaluation;
 
-/// The limit aims at `latency = TARGET * budget`. A call then seldom times out, and the queue is
-/// seldom empty.
-const TARGET: f64 = 0.5;
+/// The limit aims at `latency = TARGET_OF_BUDGET * budget`. A call then seldom times out, and the
+/// queue is seldom empty.
+const TARGET_OF_BUDGET: f64 = 0.5;
 /// Calls that usually take longer get the target
-/// `min(ABOVE_USUAL * usual_latency, HIGHEST_TARGET * timeout)`.
+/// `min(ABOVE_USUAL * usual_latency, MAX_TARGET_OF_TIMEOUT * timeout)`.
 const ABOVE_USUAL: f64 = 1.4;
 /// The highest target, as a part of the timeout.
-const HIGHEST_TARGET: f64 = 0.75;
-/// If nothing is known of the budget, it is `max(GUESSED_BUDGET * usual_latency, 1 s)`.
-const GUESSED_BUDGET: f64 = 8.0;
-/// The fewest samples in a measured latency. The measurement also covers half the time of a call.
+const MAX_TARGET_OF_TIMEOUT: f64 = 0.75;
+/// If nothing is known of the budget, it is this multiple of the usual latency.
+const GUESSED_BUDGET_LATENCIES: f64 = 8.0;
+/// The shortest guessed budget, in seconds.
+const MIN_GUESSED_BUDGET: f64 = 1.0;
+/// The fewest samples in a measured latency.
 const LATENCY_SAMPLES: f64 = 6.0;
+/// A measurement of the latency covers at least this part of the time of a call.
+const LATENCY_WINDOW_CALLS: f64 = 0.5;
+/// The first measurement of the answers covers at least the time of this many calls in a row.
+const ANSWERS_WINDOW_CALLS: f64 = 2.0;
 /// Two latencies count as equal if they differ by less than this factor.
-pub(super) const NOISE: f64 = 1.2;
+pub(super) const LATENCY_NOISE: f64 = 1.2;
 /// The share of timeouts that is no chance.
-const MANY_TIMEOUTS: f64 = 0.15;
+const MANY_TIMEOUTS_SHARE: f64 = 0.15;
 /// The share of timeouts that only a queue explains.
-const MOST: f64 = 0.5;
-/// New calls time out from `running = OVERFULL * rate * target` on.
-const OVERFULL: f64 = 1.6;
-/// The rate follows the answers with the time constant `MEMORY * (latency + LAG)`. A shorter one
-/// would follow their noise.
-const MEMORY: f64 = 3.0;
+const QUEUE_TIMEOUTS_SHARE: f64 = 0.5;
+/// New calls time out from `running = OVERFULL_FACTOR * rate * target` on.
+const OVERFULL_FACTOR: f64 = 1.6;
+/// The rate follows the answers with the time constant `RATE_MEMORY_DELAYS * (latency + LAG)`. A
+/// shorter one would follow their noise.
+const RATE_MEMORY_DELAYS: f64 = 3.0;
 /// The rate aims at `answers * (target / latency)^GAIN`. A full dependency answers at its capacity,
 /// so the first factor is the right rate, and the second corrects a queue that is too long or too
 /// short.
@@ -42,6 +50,21 @@ const GAIN: f64 = 0.2;
 /// If a risen latency has stayed below the target for `STEADY_TARGETS * target` seconds, the rate
 /// grows by the factor `target / latency`.
 const STEADY_TARGETS: f64 = 8.0;
+/// A limit has drained the queue after `SETTLED_DELAYS * (latency + LAG)` seconds.
+const SETTLED_DELAYS: f64 = 3.0;
+/// A rise is new from the time of one call until that of this many calls in a row.
+const NEW_RISE_CALLS: f64 = 3.0;
+/// A dependency falls behind if it runs this multiple of the calls that its answers explain.
+const BACKLOG_FACTOR: f64 = 2.0;
+/// Failures count as timeouts of a queue only while successes use this part of their own timeout.
+const USED_TIMEOUT_SHARE: f64 = 0.5;
+/// The hidden calls of a queue are assumed to leave it at this part of the limit's rate.
+const HIDDEN_SERVED_SHARE: f64 = 0.85;
+/// The most hidden calls, as a multiple of the calls that fit. Most dependencies drop the calls
+/// beyond some length of their queue.
+const MAX_HIDDEN_FACTOR: f64 = 3.0;
+/// The number of running calls for which a hidden call counts in the length of the queue.
+const HIDDEN_WEIGHT: f64 = 2.0;
 
 /// The state of the formula for a queue.
 #[derive(Clone, Copy, Debug)]
@@ -50,31 +73,93 @@ pub(super) struct Queue {
     budget: f64,
     /// The calls that the dependency will serve, and that no client reports as running.
     hidden: f64,
-    /// The lowest latency under this limit.
-    lowest: f64,
-    /// Whether the limit has had the time to drain the queue. `lowest` is then the latency without
-    /// a queue.
-    is_settled: bool,
+    lowest: LowestLatency,
+}
+
+/// The lowest latency under a limit, in seconds.
+#[derive(Clone, Copy, Debug)]
+enum LowestLatency {
+    /// The queue can still be draining.
+    Provisional(f64),
+    /// The limit has had the time to drain the queue, so this is the latency without a queue.
+    Settled(f64),
+}
+
+impl LowestLatency {
+    /// The state after a latency that was measured `age` seconds after the start or the last drain.
+    fn after(self, latency: f64, age: f64) -> Self {
+        match self {
+            Self::Provisional(lowest) if age <= SETTLED_DELAYS * (latency + LAG) => {
+                Self::Provisional(lowest.min(latency))
+            }
+            Self::Provisional(lowest) | Self::Settled(lowest) => Self::Settled(lowest.min(latency)),
+        }
+    }
+}
+
+/// The last calls under a limit.
+#[derive(Clone, Copy)]
+struct Measured {
+    /// Their latency in seconds. A timeout counts with the whole budget.
+    latency: f64,
+    /// The share of them that has timed out in the queue.
+    timed_out: f64,
+}
+
+/// What shows that a risen latency comes from a queue.
+enum QueueCase {
+    /// The latency nears the target, and so many calls run that the next ones will time out.
+    WillTimeOut,
+    /// Most calls time out already.
+    TimesOut,
+}
+
+/// How a step bounds the wanted rate from below.
+enum Trend {
+    /// The latency is the usual one, so the rate grows as far as the answers allow.
+    GrowsFreely,
+    /// A risen latency has long stayed below the target: see [`STEADY_TARGETS`].
+    GrowsByRoom,
+    /// The rate does not fall: the latency is near the target, or the answers are not the capacity.
+    Holds,
+    /// The latency is above the target, so the rate can fall to the answers and below.
+    FollowsAnswers,
+}
+
+/// The calls since the latency began to rise.
+struct Onset {
+    rise: Rise,
+    /// The mean of the first latencies of the rise, in seconds.
+    first_latency: f64,
+    /// The latency that a limit would keep, in seconds.
+    target: f64,
+    /// The successes a second.
+    answers: f64,
+    /// The calls that run in the dependency.
+    running: f64,
+    /// The share of failures among the last calls.
+    failure_rate: f64,
 }
 
 impl Fleet<'_> {
+    /// The budget of a call in seconds. `None`: neither the clients nor the policy state one.
     fn stated_budget(&self) -> Option<f64> {
-        let of_slow = self.demand.slow.map(|slow| slow / TARGET);
+        let of_slow = self.demand.slow.map(|slow| slow / TARGET_OF_BUDGET);
         self.demand.timeout.into_iter().chain(of_slow).reduce(f64::min)
     }
 
     /// The latency that the limit keeps, for calls that need `usual` without a queue.
     fn target(&self, budget: f64, usual: f64) -> f64 {
-        let most = HIGHEST_TARGET * self.demand.timeout.unwrap_or(f64::MAX);
+        let most = MAX_TARGET_OF_TIMEOUT * self.demand.timeout.unwrap_or(f64::MAX);
         let of_usual = (ABOVE_USUAL * usual).min(most);
-        of_usual.max(TARGET * self.stated_budget().unwrap_or(budget))
+        of_usual.max(TARGET_OF_BUDGET * self.stated_budget().unwrap_or(budget))
     }
 
     /// The calls that have timed out in a queue.
     fn timeouts(&self, calls: &Calls, target: f64) -> f64 {
         let traffic = self.traffic;
         // If the successes are quick, or far from their own timeout, the others have another cause.
-        if traffic.latency < target || traffic.of_timeout < TARGET {
+        if traffic.latency < target || traffic.of_timeout < USED_TIMEOUT_SHARE {
             return 0.0;
         }
         // Not every program gives a timeout its class.
@@ -93,32 +178,32 @@ fn exceeds(running: f64, expected: f64) -> bool {
 pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     let Fleet { traffic, demand, now } = *fleet;
     let (rise, latency) = (traffic.rise?, traffic.latency);
-    let (first, budget) = (rise.first.get()?, fleet.stated_budget().unwrap_or(rise.longest));
-    let target = fleet.target(budget, traffic.usual_latency());
-    let last = traffic.last(latency / 2.0, LATENCY_SAMPLES, now);
-    let answered = traffic.last_since(rise.since, 2.0 * latency, CAREFUL_SAMPLES, traffic.succeeded_at);
+    let budget = fleet.stated_budget().unwrap_or(rise.longest);
+    let last = traffic.last(latency * LATENCY_WINDOW_CALLS, LATENCY_SAMPLES, now);
+    let answered = traffic.last_since(
+        rise.since,
+        ANSWERS_WINDOW_CALLS * latency,
+        CAREFUL_SAMPLES,
+        traffic.succeeded_at,
+    );
     let samples = answered.samples_of(answered.successes);
-    if samples < FEW {
+    if samples < MIN_EVIDENCE_CALLS {
         return None;
     }
     // The measured time begins with the first answer, so `n` answers span `n - 1` gaps.
     let answers = answered.rate(answered.successes) * (samples - 1.0) / samples;
-    // If calls are only slower, just the longest of them time out.
-    let ended = traffic.last(0.0, QUICK_SAMPLES, now);
-    let times_out = ended.share(fleet.timeouts(&ended, target)) > MOST;
     // A quiet client reports its calls late. But in a queue, all that began after the last answered
     // one still run.
     let running = (demand.total * last.latency.get().unwrap_or(0.0)).max(demand.running);
-    // A dependency that is only slower has one latency, and answers as many calls as begin.
-    let is_rising = latency > NOISE * first;
-    let is_new = (1.0..MEMORY).contains(&(seconds(rise.since, now) / latency.max(first)));
-    let falls_behind =
-        is_new && last.failure_rate() < MANY_TIMEOUTS && exceeds(running, 2.0 * answers * latency);
-    let will_time_out = fleet.stated_budget().is_some()
-        && NOISE * latency > target
-        && exceeds(running, answers * (OVERFULL * target).max(NOISE * latency))
-        && (is_rising || falls_behind);
-    let has_queue = will_time_out || (times_out && (is_rising || demand.timeout.is_some()));
+    let onset = Onset {
+        rise,
+        first_latency: rise.first.get()?,
+        target: fleet.target(budget, traffic.usual_latency()),
+        answers,
+        running,
+        failure_rate: last.failure_rate(),
+    };
+    let has_queue = onset.case(fleet).is_some();
     let hidden = running - demand.running;
     // Without a budget, the failures can be refusals, and the dependency only slower.
     let is_guess =
@@ -143,16 +228,53 @@ pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     })
 }
 
+impl Onset {
+    /// `None`: the dependency can be only slower. It then has one latency, and answers as many
+    /// calls as begin.
+    fn case(&self, fleet: &Fleet) -> Option<QueueCase> {
+        let is_rising = fleet.traffic.latency > LATENCY_NOISE * self.first_latency;
+        if self.is_overfull(fleet) && (is_rising || self.falls_behind(fleet)) {
+            Some(QueueCase::WillTimeOut)
+        } else if self.most_time_out(fleet) && (is_rising || fleet.demand.timeout.is_some()) {
+            Some(QueueCase::TimesOut)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the running calls will take longer than a stated budget allows.
+    fn is_overfull(&self, fleet: &Fleet) -> bool {
+        let highest_latency = LATENCY_NOISE * fleet.traffic.latency;
+        let fit = self.answers * (OVERFULL_FACTOR * self.target).max(highest_latency);
+        fleet.stated_budget().is_some() && highest_latency > self.target && exceeds(self.running, fit)
+    }
+
+    /// Whether far more calls run than are answered, early in the rise.
+    fn falls_behind(&self, fleet: &Fleet) -> bool {
+        let latency = fleet.traffic.latency;
+        let age_in_calls = seconds(self.rise.since, fleet.now) / latency.max(self.first_latency);
+        (1.0..NEW_RISE_CALLS).contains(&age_in_calls)
+            && self.failure_rate < MANY_TIMEOUTS_SHARE
+            && exceeds(self.running, BACKLOG_FACTOR * self.answers * latency)
+    }
+
+    /// Whether most calls time out. If calls are only slower, just the longest of them do.
+    fn most_time_out(&self, fleet: &Fleet) -> bool {
+        let ended = fleet.traffic.last(0.0, QUICK_SAMPLES, fleet.now);
+        ended.share(fleet.timeouts(&ended, self.target)) > QUEUE_TIMEOUTS_SHARE
+    }
+}
+
 /// Whether the latency has risen for most clients. A queue delays all, and a slow host only some.
 fn most_clients_wait(rise: Rise, fleet: &Fleet, evaluation: &Evaluation) -> bool {
     let (mut answered, mut late) = (0, 0);
     for (_, client) in evaluation.clients() {
         if client.succeeded_at() >= Some(rise.since) && client.load.latency > 0.0 {
             answered += 1;
-            late += usize::from(client.load.latency > RISEN * fleet.traffic.usual_latency());
+            late += usize::from(client.load.latency > RISE_FACTOR * fleet.traffic.usual_latency());
         }
     }
-    2 * late > answered && fleet.are_several(late, evaluation)
+    late > answered - late && fleet.are_several(late, evaluation)
 }
 
 impl Queue {
@@ -160,107 +282,155 @@ impl Queue {
         Self {
             budget,
             hidden,
-            lowest: f64::MAX,
-            is_settled: false,
+            lowest: LowestLatency::Provisional(f64::MAX),
         }
     }
 
-    /// For a dependency that returns from an outage.
+    /// The state for a dependency that returns from an outage.
     pub(super) fn empty(traffic: &Traffic) -> Self {
-        Self::new((GUESSED_BUDGET * traffic.usual_latency()).max(1.0), 0.0)
+        Self::new(
+            (GUESSED_BUDGET_LATENCIES * traffic.usual_latency()).max(MIN_GUESSED_BUDGET),
+            0.0,
+        )
     }
 
+    /// The latency that this limit keeps, in seconds.
     fn target(self, fleet: &Fleet) -> f64 {
-        let lowest = if self.is_settled { self.lowest } else { 0.0 };
-        fleet.target(self.budget, fleet.traffic.usual_latency().max(lowest))
+        let usual = fleet.traffic.usual_latency();
+        match self.lowest {
+            LowestLatency::Provisional(_) => fleet.target(self.budget, usual),
+            LowestLatency::Settled(lowest) => fleet.target(self.budget, usual.max(lowest)),
+        }
     }
 
-    /// Returns the last latency, in which a timeout counts with the whole budget, and the share of
-    /// timeouts. Calls from before the end of a drain say nothing about the current queue.
-    fn latency(self, limit: &Limit, fleet: &Fleet) -> (f64, f64) {
+    /// Measures the last calls. Calls from before the end of a drain say nothing about the current
+    /// queue.
+    fn measure(self, limit: &Limit, fleet: &Fleet) -> Measured {
         let budget = fleet.stated_budget().unwrap_or(self.budget);
         let (traffic, target) = (fleet.traffic, self.target(fleet));
         let calls = traffic.last_since(
             limit.drained_at,
-            traffic.latency / 2.0,
+            traffic.latency * LATENCY_WINDOW_CALLS,
             LATENCY_SAMPLES,
             fleet.now,
         );
         let is_fresh = seconds(limit.drained_at, fleet.now) > budget;
         let timed_out = calls.share(fleet.timeouts(&calls, target)) * f64::from(is_fresh);
         let latency = calls.latency.get().unwrap_or(traffic.latency.min(target));
-        (latency + timed_out * (budget - latency).max(0.0), timed_out)
+        Measured {
+            latency: latency + timed_out * (budget - latency).max(0.0),
+            timed_out,
+        }
     }
 
     /// Moves the rate towards the target latency. `time`: the seconds since the last step.
-    pub(super) fn step(&mut self, limit: &Limit, fleet: &Fleet, time: f64) -> (f64, Pressure) {
+    pub(super) fn step(&mut self, limit: &Limit, fleet: &Fleet, time: f64) -> Step {
         let Fleet { traffic, now, .. } = *fleet;
         let since = limit.drained_at.max(limit.since);
-        let measured = traffic.last_since(limit.since, 0.0, QUICK_SAMPLES, now).latency;
-        if let Some(latency) = measured.get().filter(|_| measured.count >= LATENCY_SAMPLES) {
-            self.lowest = self.lowest.min(latency);
-            self.is_settled |= seconds(since, now) > MEMORY * (latency + LAG);
+        let recent = traffic.last_since(limit.since, 0.0, QUICK_SAMPLES, now).latency;
+        if let Some(latency) = recent.get().filter(|_| recent.count >= LATENCY_SAMPLES) {
+            self.lowest = self.lowest.after(latency, seconds(since, now));
         }
-        let (target, (latency, timed_out)) = (self.target(fleet), self.latency(limit, fleet));
-        let drains = self.drains(limit, fleet, time, timed_out > MOST);
+        let target = self.target(fleet);
+        let Measured { latency, timed_out } = self.measure(limit, fleet);
+        let most_time_out = timed_out > QUEUE_TIMEOUTS_SHARE;
+        let room = target / latency;
+        let is_above_target = room * LATENCY_NOISE.sqrt() < 1.0;
+
+        // One client can state any number of calls, but one quick success shows a short queue.
+        let new = traffic.last(time, 0.0, now);
+        let is_short = !most_time_out
+            && new
+                .latency
+                .get()
+                .is_some_and(|latency| LATENCY_NOISE * latency < target);
+        self.hidden = match is_short {
+            true => 0.0,
+            false => self.hidden_after(&new, time, most_time_out, limit, fleet),
+        };
+        let pressure = if !is_short && self.must_drain(limit, fleet) {
+            Pressure::Draining
+        } else if is_above_target {
+            Pressure::Overloaded
+        } else {
+            Pressure::Relieved
+        };
+
         let calls = traffic.last_since(since, time, LATENCY_SAMPLES, now);
         // The dependency also serves the calls that have timed out.
-        let answers =
-            calls.rate(calls.ended() - fleet.timeouts(&calls, target)) / (1.0 - timed_out.min(MOST));
-        let room = target / latency;
-        let is_overloaded = room * NOISE.sqrt() < 1.0;
+        let answers = calls.rate(calls.ended() - fleet.timeouts(&calls, target))
+            / (1.0 - timed_out.min(QUEUE_TIMEOUTS_SHARE));
         // The answers are the capacity only while a queue waits, and its callers do too.
-        let is_full =
-            room * NOISE * NOISE < 1.0 && timed_out < MANY_TIMEOUTS && calls.samples >= LATENCY_SAMPLES;
-        let least = if room > 1.0 && traffic.rise.is_none() {
-            (MOST_GROWTH * answers / limit.rate).max(1.0)
+        let is_full = room * LATENCY_NOISE * LATENCY_NOISE < 1.0
+            && timed_out < MANY_TIMEOUTS_SHARE
+            && calls.samples >= LATENCY_SAMPLES;
+        let answers_lag = pressure == Pressure::Draining || seconds(since, now) < latency + LAG;
+        let trend = if room > 1.0 && traffic.rise.is_none() {
+            Trend::GrowsFreely
         } else if room > 1.0 && limit.relieved_for(now) > STEADY_TARGETS * target {
-            room.min(MOST_GROWTH * answers / limit.rate).max(1.0)
-        } else if !is_overloaded || (!is_full && (drains || seconds(since, now) < latency + LAG)) {
-            1.0
+            Trend::GrowsByRoom
+        } else if is_above_target && (is_full || !answers_lag) {
+            Trend::FollowsAnswers
         } else {
-            0.0
+            Trend::Holds
         };
+        let max_growth = MAX_RATE_PER_ANSWERS * answers / limit.rate;
+        let least_factor = match trend {
+            Trend::GrowsFreely => max_growth.max(1.0),
+            Trend::GrowsByRoom => room.min(max_growth).max(1.0),
+            Trend::Holds => 1.0,
+            Trend::FollowsAnswers => 0.0,
+        };
+
         // wanted = answers * (target / latency)^GAIN
         // rate   = rate + (wanted - rate) * time / memory
-        let wanted = (answers * room.powf(GAIN)).max(least * limit.rate);
-        let memory = (latency.max(traffic.usual_latency()) + LAG) * if is_full { 1.0 } else { MEMORY };
+        let wanted = (answers * room.powf(GAIN)).max(least_factor * limit.rate);
+        let delay = latency.max(traffic.usual_latency()) + LAG;
+        let memory = if is_full {
+            delay
+        } else {
+            delay * RATE_MEMORY_DELAYS
+        };
         // A rate that has filled the queue until calls time out is too high.
-        let is_too_high = timed_out > MOST && !limit.drains();
-        let cut = if is_too_high { BELOW_CAPACITY } else { 1.0 };
+        let cut = if most_time_out && !limit.is_draining() {
+            RATE_CUT
+        } else {
+            1.0
+        };
         let rate = cut * limit.rate + (wanted - limit.rate) * (time / memory).min(1.0);
-        match (drains, is_overloaded) {
-            (true, _) => (rate, Pressure::Draining),
-            (_, true) => (rate, Pressure::Overloaded),
-            _ => (rate, Pressure::Relieved),
-        }
+        Step { rate, pressure }
     }
 
-    /// Whether the queue is so long that new calls would time out. A call that has timed out no
-    /// longer runs in its client, but it stays in the queue.
-    fn drains(&mut self, limit: &Limit, fleet: &Fleet, time: f64, most_time_out: bool) -> bool {
+    /// The hidden calls after `time` further seconds with the calls `new`. A call that has timed
+    /// out no longer runs in its client, but it stays in the queue.
+    fn hidden_after(self, new: &Calls, time: f64, most_time_out: bool, limit: &Limit, fleet: &Fleet) -> f64 {
         let target = self.target(fleet);
-        let (fit, new) = (limit.rate * target, fleet.traffic.last(time, 0.0, fleet.now));
-        let added = new.rate(fleet.timeouts(&new, target)) - BELOW_CAPACITY * limit.rate;
+        let fit = limit.rate * target;
+        let added = new.rate(fleet.timeouts(new, target)) - HIDDEN_SERVED_SHARE * limit.rate;
         let least = if most_time_out { fit } else { 0.0 };
-        self.hidden = (self.hidden + added * time).clamp(least, QUEUE_TIMEOUTS * fit);
-        // One client can state any number of calls, but one quick success shows a short queue.
-        if new.latency.get().is_some_and(|latency| NOISE * latency < target) && !most_time_out {
-            self.hidden = 0.0;
-            return false;
-        }
-        let queued = fleet.demand.running + 2.0 * self.hidden;
-        match limit.drains() {
+        (self.hidden + added * time).clamp(least, MAX_HIDDEN_FACTOR * fit)
+    }
+
+    /// Whether the queue is so long that new calls would time out.
+    fn must_drain(self, limit: &Limit, fleet: &Fleet) -> bool {
+        let fit = limit.rate * self.target(fleet);
+        let queued = fleet.demand.running + HIDDEN_WEIGHT * self.hidden;
+        match limit.is_draining() {
             true => queued > fit,
-            false => exceeds(queued, OVERFULL * fit),
+            false => exceeds(queued, OVERFULL_FACTOR * fit),
         }
     }
 
-    pub(super) fn admit(self, limit: &Limit, rate: f64, fleet: &Fleet) -> Admitted {
-        let (target, (latency, _)) = (self.target(fleet), self.latency(limit, fleet));
+    /// What a limit with this formula admits at `rate`.
+    pub(super) fn admitted(self, limit: &Limit, rate: f64, fleet: &Fleet) -> Admitted {
+        let target = self.target(fleet);
+        let latency = self.measure(limit, fleet).latency;
         // paced = rate * (target + LAG) / (latency + LAG)
         // A concurrency limit slows the calls like this by itself, and without the lag.
         let paced = rate * (target + LAG) / (latency + LAG);
-        (paced, fleet.demand.running(rate * target, target, paced))
+        Admitted {
+            rate: paced,
+            limit: fleet.demand.running(rate * target, target, paced),
+        }
     }
 }

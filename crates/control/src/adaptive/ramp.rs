@@ -5,35 +5,47 @@
 
 use brama_core::ClusterTime;
 
-use super::limit::{Formula, Limit, Pressure, Start};
-use super::numbers::{MOST_GROWTH, QUICK_SAMPLES};
+use super::limit::{Formula, Limit, Pressure, Start, Step};
+use super::numbers::{MAX_RATE_PER_ANSWERS, QUICK_SAMPLES};
 use super::{Fleet, seconds};
 use crate::Rule;
 use crate::evaluation::Evaluation;
 
 /// The shortest measurement of the answers, in seconds.
-const TIME: f64 = 0.7;
-/// The share of slow calls from which the limit is pressed.
-const MANY_SLOW: f64 = 0.4;
-/// A pressed limit has `rate = OF_ANSWERS * answers`, so that the queue drains.
+const ANSWERS_TIME: f64 = 0.7;
+/// The fewest samples in a measurement of the answers.
+const ANSWERS_SAMPLES: f64 = 24.0;
+/// The shortest measurement of the share of slow calls, in seconds.
+const SLOW_SHARE_TIME: f64 = 0.35;
+/// The share of slow calls above which the dependency is overloaded.
+const MANY_SLOW_SHARE: f64 = 0.4;
+/// During an overload, `rate = OF_ANSWERS * answers`, so that the queue drains.
 const OF_ANSWERS: f64 = 0.75;
-/// After an overload, the rate grows as `exp(GROWTH * seconds)`.
-const GROWTH: f64 = 0.4;
-/// After an overload, the rate stays below `answers * (1 + (relieved_for / HASTE)^2)`. So the
-/// limit ends by time.
-const HASTE: f64 = 15.0;
-/// With `slow_call_duration`, this number replaces the 1 in the bound of [`HASTE`], because slow
-/// calls warn of a queue.
+/// After an overload, the rate grows as `exp(GROWTH_PER_SECOND * seconds)`.
+const GROWTH_PER_SECOND: f64 = 0.4;
+/// After an overload, the rate stays below `answers * (1 + (relieved_for / RELEASE_TIME)^2)`, with
+/// times in seconds. So the limit ends by time.
+const RELEASE_TIME: f64 = 15.0;
+/// With `slow_call_duration`, this number replaces the 1 in the bound of [`RELEASE_TIME`], because
+/// slow calls warn of a queue.
 const ABOVE_ANSWERS: f64 = 1.1;
+/// After an overload, the answers that bound the rate are measured over this many samples.
+const OVERLOAD_BOUND_SAMPLES: f64 = 48.0;
+/// After an outage, the answers that bound the rate are measured over this many samples. They are
+/// few, so that the bound follows the quick growth.
+const RECOVERY_BOUND_SAMPLES: f64 = 8.0;
 /// After an outage, the rate doubles in this many seconds.
-const DOUBLING: f64 = 0.15;
+const DOUBLING_TIME: f64 = 0.15;
+/// After an outage, the rate grows at least as `exp(UNANSWERED_GROWTH_PER_SECOND * seconds)`. Long
+/// calls are answered late, so a recovery also goes on without answers.
+const UNANSWERED_GROWTH_PER_SECOND: f64 = 1.0;
 
 /// The answers a second from `since` on, if many of the last calls are slow.
 fn slow_answers(since: ClusterTime, fleet: &Fleet) -> Option<f64> {
     let Fleet { traffic, now, .. } = *fleet;
-    let last = traffic.last_since(since, TIME / 2.0, QUICK_SAMPLES, now);
-    let is_slow = last.slow.sum > 1.0 && last.slow.get() > Some(MANY_SLOW);
-    let calls = traffic.last_since(since, TIME, 2.0 * QUICK_SAMPLES, now);
+    let last = traffic.last_since(since, SLOW_SHARE_TIME, QUICK_SAMPLES, now);
+    let is_slow = last.slow.sum > 1.0 && last.slow.get() > Some(MANY_SLOW_SHARE);
+    let calls = traffic.last_since(since, ANSWERS_TIME, ANSWERS_SAMPLES, now);
     is_slow.then(|| calls.rate(calls.successes))
 }
 
@@ -42,7 +54,7 @@ pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, evaluation: &Evaluat
     let since = current.map_or(ClusterTime::ZERO, |limit| limit.since);
     let answers = slow_answers(since, fleet).filter(|_| fleet.traffic.latency == 0.0)?;
     fleet
-        .several_fail(TIME, 2.0 * QUICK_SAMPLES, evaluation)
+        .several_fail(ANSWERS_TIME, ANSWERS_SAMPLES, evaluation)
         .then(|| Start {
             formula: Formula::Ramp,
             rate: OF_ANSWERS * answers,
@@ -53,31 +65,42 @@ pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, evaluation: &Evaluat
 
 /// Lowers the rate while calls are slow, and otherwise raises it. `time`: the seconds since the
 /// last step.
-pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> (f64, Pressure) {
-    if let Some(answers) = slow_answers(limit.since, fleet) {
-        // The first answers after a stop are those of too few calls.
-        let is_early = seconds(limit.since, fleet.now) < TIME;
-        let rate = if is_early {
+pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> Step {
+    let Some(answers) = slow_answers(limit.since, fleet) else {
+        return Step {
+            rate: raised_rate(limit, fleet, time),
+            pressure: Pressure::Relieved,
+        };
+    };
+    // The first answers after a stop are those of too few calls.
+    let is_early = seconds(limit.since, fleet.now) < ANSWERS_TIME;
+    Step {
+        rate: if is_early {
             limit.rate
         } else {
             OF_ANSWERS * answers
-        };
-        return (rate, Pressure::Overloaded);
+        },
+        pressure: Pressure::Overloaded,
     }
-    let near = fleet.demand.slow.map_or(1.0, |_| ABOVE_ANSWERS);
-    let above = near + (limit.relieved_for(fleet.now) / HASTE).powi(2);
-    // Long calls are answered late, so a recovery also goes on without answers.
-    let (growth, above, samples, least) = match limit.is_recovering() {
-        true => (
-            2_f64.ln() / DOUBLING,
-            MOST_GROWTH,
-            QUICK_SAMPLES / 1.5,
-            time.exp(),
-        ),
-        false => (GROWTH, above, 4.0 * QUICK_SAMPLES, 1.0),
+}
+
+/// The rate after `time` further seconds without slow calls.
+fn raised_rate(limit: &Limit, fleet: &Fleet, time: f64) -> f64 {
+    let grown = |per_second: f64| limit.rate * (per_second * time).exp();
+    let answers = |samples| {
+        let calls = fleet.traffic.last_since(limit.since, 0.0, samples, fleet.now);
+        calls.rate(calls.ended())
     };
-    let calls = fleet.traffic.last_since(limit.since, 0.0, samples, fleet.now);
-    let most = above * calls.rate(calls.ended());
-    let rate = (limit.rate * (growth * time).exp()).min(most);
-    (rate.max(least * limit.rate), Pressure::Relieved)
+    if limit.is_recovering() {
+        let most = MAX_RATE_PER_ANSWERS * answers(RECOVERY_BOUND_SAMPLES);
+        grown(2_f64.ln() / DOUBLING_TIME)
+            .min(most)
+            .max(grown(UNANSWERED_GROWTH_PER_SECOND))
+    } else {
+        let near = fleet.demand.slow.map_or(1.0, |_| ABOVE_ANSWERS);
+        let above = near + (limit.relieved_for(fleet.now) / RELEASE_TIME).powi(2);
+        grown(GROWTH_PER_SECOND)
+            .min(above * answers(OVERLOAD_BOUND_SAMPLES))
+            .max(limit.rate)
+    }
 }

@@ -5,23 +5,35 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::status::shedding::MAX_PAUSE_MS;
 
 /// The weight that the earlier failures keep with each new one.
-const KEPT: f64 = 0.7;
+const FAILURE_DECAY: f64 = 0.7;
 /// The share of the recent failures that a cause needs. It is above a half, so that a mix of two
 /// causes does not change the status with each call.
-const MOST: f64 = 0.75;
+const CAUSE_SHARE: f64 = 0.75;
 /// After so many refusals without a success, the rate limit refuses all calls.
 const BLOCKING_RUN: u64 = 10;
+/// The number of stated times that are kept. It is the fewest whose median ignores one wrong time.
+const STATED_TIMES: usize = 3;
+
+/// What causes most of the recent failures.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum FailureCause {
+    RateLimit,
+    Other,
+    /// The failures are too few, or have several causes.
+    Unclear,
+}
 
 /// What the recent failures say about a rate limit.
 #[derive(Debug, Default)]
 pub(super) struct RateLimit {
-    /// The moving shares of its refusals, and of other failures. Both begin at 0.
+    /// The moving share of the failures that the rate limit has refused. It begins at 0.
     refused: f64,
+    /// The moving share of all other failures. It begins at 0.
     failed: f64,
     /// The refusals since the last success.
     run: u64,
     /// The ends of the times that the last reports of that run have stated, the newest first.
-    stated: [ClusterTime; 3],
+    stated: [ClusterTime; STATED_TIMES],
     /// Whether the last run has stated a time above [`MAX_PAUSE_MS`], as a quota for each minute
     /// does.
     pub(super) has_long_window: bool,
@@ -40,7 +52,7 @@ impl RateLimit {
         }
         let failures = all.failures.saturating_sub(details.invalid) as f64;
         if failures > 0.0 {
-            let weight = 1.0 - KEPT.powf(failures);
+            let weight = 1.0 - FAILURE_DECAY.powf(failures);
             let share = (details.rate_limited as f64 / failures).min(1.0);
             self.refused += weight * (share - self.refused);
             self.failed += weight * (1.0 - share - self.failed);
@@ -55,17 +67,23 @@ impl RateLimit {
         }
     }
 
-    /// Whether it causes the failures. `None`: they are too few, or have several causes.
-    pub(super) fn is_cause(&self) -> Option<bool> {
-        (self.refused.max(self.failed) >= MOST).then_some(self.refused > self.failed)
+    pub(super) fn cause(&self) -> FailureCause {
+        if self.refused.max(self.failed) < CAUSE_SHARE {
+            FailureCause::Unclear
+        } else if self.refused > self.failed {
+            FailureCause::RateLimit
+        } else {
+            FailureCause::Other
+        }
     }
 
-    /// Whether it refuses all calls until a long window ends.
+    /// Whether the rate limit refuses all calls until a long window ends.
     pub(super) fn blocks(&self) -> bool {
         self.has_long_window && self.run >= BLOCKING_RUN
     }
 
-    /// When calls are accepted again. It is the median, so that one wrong time changes nothing.
+    /// When calls are accepted again. It is the median of the stated times, so that one wrong time
+    /// changes nothing.
     pub(super) fn retry_at(&self, now: ClusterTime) -> Option<ClusterTime> {
         let mut ends: Vec<_> = self.stated.into_iter().filter(|end| *end > now).collect();
         ends.sort_unstable();

@@ -1,271 +1,293 @@
 //! Decides that nothing succeeds, and whether load is the cause.
 
 use brama_core::ClusterTime;
-use brama_core::controller::decision::Action;
-use brama_core::controller::observation::AdaptiveCalls;
-use brama_core::event::{DecidingRule, RuleKind};
 
 use super::limit::{Formula, Limit};
-use super::numbers::{CAREFUL_SAMPLES, FEW, PAUSE, QUEUE_TIMEOUTS, SETTLING};
-use super::streak::MEASURED;
-use super::tally::Tally;
+use super::numbers::{CAREFUL_SAMPLES, MIN_EVIDENCE_CALLS, OWN_PAUSE_TIME};
+use super::refused_run::{BLIP_OF_LATENCY, RefusedRun};
 use super::traffic::Calls;
 use super::{Fleet, after, seconds};
-use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
-use crate::table::run::Run;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 use crate::verdict::Verdict;
 
 /// The shortest run of sampled failures that stops a fleet.
 const MIN_RUN: u64 = 10;
-/// A wrong stop lasts as long as a call. So failures must go on for this part of the latency. If
-/// no older call succeeds either, [`LONGEST_BLIP`] seconds are enough.
-const OF_LATENCY: f64 = 0.25;
+/// Failures within this many seconds can be one short blip, however quick calls are.
+const SHORTEST_BLIP: f64 = REPORT_TIME;
+/// The longest blip, in seconds. If no older call succeeds for so long, even slow calls stop.
 const LONGEST_BLIP: f64 = 2.5;
-/// A single client with fewer calls a second has a plain breaker: it has no load to shed.
-const FEW_CALLS: f64 = 10.0;
-/// Under a limit, failures are stray errors while `failures < STRAY * admitted`.
-const STRAY: f64 = 0.25;
-/// A queue grows while `ended < QUEUED * admitted`.
-const QUEUED: f64 = 0.75;
-/// The dependency accepts nothing while `accepted <= ACCEPTED * failures`. A call that is about to
-/// be refused runs too.
-const ACCEPTED: f64 = 0.02;
-/// The part of the clients that must have been refused. A long call is reported only at its end.
-const MOST_CLIENTS: f64 = 0.8;
+/// Under a limit, failures are stray errors while they are less than this part of the admitted
+/// calls.
+const STRAY_SHARE: f64 = 0.25;
+/// Failures come from a quota if more than this part of them is throttled.
+const QUOTA_SHARE: f64 = 0.5;
+/// A limit drains a queue within this many timeouts. A dependency is assumed to drop the calls
+/// beyond a queue of that length.
+const DRAIN_TIMEOUTS: f64 = 3.0;
+/// The seconds after which a quota is expected to have room again.
+const QUOTA_WAIT_TIME: f64 = OWN_PAUSE_TIME;
+/// A client has a long timeout from this multiple of the fleet's median timeout on. A stop waits as
+/// long for its success.
+const LONG_TIMEOUT_FACTOR: f64 = 2.0;
+/// After stray errors, a stop waits for a success for this multiple of the latency.
+const STRAY_WAIT_LATENCIES: f64 = 2.0;
+/// After stray errors, a stop waits for a success for this many seconds if no client states times.
+const UNTIMED_STRAY_WAIT_TIME: f64 = OWN_PAUSE_TIME;
+/// A queue grows while `ended < QUEUED_SHARE * admitted`.
+const QUEUED_SHARE: f64 = 0.75;
+/// The shortest measurement of the answers before a stop, in seconds.
+const CAPACITY_TIME: f64 = 1.0;
+/// A dependency was silent if it has missed this many answers, for longer than a report takes.
+const MISSED_ANSWERS: f64 = 3.0;
 
-/// The calls that have begun since the dependency last accepted some. Older calls can still succeed
-/// and end the run of failures. But `successes + change of the running calls` leaves those out.
-#[derive(Debug, Default)]
-pub(super) struct Refused {
-    since: ClusterTime,
-    failed_at: ClusterTime,
-    failures: f64,
-    accepted: f64,
+/// Why a fleet stops.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum StopCase {
+    /// The dependency refuses all new calls, although older ones can still succeed.
+    Refused,
+    /// The last stop has ended only because nobody called, and the first new call has failed.
+    Resumed,
+    /// A long run is no chance, and no healthy client makes calls.
+    NoHealthyCaller,
+    /// A long run of proven clients is no chance, and has enough witnesses.
+    Witnessed,
+    /// A long run has lasted until its deadline without a success.
+    DeadlinePassed,
+    /// Clients are suspended, and none of the others works.
+    NoneWorks,
 }
 
-impl Refused {
-    /// Counts a report with the calls of one client between `from` and `at`.
-    pub(super) fn count(&mut self, new: &Tally, details: &AdaptiveCalls, from: ClusterTime, at: ClusterTime) {
-        let failures = new.failures - new.throttled - details.timeouts as f64;
-        let are_stray = self.failures < MIN_RUN as f64 && seconds(self.failed_at, at) > SETTLING;
-        if self.failures == 0.0 || are_stray || self.accepted >= self.by_chance() {
-            (self.since, self.failed_at) = (at, at);
-            (self.failures, self.accepted) = (f64::from(failures > 0.0), 0.0);
-        } else if from >= self.since {
-            self.accepted = (self.accepted + new.successes + details.invalid as f64 + new.begun).max(0.0);
-            if failures > 0.0 {
-                (self.failed_at, self.failures) = (at, self.failures + failures);
-            }
-        }
-    }
-
-    /// The calls that a dead dependency can seem to accept.
-    fn by_chance(&self) -> f64 {
-        FEW + ACCEPTED * self.failures
-    }
-
-    /// Whether the refusals are neither a blip, nor chance, nor those of a few clients.
-    pub(super) fn is_outage(&self, fleet: &Fleet, evaluation: &Evaluation) -> bool {
-        let failing = (evaluation.present()).filter(|(_, client)| client.failed_at >= self.since);
-        let least = evaluation.circuit.policy.min_reporters.max(1).into();
-        // A busy client without a failure shows that the others are only sick.
-        let calls = |client: &Client| client.rate() * self.since.ms_until(client.reported_at) as f64;
-        let works = |client: &Client| client.failed_at < self.since && calls(client) >= self.by_chance();
-        fleet.traffic.latency > 0.0
-            && fleet.traffic.rise.is_none()
-            && self.failures >= 2.0 * MEASURED
-            && self.accepted <= ACCEPTED * self.failures
-            && seconds(self.since, self.failed_at) >= SETTLING.max(OF_LATENCY * fleet.traffic.latency)
-            && evaluation.is_significant(self.failures as u64)
-            && failing.count() as f64 >= (MOST_CLIENTS * evaluation.present().count() as f64).max(least)
-            && !evaluation.present().any(|(_, client)| works(client))
-    }
+/// What has made all calls fail.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum StopCause {
+    /// A queue has grown until all calls time out. `capacity`: the successes a second before that.
+    Overload { capacity: f64 },
+    /// The dependency is down, and its calls hang.
+    Hangs,
+    /// The dependency is down, and its calls fail at once.
+    Refuses,
 }
 
-impl Evaluation<'_> {
-    fn is_met_or_schedule<Case>(&mut self, verdict: Verdict<Case>) -> bool {
-        if let Verdict::NotBefore(at) = verdict {
-            self.schedule(at);
-        }
-        matches!(verdict, Verdict::Met(_))
+/// Met if the failures since the last success are neither chance nor those of a few clients.
+/// `limited_at`: when the circuit last had a limit or a stop.
+pub(super) fn case(
+    refused: &RefusedRun,
+    limit: Option<&Limit>,
+    limited_at: ClusterTime,
+    fleet: &Fleet,
+    evaluation: &Evaluation,
+) -> Verdict<StopCase> {
+    if refused.is_outage(fleet, evaluation) {
+        return Verdict::Met(StopCase::Refused);
     }
-
-    /// Opens the circuit of a single client with few calls at `max_attempts`. Unless a user has set
-    /// that option, throttled calls count only if they state a long time.
-    pub(super) fn opens_for_single_client(&mut self) -> bool {
-        let Some((id, client)) = self.present().next() else {
-            return false;
-        };
-        let is_gone = |other: &Client| {
-            !self.is_present(other)
-                && self.silence_ends(other.reported_at, self.tuning.max_silence_ms) < self.now
-        };
-        let is_alone = self.clients().all(|(key, other)| key == id || is_gone(other));
-        let has_few_calls = 1000.0 * client.rate() < FEW_CALLS || (client.successes as f64) < FEW_CALLS;
-        // After a silence, the first client of a stopped fleet seems to be alone.
-        let has_incident = self.circuit.shed.is_some() || self.table.run.has_stopped;
-        let may_open = self.circuit.policy.min_reporters <= 1 && !has_incident;
-        let rule = (client.met_rule()).filter(|_| is_alone && has_few_calls && may_open);
-        let Some((rule, run)) = rule.zip(client.run.as_deref()) else {
-            return false;
-        };
-        let counts_all = self.circuit.sets_max_attempts || rule.kind != RuleKind::MaxAttempts;
-        if counts_all || rule.figure - run.rate_limited as f64 >= rule.threshold {
-            self.open(Some(rule.clone()), Rule::SingleClient);
-            return true;
-        }
-        let is_blocked = run.long_refusals as f64 >= rule.threshold && self.now < run.retry_at;
-        if is_blocked {
-            self.open_for_stated_time(run, rule);
-        }
-        is_blocked
+    let Some(run) = FailingRun::of(limit, fleet, evaluation) else {
+        return Verdict::NotMet;
+    };
+    if evaluation.table.run.has_stopped && limit.is_none() {
+        return Verdict::when(run.failed_at > Some(limited_at)).map(|()| StopCase::Resumed);
     }
+    let first_check_at = match limit {
+        // With a limit, the circuit has its incident already.
+        Some(_) => run.success_due_at,
+        None => run.success_due_at.min(run.deadline),
+    };
+    evaluation.met_from(first_check_at).and_then(|()| {
+        run.by_evidence()
+            .or_else(|| run.by_deadline())
+            .or_else(|| run.by_suspensions())
+    })
+}
 
-    /// Opens the circuit until the time that a rate limit has stated, and at most for `expiry`.
-    fn open_for_stated_time(&mut self, run: &Run, met: &DecidingRule) {
-        // With `expiry = never`, the user wants to end each opening.
-        let expiry_ms = self.circuit.policy.opening_ms(1);
-        let Some(expiry_ms) = expiry_ms.filter(|_| self.circuit.follows_throttling) else {
-            return self.open(Some(met.clone()), Rule::SingleClient);
-        };
-        let stated_ms = self.now.ms_until(run.retry_at).max(1);
-        let rule = DecidingRule {
-            kind: RuleKind::RetryAfter,
-            class: None,
-            figure: stated_ms as f64,
-            threshold: expiry_ms as f64,
-            calls: 0,
-        };
-        let action = Action::Open {
-            rule: Some(rule),
-            period_ms: Some(stated_ms.min(expiry_ms)),
-        };
-        let inputs = [
-            ("throttled", run.long_refusals as f64),
-            ("retry_after", stated_ms as f64 / 1000.0),
-        ];
-        self.act(action, Rule::SingleClient.with(inputs));
-    }
+/// The run of failures of a fleet, with the times by which the rules of a stop decide.
+struct FailingRun<'a> {
+    evaluation: &'a Evaluation<'a>,
+    fleet: &'a Fleet<'a>,
+    began_at: ClusterTime,
+    /// The last failure of a client, unless its run ends with a wrong request.
+    failed_at: Option<ClusterTime>,
+    /// Until when the failures can be a blip.
+    blip_ends_at: ClusterTime,
+    /// Until when a success can still be on its way.
+    success_due_at: ClusterTime,
+    /// When the wait for the quiet clients ends.
+    deadline: ClusterTime,
+}
 
-    /// Whether the failures since the last success are neither chance nor those of a few clients.
-    /// `limited_at`: when the circuit last had a limit or a stop.
-    pub(super) fn nothing_succeeds(
-        &mut self,
-        limit: Option<&Limit>,
-        limited_at: ClusterTime,
-        fleet: &Fleet,
-    ) -> bool {
-        let run = &self.table.run;
+impl<'a> FailingRun<'a> {
+    /// `None`: no call has failed since the last success.
+    fn of(limit: Option<&Limit>, fleet: &'a Fleet, evaluation: &'a Evaluation) -> Option<Self> {
+        let run = &evaluation.table.run;
         // The success that has ended a stop need not be sampled, and then resets only `failures`.
-        let Some(began_at) = run.began_at().filter(|_| run.failures > 0) else {
-            return false;
-        };
-
-        let unanswered = self
+        let began_at = run.began_at().filter(|_| run.failures > 0)?;
+        let unanswered = evaluation
             .clients()
             .filter(|(_, client)| !client.ends_with_wrong_requests());
-        let failed_at = unanswered.map(|(_, client)| client.failed_at).max();
-        // The stop has ended only because nobody called, and the first new call has failed.
-        if run.has_stopped && limit.is_none() {
-            return failed_at > Some(limited_at);
-        }
-        let latest = self.silence_ends(began_at, self.tuning.max_silence_ms);
+        let blip = (fleet.traffic.latency * BLIP_OF_LATENCY).min(LONGEST_BLIP);
         // A stray failure can have begun the run long before a blip.
-        let blip = (fleet.traffic.latency * OF_LATENCY).min(LONGEST_BLIP);
-        let blip_ends_at = after(
-            run.met_at.filter(|_| blip > REPORT_TIME).unwrap_or(began_at),
-            blip,
-        );
-        let due_at = after(began_at, self.time_for_a_success(limit, fleet, began_at)).max(blip_ends_at);
-        // With a limit, the circuit has its incident already.
-        if !self.has_come(limit.map_or(due_at.min(latest), |_| due_at)) {
-            return false;
+        let blip_began_at = run.met_at.filter(|_| blip > SHORTEST_BLIP).unwrap_or(began_at);
+        let blip_ends_at = after(blip_began_at, blip);
+        let wait = time_for_a_success(limit, began_at, fleet, evaluation);
+        Some(Self {
+            evaluation,
+            fleet,
+            began_at,
+            failed_at: unanswered.map(|(_, client)| client.failed_at).max(),
+            blip_ends_at,
+            success_due_at: after(began_at, wait).max(blip_ends_at),
+            deadline: evaluation.silence_ends(began_at, evaluation.tuning.max_silence_ms),
+        })
+    }
+
+    /// Met if the run is long, still goes on, and speaks for the whole fleet.
+    fn by_evidence(&self) -> Verdict<StopCase> {
+        let evaluation = self.evaluation;
+        let run = &evaluation.table.run;
+        if !self.goes_on() || !self.is_long() {
+            Verdict::NotMet
+        } else if evaluation.is_significant(run.failures) && !evaluation.are_calling(evaluation.healthy()) {
+            Verdict::Met(StopCase::NoHealthyCaller)
+        } else if run.proven >= MIN_RUN && evaluation.is_significant(run.counted) {
+            evaluation.witnessed().map(|()| StopCase::Witnessed)
+        } else {
+            Verdict::NotMet
         }
-        let failing = self.clients().filter(|(_, client)| client.failures() > 0).count();
+    }
+
+    /// Met if a long run has lasted until its deadline.
+    fn by_deadline(&self) -> Verdict<StopCase> {
+        let is_over = || Verdict::when(self.is_long() && self.is_no_blip());
+        let verdict = self.evaluation.met_from(self.deadline).and_then(|()| is_over());
+        verdict.map(|()| StopCase::DeadlinePassed)
+    }
+
+    /// Met if no client works. The failures of suspended clients make no run long.
+    fn by_suspensions(&self) -> Verdict<StopCase> {
+        let evaluation = self.evaluation;
+        if evaluation.circuit.suspended.is_empty() {
+            return Verdict::NotMet;
+        }
+        let has_lasted = self.deadline <= evaluation.now && self.is_no_blip();
+        let is_evident = self.goes_on() && evaluation.is_significant(evaluation.table.run.failures);
+        match has_lasted || is_evident {
+            true => evaluation.none_works().map(|_| StopCase::NoneWorks),
+            false => Verdict::NotMet,
+        }
+    }
+
+    fn failing_clients(&self) -> usize {
+        self.evaluation
+            .clients()
+            .filter(|(_, client)| client.failures() > 0)
+            .count()
+    }
+
+    /// Whether the run has enough failures, of `min_reporters` clients.
+    fn is_long(&self) -> bool {
+        let run = &self.evaluation.table.run;
         // Without times, a run of samples can be a queue that is just as long as the timeout.
-        let has_times = fleet.traffic.latency > 0.0;
-        let length = if has_times { run.length() } else { run.failures };
-        let is_long = length >= MIN_RUN && failing.max(1) >= self.circuit.policy.min_reporters as usize;
-        let is_certain = run.proven >= MIN_RUN && self.is_significant(run.counted);
-        let is_alone = self.is_significant(run.failures) && !self.are_calling(self.healthy());
-        let is_fresh = failed_at >= Some(due_at);
-        if is_long && is_fresh && (is_alone || (is_certain && self.is_met_or_schedule(self.witnessed()))) {
+        let length = match self.fleet.traffic.latency > 0.0 {
+            true => run.length(),
+            false => run.failures,
+        };
+        let min_reporters = self.evaluation.circuit.policy.min_reporters as usize;
+        length >= MIN_RUN && self.failing_clients().max(1) >= min_reporters
+    }
+
+    /// Whether a call has failed after the time for a success.
+    fn goes_on(&self) -> bool {
+        self.failed_at >= Some(self.success_due_at)
+    }
+
+    /// At the deadline: whether the failures were more than a blip that silence has followed.
+    fn is_no_blip(&self) -> bool {
+        // Callers of the plain API have no row, so the times of their failures are not known.
+        if self.failing_clients() == 0 {
             return true;
         }
         // Silence does not turn the last failures of a fleet that has left into an outage.
-        let has_left = fleet.demand.clients == 0.0 && failing > 0 && !self.is_significant(run.failures);
-        // Callers of the plain API have no row.
-        let is_late = self.has_come(latest)
-            && !has_left
-            && (is_fresh
-                || failing == 0
-                || failed_at >= Some(after(began_at, REPORT_TIME).max(blip_ends_at)));
-        (is_long && is_late)
-            || (!self.circuit.suspended.is_empty()
-                && (is_late || (is_fresh && self.is_significant(run.failures)))
-                && self.is_met_or_schedule(self.none_works()))
-    }
-
-    /// How long a run of failures can last although a success is on its way.
-    fn time_for_a_success(&self, limit: Option<&Limit>, fleet: &Fleet, began_at: ClusterTime) -> f64 {
-        let Fleet { traffic, demand, now } = *fleet;
-        let failed = traffic.last_since(began_at, 0.0, MIN_RUN as f64, now);
-        let (times_out, timeout) = (failed.timeouts > 0.0, demand.timeout.unwrap_or(traffic.latency));
-        let is_patient =
-            |(_, client): (u128, &Client)| client.load.timeout_ms as f64 / 1000.0 > 2.0 * timeout;
-        let is_stray = |limit: &Limit| failed.rate(failed.failures) < STRAY * limit.rate.min(demand.total);
-        match limit.and_then(Limit::overload_formula) {
-            Some(Formula::Queue(_)) if traffic.rise.is_some() && !fleet.are_refused(&failed, timeout) => {
-                QUEUE_TIMEOUTS * timeout
-            }
-            // A quota has room again soon.
-            _ if failed.throttled > failed.failures / 2.0 => PAUSE,
-            // A client with a longer timeout can still succeed.
-            _ if times_out && self.healthy().any(is_patient) => 2.0 * timeout,
-            // The calls that hang have taken all places of the limit.
-            _ if times_out && limit.is_some() => timeout,
-            // Quick errors of a few calls arrive before the slow successes of all others.
-            _ if limit.is_some_and(is_stray) && traffic.latency == 0.0 => PAUSE,
-            _ if limit.is_some_and(is_stray) => 2.0 * traffic.latency,
-            // A call that began before the last success shows nothing new by its timeout.
-            _ if times_out => timeout - traffic.latency - seconds(traffic.succeeded_at, began_at),
-            // A blip can end all calls that run, and the successes of later ones take their time.
-            _ => traffic.latency.min(REPORT_TIME),
+        let has_left = self.fleet.demand.clients == 0.0;
+        if has_left && !self.evaluation.is_significant(self.evaluation.table.run.failures) {
+            return false;
         }
+        let blip_ends_at = after(self.began_at, SHORTEST_BLIP).max(self.blip_ends_at);
+        self.goes_on() || self.failed_at >= Some(blip_ends_at)
     }
 }
 
-impl Fleet<'_> {
-    /// Whether too few calls run for these failures to have waited in a queue, by Little's law.
-    fn are_refused(&self, failed: &Calls, timeout: f64) -> bool {
-        failed.timeouts == 0.0 && OUTLIER * self.demand.running < failed.rate(failed.failures) * timeout
+/// The seconds for which a run of failures can last although a success is on its way.
+fn time_for_a_success(
+    limit: Option<&Limit>,
+    began_at: ClusterTime,
+    fleet: &Fleet,
+    evaluation: &Evaluation,
+) -> f64 {
+    let Fleet { traffic, demand, now } = *fleet;
+    let failed = traffic.last_since(began_at, 0.0, MIN_RUN as f64, now);
+    let times_out = failed.timeouts > 0.0;
+    let timeout = demand.timeout.unwrap_or(traffic.latency);
+    let long_timeout = LONG_TIMEOUT_FACTOR * timeout;
+    let has_long_timeout =
+        |(_, client): (u128, &Client)| client.load.timeout_ms as f64 / 1000.0 > long_timeout;
+    let are_stray =
+        limit.is_some_and(|limit| failed.rate(failed.failures) < STRAY_SHARE * limit.rate.min(demand.total));
+    match limit.and_then(Limit::overload_formula) {
+        Some(Formula::Queue(_)) if traffic.rise.is_some() && !are_refused(&failed, timeout, fleet) => {
+            DRAIN_TIMEOUTS * timeout
+        }
+        _ if failed.throttled > failed.failures * QUOTA_SHARE => QUOTA_WAIT_TIME,
+        // A client with a longer timeout can still succeed.
+        _ if times_out && evaluation.healthy().any(has_long_timeout) => long_timeout,
+        // The calls that hang have taken all slots of the limit.
+        _ if times_out && limit.is_some() => timeout,
+        // Quick errors of a few calls arrive before the slow successes of all others.
+        _ if are_stray && traffic.latency == 0.0 => UNTIMED_STRAY_WAIT_TIME,
+        _ if are_stray => STRAY_WAIT_LATENCIES * traffic.latency,
+        // A call that began before the last success shows nothing new by its timeout.
+        _ if times_out => timeout - traffic.latency - seconds(traffic.succeeded_at, began_at),
+        // A blip can end all calls that run, and the successes of later ones take their time.
+        _ => traffic.latency.min(SHORTEST_BLIP),
     }
 }
 
-/// When all calls have begun to fail: the capacity if a queue is the cause, and whether calls hang.
-pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool) {
+/// Whether too few calls run for these failures to have waited in a queue, by Little's law.
+fn are_refused(failed: &Calls, timeout: f64, fleet: &Fleet) -> bool {
+    failed.timeouts == 0.0 && OUTLIER * fleet.demand.running < failed.rate(failed.failures) * timeout
+}
+
+/// The cause of a stop that begins now.
+pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> StopCause {
     let Fleet { traffic, demand, now } = *fleet;
     let admitted = limit.map_or(demand.total, |limit| limit.rate);
-    let last = traffic.last(1.0, CAREFUL_SAMPLES, traffic.succeeded_at);
+    let last = traffic.last(CAPACITY_TIME, CAREFUL_SAMPLES, traffic.succeeded_at);
+    let answers = last.rate(last.successes);
     let failed = traffic.last(0.0, MIN_RUN as f64, now);
     let times_out = failed.timeouts > 0.0;
-    let are_refused = |timeout| fleet.are_refused(&failed, timeout);
     let has_queued = match limit.and_then(Limit::overload_formula) {
-        _ if demand.timeout.is_some_and(are_refused) => false,
+        _ if demand
+            .timeout
+            .is_some_and(|timeout| are_refused(&failed, timeout, fleet)) =>
+        {
+            false
+        }
         // Far below the last answers, a queue would have drained.
-        Some(Formula::Queue(_)) if OUTLIER * admitted < last.rate(last.successes) => false,
-        Some(Formula::Queue(_)) => return (Some(admitted), true),
+        Some(Formula::Queue(_)) if OUTLIER * admitted < answers => false,
+        Some(Formula::Queue(_)) => return StopCause::Overload { capacity: admitted },
         Some(Formula::Refusals(_)) => false,
         Some(Formula::Ramp) => true,
         None if traffic.latency > 0.0 && traffic.rise.is_none() => false,
-        None => times_out || last.rate(last.ended()) < QUEUED * admitted,
+        None => times_out || last.rate(last.ended()) < QUEUED_SHARE * admitted,
     };
-    let gap = REPORT_TIME.max(FEW * last.time / last.samples.max(1.0));
-    let was_silent = traffic.silence.is_some_and(|silence| silence > gap);
-    let is_overload = has_queued && !was_silent && last.samples_of(last.successes) >= FEW;
-    let capacity = is_overload.then(|| last.rate(last.successes).min(admitted / QUEUED));
-    (capacity, times_out || was_silent || is_overload)
+    let longest_gap = REPORT_TIME.max(MISSED_ANSWERS * last.time / last.samples.max(1.0));
+    if traffic.silence.is_some_and(|silence| silence > longest_gap) {
+        StopCause::Hangs
+    } else if has_queued && last.samples_of(last.successes) >= MIN_EVIDENCE_CALLS {
+        let capacity = answers.min(admitted / QUEUED_SHARE);
+        StopCause::Overload { capacity }
+    } else if times_out {
+        StopCause::Hangs
+    } else {
+        StopCause::Refuses
+    }
 }

@@ -2,28 +2,39 @@
 
 use brama_core::ClusterTime;
 
-use super::check::RECENT;
-use super::numbers::{PAUSE, SETTLING};
+use super::numbers::{OWN_PAUSE_TIME, REGULAR_REPORT_TIME};
 use super::refusals::Refusal::{self, Failures, Throttled};
-use super::refusals::{MANY_FAILURES, MANY_THROTTLED};
+use super::refusals::{MANY_FAILURES_SHARE, MANY_THROTTLED_SHARE};
 use super::seconds;
 use super::tally::Tally;
 use crate::Rule;
 use crate::tuning::REPORT_TIME;
 
-/// The fewest refusals that begin a limit. A measurement needs `4 * MEASURED` calls.
-pub(super) const MEASURED: f64 = 20.0;
+/// The fewest calls of a streak that show what the dependency serves without a limit.
+const MEASURED_CALLS: f64 = 80.0;
+/// The calls of a streak decay with a memory of this many refusals.
+const MEMORY_REFUSALS: f64 = 160.0;
+/// The memory of a streak is at least this many seconds, however many refusals they have.
+const MIN_MEMORY_TIME: f64 = 2.0;
+/// A streak ends after this many seconds without a report. An idle time would lower its rates.
+const IDLE_STREAK_TIME: f64 = 20.0;
+/// A streak ends when it lacks more than this many refusals for its share. So its first successes
+/// do not end it.
+const MISSING_REFUSALS: f64 = 2.0;
+/// A gap between two reports is unusual from this multiple of the longest earlier one on.
+const UNUSUAL_GAP_FACTOR: f64 = 2.0;
+/// The seconds for which reports lack calls after an unusual gap, as in an election.
+const INCOMPLETE_TIME: f64 = OWN_PAUSE_TIME;
 
 /// The calls since refusals of one kind have become frequent.
 #[derive(Debug, Default)]
 pub(super) struct Streak {
     pub(super) since: ClusterTime,
-    /// The calls of the streak. They decay exponentially, with a memory of `8 * MEASURED` refusals
-    /// and of at least 2 s.
+    /// The calls of the streak. They decay exponentially: see [`MEMORY_REFUSALS`].
     pub(super) calls: Tally,
     /// The longest time between two reports, in seconds.
     longest_gap: f64,
-    /// After an unusual gap, as in an election, reports lack calls for this many further seconds.
+    /// After an unusual gap, reports lack calls for this many further seconds.
     incomplete_for: f64,
 }
 
@@ -32,8 +43,23 @@ impl Streak {
     /// less than a second, only the clients with failures have reported.
     pub(super) fn is_measured(&self) -> bool {
         self.incomplete_for <= 0.0
-            && self.calls.time >= SETTLING
-            && self.calls.successes + self.calls.failures >= 4.0 * MEASURED
+            && self.calls.time >= REGULAR_REPORT_TIME
+            && self.calls.successes + self.calls.failures >= MEASURED_CALLS
+    }
+
+    /// Counts the calls of a report, of which `refused` are refusals of the streak's kind.
+    fn count(&mut self, new: &Tally, refused: f64, lag: f64, at: ClusterTime) {
+        let age = seconds(self.since, at);
+        let gap = new.time.min(age);
+        self.incomplete_for = match gap > UNUSUAL_GAP_FACTOR * self.longest_gap.max(REPORT_TIME) {
+            true => INCOMPLETE_TIME,
+            false => self.incomplete_for - gap,
+        };
+        self.longest_gap = self.longest_gap.max(gap);
+        if age - new.time >= lag {
+            let kept = (-(refused / MEMORY_REFUSALS).min(new.time / MIN_MEMORY_TIME)).exp();
+            self.calls.add(kept, new);
+        }
     }
 }
 
@@ -58,28 +84,23 @@ impl Streaks {
     /// Counts the calls of a report. `lag`: the seconds for which reports still have calls from
     /// before the streak.
     pub(super) fn count(&mut self, new: &Tally, lag: f64, at: ClusterTime) {
-        for (refusal, many) in [(Throttled, MANY_THROTTLED), (Failures, MANY_FAILURES)] {
-            let (index, refused) = (&mut self.0[refusal as usize], refusal.count(new));
-            // An idle time would lower the measured rates.
-            index.take_if(|_| new.time > RECENT);
-            if refused > 0.0 && index.is_none() {
-                index.insert(Box::default()).since = at;
+        for (refusal, least_share) in [(Throttled, MANY_THROTTLED_SHARE), (Failures, MANY_FAILURES_SHARE)] {
+            let entry = &mut self.0[refusal as usize];
+            let refused = refusal.count(new);
+            if new.time > IDLE_STREAK_TIME {
+                *entry = None;
             }
-            let Some(streak) = index else { continue };
-            let (age, calls) = (seconds(streak.since, at), &mut streak.calls);
-            let gap = new.time.min(age);
-            let is_unusual = gap > 2.0 * streak.longest_gap.max(REPORT_TIME);
-            streak.incomplete_for = if is_unusual {
-                PAUSE
-            } else {
-                streak.incomplete_for - gap
-            };
-            streak.longest_gap = streak.longest_gap.max(gap);
-            if age - new.time >= lag {
-                calls.add((-(refused / (8.0 * MEASURED)).min(new.time / 2.0)).exp(), new);
+            if refused > 0.0 && entry.is_none() {
+                *entry = Some(Box::new(Streak {
+                    since: at,
+                    ..Streak::default()
+                }));
             }
-            if refusal.count(calls) + 2.0 < many * (calls.successes + calls.failures) {
-                *index = None;
+            let Some(streak) = entry else { continue };
+            streak.count(new, refused, lag, at);
+            let calls = &streak.calls;
+            if refusal.count(calls) + MISSING_REFUSALS < least_share * (calls.successes + calls.failures) {
+                *entry = None;
             }
         }
     }

@@ -7,7 +7,7 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use super::numbers::SILENT_CALLS;
 
 /// Ignored calls are unusual once the share of the others falls to this part of what it was.
-const FEW_COUNTED: f64 = 0.3;
+const UNUSUAL_COUNTED_PART: f64 = 0.3;
 
 /// Finds that admitted calls are ignored far more often than before, and that none succeeds. A
 /// rejection can cancel them, as in a fan-out.
@@ -15,7 +15,8 @@ const FEW_COUNTED: f64 = 0.3;
 pub(super) struct Cancelled {
     /// The share of the calls that were not ignored before.
     pub(super) counted_share: f64,
-    /// Since the last success: `ignored - failures * (1 / (FEW_COUNTED * counted_share) - 1)`.
+    /// Since the last success:
+    /// `ignored - failures * (1 / (UNUSUAL_COUNTED_PART * counted_share) - 1)`.
     pub(super) excess: f64,
 }
 
@@ -27,13 +28,15 @@ impl Cancelled {
         }
     }
 
-    /// Late failures count too, because clients report ignored calls under any generation.
+    /// Counts the calls of a report. Late failures count too, because clients report ignored calls
+    /// under any generation.
     pub(super) fn count(&mut self, calls: &Summary) {
-        let explained = calls.failures as f64 * (1.0 / (FEW_COUNTED * self.counted_share) - 1.0);
+        let explained = calls.failures as f64 * (1.0 / (UNUSUAL_COUNTED_PART * self.counted_share) - 1.0);
         self.excess =
             (self.excess + calls.ignored as f64 - explained).max(0.0) * f64::from(calls.successes == 0);
     }
 
+    /// Whether so many outcomes are missing that it is no chance.
     pub(super) fn are_many(self) -> bool {
         self.excess * self.counted_share >= SILENT_CALLS
     }
@@ -83,7 +86,9 @@ impl Tally {
             return new;
         }
         // Clients report rejections under any generation, and their load in any item.
-        (new.rejected, new.ignored, new.begun) = (all.rejected as f64, all.ignored as f64, begun);
+        new.rejected = all.rejected as f64;
+        new.ignored = all.ignored as f64;
+        new.begun = begun;
         if !calls.is_late {
             new.successes = all.successes as f64;
             new.failures = all.failures.saturating_sub(details.invalid) as f64;

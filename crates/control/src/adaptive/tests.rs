@@ -1,17 +1,19 @@
-//! Each formula and the check, with made-up calls. `bench/outages` judges them together.
+//! Each formula and the check, with made-up calls. `bench/outages` tests them together.
 
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::report::{Load, Outcome};
 use brama_core::{ClusterTime, Summary};
 
-use super::check::{LimitStatus, Trial, Waits};
+use super::check::{LimitStatus, Trial};
 use super::demand::Demand;
-use super::limit::{Formula, Limit};
+use super::limit::{Formula, Limit, Usage};
 use super::queue::Queue;
 use super::refusals::Refusal;
+use super::stop::StopCause;
 use super::streak::Streaks;
 use super::tally::{Cancelled, Tally, Yield};
 use super::traffic::Traffic;
+use super::waits::Waits;
 use super::{Fleet, Reporter, after, stop};
 use crate::Rule;
 use crate::table::load::ClientLoad;
@@ -150,12 +152,12 @@ impl Bench {
     }
 
     fn limit(&self, formula: Formula, rate: f64) -> Limit {
-        Limit::new(formula, rate, true, self.now)
+        Limit::for_overload(formula, rate, self.now)
     }
 
     /// Plays the calls with a step after each fifth of a second. Returns whether the last step
     /// finds the limit unused, and the capacity that it measures.
-    fn step(&mut self, limit: &mut Limit, time: f64, rate: f64, calls: &[Call]) -> (bool, Option<f64>) {
+    fn step(&mut self, limit: &mut Limit, time: f64, rate: f64, calls: &[Call]) -> (Usage, Option<f64>) {
         let demand = Demand::equal(100.0, 0.0);
         let step = |_| {
             self.play(0.2, rate, calls);
@@ -193,12 +195,12 @@ impl Bench {
             is_falling,
         };
         let trial = self.trial.as_mut()?;
-        let (reason, least) = trial.objection(status, &fleet)?;
-        self.waits.propose(trial, least, self.now);
+        let objection = trial.check(status, &fleet)?;
+        self.waits.propose(trial, objection.ends_wait, self.now);
         if let Some(wait) = self.waits.proposed.take() {
             self.waits.insert(wait, self.now);
         }
-        Some(reason.rule)
+        Some(objection.reason.rule)
     }
 
     /// Begins a limit without a baseline, for calls of which this share was not ignored.
@@ -258,14 +260,14 @@ fn the_formula_of_a_queue_follows_the_answers_and_keeps_half_of_the_timeout() {
     let mut bench = Bench::after(Took(0.1));
     let mut limit = bench.limit(Formula::Queue(Queue::empty(&bench.traffic)), 40.0);
     let step = bench.step(&mut limit, 3.0, 20.0, &[Took(0.75)]);
-    assert!(matches!(step, (false, Some(capacity)) if (capacity - 20.0).abs() < 2.0));
+    assert!(matches!(step, (Usage::Needed, Some(capacity)) if (capacity - 20.0).abs() < 2.0));
     assert!((17.0..23.0).contains(&limit.rate), "{}", limit.rate);
     // Little's law: running calls = rate * latency.
-    let (_, running) = limit.admit(&bench.fleet(&Demand::equal(100.0, 0.0)));
+    let running = limit.admitted(&bench.fleet(&Demand::equal(100.0, 0.0))).limit;
     assert!((running.total - 0.5 * limit.rate).abs() < 0.01, "{running:?}");
     assert!(matches!(
         bench.step(&mut limit, 8.0, 100.0, &[Took(0.1)]),
-        (true, None)
+        (Usage::Unused, None)
     ));
 }
 
@@ -276,11 +278,11 @@ fn the_formula_of_a_queue_drains_while_most_calls_time_out() {
     for took in [0.25, 0.6, 0.9] {
         bench.step(&mut limit, 0.4, 20.0, &[Took(took)]);
     }
-    assert!(!limit.drains());
+    assert!(!limit.is_draining());
     bench.step(&mut limit, 0.6, 40.0, &[TimedOut]);
-    assert!(limit.drains());
+    assert!(limit.is_draining());
     bench.step(&mut limit, 1.0, 20.0, &[Took(0.1)]);
-    assert!(!limit.drains());
+    assert!(!limit.is_draining());
 }
 
 #[test]
@@ -292,7 +294,7 @@ fn the_formula_of_refusals_falls_to_the_accepted_rate_and_grows_without_refusals
         assert!((45.0..55.0).contains(&limit.rate), "{refusal:?}: {}", limit.rate);
         assert!(matches!(
             bench.step(&mut limit, 12.0, 100.0, &[Took(0.1)]),
-            (true, None)
+            (Usage::Unused, None)
         ));
     }
 }
@@ -302,7 +304,7 @@ fn the_formula_of_refusals_lowers_the_rate_once_while_a_quota_blocks_all_calls()
     let mut bench = Bench::after(Took(0.1));
     let mut limit = bench.limit(Formula::Refusals(Refusal::Throttled), 100.0);
     bench.step(&mut limit, 2.0, 100.0, &[Throttled]);
-    assert!(limit.drains());
+    assert!(limit.is_draining());
     assert_eq!(limit.rate, 85.0);
 }
 
@@ -321,17 +323,17 @@ fn a_stop_has_a_capacity_only_after_a_queue() {
     let demand = Demand::equal(40.0, 0.0);
     let mut dead = Bench::after(Took(0.1));
     dead.play(0.5, 40.0, &[Refused]);
-    assert_eq!(stop::cause(None, &dead.fleet(&demand)), (None, false));
+    assert_eq!(stop::cause(None, &dead.fleet(&demand)), StopCause::Refuses);
 
     let mut full = Bench::after(Took(0.1));
     for took in [0.2, 0.35, 0.5, 0.7, 0.9] {
         full.play(0.4, 20.0, &[Took(took)]);
     }
     full.play(0.5, 40.0, &[TimedOut]);
-    let (capacity, hangs) = stop::cause(None, &full.fleet(&demand));
+    let cause = stop::cause(None, &full.fleet(&demand));
     assert!(
-        hangs && capacity.is_some_and(|rate| (rate - 20.0).abs() < 2.0),
-        "{capacity:?}"
+        matches!(cause, StopCause::Overload { capacity } if (capacity - 20.0).abs() < 2.0),
+        "{cause:?}"
     );
 }
 
@@ -346,7 +348,7 @@ fn the_check_keeps_a_limit_that_only_replaces_refusals() {
 }
 
 #[test]
-fn neither_the_check_nor_the_formula_judges_the_refusals_of_the_earlier_load() {
+fn neither_the_check_nor_the_formula_counts_the_refusals_of_the_earlier_load() {
     let mut bench = Bench::after(Took(0.1));
     bench.begin_check(&[Took(0.1), Throttled]);
     let mut limit = bench.limit(Formula::Refusals(Refusal::Throttled), 20.0);

@@ -6,34 +6,49 @@ use brama_core::ClusterTime;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
 use super::answers::{LastAnswers, Timing};
-use super::numbers::{CAREFUL_SAMPLES, FEW, PAUSE, SILENT_CALLS};
+use super::numbers::{CAREFUL_SAMPLES, OWN_PAUSE_TIME, REGULAR_REPORT_TIME, SILENT_CALLS};
 use super::tally::Tally;
 use super::{Reporter, seconds};
 use crate::tuning::REPORT_TIME;
 
 /// The number of slices in the history of calls.
 const SLICES: usize = 64;
-/// A slice lasts `max(SLICE_TIME, latency / 8)` seconds.
+/// The shortest slice, in seconds.
 const SLICE_TIME: f64 = 0.05;
+/// The most slices in the time of one call, so that the history covers several long calls.
+const SLICES_PER_CALL: f64 = 8.0;
 /// A controller that is short of memory drops only slices that are older than this many seconds. So
 /// a busy circuit keeps all.
 const OLD_SLICE_TIME: f64 = 10.0;
 /// The largest fleet whose calls all count as sampled, because its clients report so often.
-const FEW_CLIENTS: usize = 24;
+const MAX_UNSAMPLED_CLIENTS: usize = 24;
 /// The number of successes in the moving average of the current latency.
 const AVERAGED_SUCCESSES: f64 = 5.0;
+/// The number of successes in the moving average [`Traffic::of_timeout`].
+const OF_TIMEOUT_SUCCESSES: f64 = 3.0;
+/// The usual latency is known once it rests on more than this many successes.
+const MIN_USUAL_SUCCESSES: f64 = 5.0;
+/// The number of successes that give the first latency of a rise.
+const FIRST_RISE_SUCCESSES: f64 = 3.0;
+/// No rise begins while most of this many last samples have failed. When an outage begins, the last
+/// successes are those of the longest calls.
+const RISE_SAMPLES: f64 = 10.0;
+/// A failure among this many last samples can be a sign of too much load.
+const RECENT_FAILURE_SAMPLES: f64 = 5.0;
+/// The longest time for which reports are assumed to lag behind long calls, in seconds.
+const MAX_REPORT_LAG: f64 = OWN_PAUSE_TIME;
 /// The usual figures decay with the time constant `max(USUAL_TIME, USUAL_CALLS * latency)` seconds.
 const USUAL_TIME: f64 = 20.0;
 /// The usual figures cover at least the time of this many calls in a row: see [`USUAL_TIME`].
 const USUAL_CALLS: f64 = 10.0;
-/// The latency has risen if `latency > RISEN * usual_latency`. A smaller change can be noise.
-pub(super) const RISEN: f64 = 1.5;
+/// The latency has risen if `latency > RISE_FACTOR * usual_latency`. A smaller change can be noise.
+pub(super) const RISE_FACTOR: f64 = 1.5;
 /// A latency of up to this many seconds has not risen, because a busy host adds as much to any
 /// call. Otherwise the outage of a quick dependency would look like the end of a queue.
-const JITTER: f64 = 0.002;
-/// After a silence, a success with `took > JUMP * latency` begins a new rise. A delay causes such a
-/// jump, and a queue does not.
-const JUMP: f64 = 1.8;
+const JITTER_TIME: f64 = 0.002;
+/// After a silence, a success with `took > JUMP_FACTOR * latency` begins a new rise. A delay causes
+/// such a jump, and a queue does not.
+const JUMP_FACTOR: f64 = 1.8;
 
 /// The calls that have ended in some time. A sampled call counts for all that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,11 +129,13 @@ fn smoothed(mean: f64, took: f64) -> f64 {
 
 impl Mean {
     fn add(&mut self, sum: f64, count: f64) {
-        (self.sum, self.count) = (self.sum + sum, self.count + count);
+        self.sum += sum;
+        self.count += count;
     }
 
     fn decay(&mut self, kept: f64) {
-        (self.sum, self.count) = (kept * self.sum, kept * self.count);
+        self.sum *= kept;
+        self.count *= kept;
     }
 
     pub(super) fn get(self) -> Option<f64> {
@@ -145,6 +162,7 @@ impl Calls {
         self.share(calls) * self.samples
     }
 
+    /// The calls a second, for one of the counts.
     pub(super) fn rate(&self, calls: f64) -> f64 {
         calls / self.time.max(SLICE_TIME)
     }
@@ -170,7 +188,7 @@ impl Calls {
     /// The calls of a report, without their time and their latency.
     fn of(calls: &ReportedCalls, details: &AdaptiveCalls, clients: usize) -> Self {
         let all = &calls.summary;
-        let (weight, successes, failures) = match calls.picked.filter(|_| clients > FEW_CLIENTS) {
+        let (weight, successes, failures) = match calls.picked.filter(|_| clients > MAX_UNSAMPLED_CLIENTS) {
             Some(of) => (
                 details.calls_per_pick,
                 of.calls - of.failures - of.slow,
@@ -198,8 +216,8 @@ impl Calls {
 }
 
 impl Traffic {
-    /// Returns whether the calls can be a sign of too much load. With few clients, it does so at
-    /// most once for each slice.
+    /// Counts the calls of a report. Returns whether they can be a sign of too much load. With few
+    /// clients, it does so at most once for each slice.
     pub(super) fn count(
         &mut self,
         calls: &ReportedCalls,
@@ -217,37 +235,24 @@ impl Traffic {
         if new.samples == 0.0 && new.slow.count == 0.0 {
             return false;
         }
-        if let Some(reporter) = reporter.filter(|own| new.successes > 0.0 && own.load.latency > 0.0) {
-            // A success can seem longer than its timeout if its process has stalled.
-            let timeout = reporter.load.timeout(self.usual_latency());
-            let took = reporter.load.latency.min(timeout.unwrap_or(f64::MAX));
-            let counted = match self.answers.evaluate(&reporter, at) {
-                Timing::Typical => {
-                    self.count_rise(took, is_free, at);
-                    Some(took)
-                }
-                // Long calls take workers from the quick ones, but only if those have to wait.
-                Timing::Overtaken(longest) => self.rise.map(|_| took.min(longest)),
-                Timing::Doubtful => None,
-            };
-            let load = reporter.load;
-            load.count_excess(load.latency - counted.unwrap_or(self.latency));
-            if let Some(took) = counted {
-                new.latency.add(took, 1.0);
-                self.latency = smoothed(self.latency, took);
-                let used = (1000.0 * took / load.timeout_ms as f64).min(1.0);
-                self.of_timeout += (used - self.of_timeout) / FEW;
-            }
+        if let Some(reporter) = reporter.filter(|own| new.successes > 0.0 && own.load.latency > 0.0)
+            && let Some(took) = self.count_success(reporter, is_free, at)
+        {
+            new.latency.add(took, 1.0);
         }
-        let is_sampled = calls.picked.map(|picked| picked.calls > picked.failures);
-        if is_sampled.unwrap_or(calls.summary.successes > 0) {
-            (self.succeeded_at, self.silence) = (at, None);
+        let has_sampled_success = match calls.picked {
+            Some(sample) => sample.calls > sample.failures,
+            None => calls.summary.successes > 0,
+        };
+        if has_sampled_success {
+            self.succeeded_at = at;
+            self.silence = None;
         } else if new.failures > 0.0 {
             self.silence.get_or_insert(seconds(self.succeeded_at, at));
         }
         let last = self.slices.back();
         new.time = last.map_or(0.0, |last| seconds(last.last_at, at));
-        let length = SLICE_TIME.max(self.latency / 8.0);
+        let length = SLICE_TIME.max(self.latency / SLICES_PER_CALL);
         let is_new_slice = last.is_none_or(|last| seconds(last.first_at, at) >= length);
         if is_new_slice {
             self.begin_slice(is_free, at);
@@ -256,10 +261,34 @@ impl Traffic {
             slice.last_at = at;
             slice.calls.add(1.0, &new);
         }
-        (is_new_slice || clients > FEW_CLIENTS)
+        (is_new_slice || clients > MAX_UNSAMPLED_CLIENTS)
             && (self.rise.is_some()
                 || new.slow.sum > 0.0
-                || self.last(0.0, AVERAGED_SUCCESSES, at).failures > 0.0)
+                || self.last(0.0, RECENT_FAILURE_SAMPLES, at).failures > 0.0)
+    }
+
+    /// Counts the time of a client's last success. Returns the seconds with which it counts for the
+    /// latency of the fleet. `None`: it says nothing about that.
+    fn count_success(&mut self, reporter: Reporter, is_free: bool, at: ClusterTime) -> Option<f64> {
+        // A success can seem longer than its timeout if its process has stalled.
+        let timeout = reporter.load.timeout(self.usual_latency());
+        let took = reporter.load.latency.min(timeout.unwrap_or(f64::MAX));
+        let counted = match self.answers.count(&reporter, at) {
+            Timing::Typical => {
+                self.count_rise(took, is_free, at);
+                Some(took)
+            }
+            // Long calls take workers from the quick ones, but only if those have to wait.
+            Timing::Overtaken(longest) => self.rise.map(|_| took.min(longest)),
+            Timing::Doubtful => None,
+        };
+        let load = reporter.load;
+        load.count_excess(load.latency - counted.unwrap_or(self.latency));
+        let took = counted?;
+        self.latency = smoothed(self.latency, took);
+        let used = (1000.0 * took / load.timeout_ms as f64).min(1.0);
+        self.of_timeout += (used - self.of_timeout) / OF_TIMEOUT_SUCCESSES;
+        Some(took)
     }
 
     /// Counts the calls of a report for [`Traffic::counted_share`].
@@ -273,15 +302,15 @@ impl Traffic {
     fn count_rise(&mut self, took: f64, is_free: bool, at: ClusterTime) {
         // A queue raises the latency step by step. A delay raises it at once, after a silence.
         let was_silent = seconds(self.succeeded_at, at) * self.usual_rate() > SILENT_CALLS;
-        self.rise.take_if(|_| took > JUMP * self.typical && was_silent);
+        self.rise
+            .take_if(|_| took > JUMP_FACTOR * self.typical && was_silent);
         self.typical = smoothed(self.typical, took);
-        let is_known = self.usual.latency.count > AVERAGED_SUCCESSES && self.usual.time > self.typical;
-        if !is_known || self.typical <= (RISEN * self.usual_latency()).max(JITTER) {
+        let is_known = self.usual.latency.count > MIN_USUAL_SUCCESSES && self.usual.time > self.typical;
+        if !is_known || self.typical <= (RISE_FACTOR * self.usual_latency()).max(JITTER_TIME) {
             self.rise = None;
             return;
         }
-        // When an outage begins, the last successes are those of the longest calls.
-        let last = self.last(0.0, 2.0 * AVERAGED_SUCCESSES, at);
+        let last = self.last(0.0, RISE_SAMPLES, at);
         if self.rise.is_none() && last.failures > last.successes {
             return;
         }
@@ -291,7 +320,7 @@ impl Traffic {
             first: Mean::default(),
             longest: 0.0,
         });
-        if rise.first.count < FEW {
+        if rise.first.count < FIRST_RISE_SUCCESSES {
             rise.first.add(took, 1.0);
         }
         rise.longest = rise.longest.max(took);
@@ -306,7 +335,8 @@ impl Traffic {
     /// Takes the usual latency as the current one, because no recent call confirms a higher one.
     pub(super) fn forget_rise(&mut self) {
         if self.rise.take().is_some() {
-            (self.latency, self.typical) = (self.usual_latency(), self.usual_latency());
+            self.latency = self.usual_latency();
+            self.typical = self.usual_latency();
         }
     }
 
@@ -391,6 +421,7 @@ impl Traffic {
         self.usual.latency.get().unwrap_or(0.0)
     }
 
+    /// The calls a second while all calls pass, and most succeed.
     pub(super) fn usual_rate(&self) -> f64 {
         self.usual_rate.sum / self.usual_rate.count.max(1.0)
     }
@@ -403,7 +434,11 @@ impl Traffic {
     /// The seconds after which the reports have the calls that were not sampled, and the long calls
     /// that have begun.
     pub(super) fn report_lag(&self, clients: usize) -> f64 {
-        self.latency
-            .clamp(if clients > FEW_CLIENTS { 1.0 } else { REPORT_TIME }, PAUSE)
+        let least = if clients > MAX_UNSAMPLED_CLIENTS {
+            REGULAR_REPORT_TIME
+        } else {
+            REPORT_TIME
+        };
+        self.latency.clamp(least, MAX_REPORT_LAG)
     }
 }

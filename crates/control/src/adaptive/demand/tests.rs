@@ -4,7 +4,10 @@ impl Demand {
     /// Ten equal clients with a timeout of 1 s.
     pub(in crate::adaptive) fn equal(total: f64, running: f64) -> Self {
         Self {
-            groups: vec![(10.0, total / 10.0)],
+            groups: vec![Group {
+                clients: 10.0,
+                rate: total / 10.0,
+            }],
             clients: 10.0,
             total,
             running,
@@ -70,7 +73,16 @@ fn a_busy_client_keeps_its_ended_calls_and_its_usual_demand() {
 #[test]
 fn quiet_clients_leave_their_part_of_a_rate_to_busy_ones() {
     let demand = Demand {
-        groups: vec![(9.0, 2.0), (1.0, 1000.0)],
+        groups: vec![
+            Group {
+                clients: 9.0,
+                rate: 2.0,
+            },
+            Group {
+                clients: 1.0,
+                rate: 1000.0,
+            },
+        ],
         ..Demand::equal(1018.0, 0.0)
     };
     assert!((demand.rate(100.0, 0.1).rate - 82.0).abs() < 0.5);

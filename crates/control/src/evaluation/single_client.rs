@@ -1,0 +1,104 @@
+//! Gives the only client of an adaptive circuit a plain breaker, if it has no load to shed.
+
+use brama_core::controller::decision::Action;
+use brama_core::event::{DecidingRule, RuleKind};
+
+use crate::Rule;
+use crate::evaluation::Evaluation;
+use crate::table::client::Client;
+
+/// A single client with fewer calls a second has no load to shed.
+const MIN_SHEDDING_RATE: f64 = 10.0;
+/// A single client with fewer successes has not shown a load to shed.
+const MIN_SHEDDING_SUCCESSES: u64 = 10;
+
+/// How the circuit of a single client opens.
+pub(crate) enum SingleClientOpening {
+    /// For the open period of the policy, by the rule that the client meets.
+    ByRule(DecidingRule),
+    /// Until the time that a rate limit has stated, and at most for `expiry`.
+    ForStatedTime {
+        stated_ms: u64,
+        expiry_ms: u64,
+        refusals: u64,
+    },
+}
+
+impl<'a> Evaluation<'a> {
+    /// The opening of a circuit whose single client has few calls, and meets `max_attempts`. Unless
+    /// a user has set that option, throttled calls count only if they state a long time.
+    pub(crate) fn single_client_opening(&self) -> Option<SingleClientOpening> {
+        let circuit = self.circuit;
+        // After a silence, the first client of a stopped fleet seems to be alone.
+        let has_incident = circuit.shed.is_some() || self.table.run.has_stopped;
+        if has_incident || circuit.policy.min_reporters > 1 {
+            return None;
+        }
+        let client = self.single_client()?;
+        let has_few_calls =
+            1000.0 * client.rate() < MIN_SHEDDING_RATE || client.successes < MIN_SHEDDING_SUCCESSES;
+        let run = client.run.as_deref().filter(|_| has_few_calls)?;
+        let rule = run.rule.as_ref()?;
+
+        let counts_throttled = circuit.sets_max_attempts || rule.kind != RuleKind::MaxAttempts;
+        if counts_throttled || rule.figure - run.rate_limited as f64 >= rule.threshold {
+            return Some(SingleClientOpening::ByRule(rule.clone()));
+        }
+        let is_blocked = run.long_refusals as f64 >= rule.threshold && self.now < run.retry_at;
+        // With `expiry = never`, the user wants to end each opening.
+        let expiry_ms = circuit
+            .policy
+            .opening_ms(1)
+            .filter(|_| circuit.follows_throttling);
+        is_blocked.then(|| match expiry_ms {
+            Some(expiry_ms) => SingleClientOpening::ForStatedTime {
+                stated_ms: self.now.ms_until(run.retry_at).max(1),
+                expiry_ms,
+                refusals: run.long_refusals,
+            },
+            None => SingleClientOpening::ByRule(rule.clone()),
+        })
+    }
+
+    /// The present client, if all others have been silent for long.
+    fn single_client(&self) -> Option<&'a Client> {
+        let (id, client) = self.present().next()?;
+        let is_gone = |other: &Client| {
+            !self.is_present(other)
+                && self.silence_ends(other.reported_at, self.tuning.max_silence_ms) < self.now
+        };
+        let is_alone = self
+            .clients()
+            .all(|(other_id, other)| other_id == id || is_gone(other));
+        is_alone.then_some(client)
+    }
+
+    /// Adds the action for the opening of a single client's circuit.
+    pub(crate) fn open_for_single_client(&mut self, opening: SingleClientOpening) {
+        match opening {
+            SingleClientOpening::ByRule(rule) => self.open(Some(rule), Rule::SingleClient),
+            SingleClientOpening::ForStatedTime {
+                stated_ms,
+                expiry_ms,
+                refusals,
+            } => {
+                let rule = DecidingRule {
+                    kind: RuleKind::RetryAfter,
+                    class: None,
+                    figure: stated_ms as f64,
+                    threshold: expiry_ms as f64,
+                    calls: 0,
+                };
+                let action = Action::Open {
+                    rule: Some(rule),
+                    period_ms: Some(stated_ms.min(expiry_ms)),
+                };
+                let inputs = [
+                    ("throttled", refusals as f64),
+                    ("retry_after", stated_ms as f64 / 1000.0),
+                ];
+                self.act(action, Rule::SingleClient.with(inputs));
+            }
+        }
+    }
+}
