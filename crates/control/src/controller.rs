@@ -30,6 +30,9 @@ pub struct Controller {
     halvings: u32,
     /// Each circuit once, by the time at which it is evaluated next.
     schedule: BTreeSet<(ClusterTime, CircuitId)>,
+    /// The circuits with an incident of suspensions. They are few, so
+    /// [`Controller::silent_clients`] reads only these.
+    with_incident: BTreeSet<CircuitId>,
     /// The position of the next observation.
     position: u64,
     panics: u64,
@@ -117,10 +120,11 @@ impl Controller {
 
     /// The clients that keep an incident of suspensions open, and have not reported for a while.
     /// The controller cannot tell whether they pause or have left: see [`Controller::forget`].
-    /// O(n) in the circuits.
+    /// It reads only the circuits with such an incident.
     pub fn silent_clients(&self, now: ClusterTime) -> Vec<(CircuitId, Vec<u128>)> {
-        let silent = self.circuits.iter().filter_map(|(id, circuit)| {
-            let sessions: Vec<_> = circuit.lost_calls.as_ref()?.silent_victims(now).collect();
+        let silent = self.with_incident.iter().filter_map(|id| {
+            let lost_calls = self.circuits.get(id)?.lost_calls.as_ref()?;
+            let sessions: Vec<_> = lost_calls.silent_victims(now).collect();
             (!sessions.is_empty()).then_some((*id, sessions))
         });
         silent.collect()
@@ -180,6 +184,16 @@ impl Controller {
             self.schedule.extend(due_at.map(|at| (at, id)));
         }
         circuit.table.due_at = due_at;
+        if due_at.is_some()
+            && circuit
+                .lost_calls
+                .as_ref()
+                .is_some_and(|lost| lost.has_incident())
+        {
+            self.with_incident.insert(id);
+        } else {
+            self.with_incident.remove(&id);
+        }
         match due_at {
             Some(_) => self.bytes += circuit.bytes(),
             None => drop(self.circuits.remove(&id)),

@@ -43,6 +43,11 @@ impl LostCalls {
         self.groups.is_empty()
     }
 
+    /// Whether the circuit's incident is that of one of the groups.
+    pub(crate) fn has_incident(&self) -> bool {
+        self.groups.iter().any(Group::has_incident)
+    }
+
     /// Counts a report that the table has seen. Returns whether the circuit must be evaluated.
     pub(crate) fn count(
         &mut self,

@@ -130,6 +130,7 @@ fn clients_that_leave_end_it_by_silence_unless_their_successors_work() {
         fleet.leave(&[101, 102, 103]);
         play(&mut fleet, 15, |_| successors.clone());
         assert_eq!(ends(&fleet), [Some(ending)]);
+        assert_eq!(fleet.controller.silent_clients(fleet.now), []);
     }
 }
 
