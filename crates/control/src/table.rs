@@ -268,7 +268,8 @@ impl Table {
                         rule: suspended.rule.clone(),
                     })
                 });
-                // A failure during a pause is that of an earlier call. Clocks differ a little.
+                // A failure during a pause is that of an earlier call. Clocks differ a little, so
+                // the last round trip of the pause does not count, up to half of the pause.
                 let early_ms = tuning.round_trip_ms.min(suspended.pause_ms / 2);
                 client.needs_pause &= !suspended.is_paused(client.failed_at.plus_ms(early_ms));
                 self.row_bytes += client.bytes();

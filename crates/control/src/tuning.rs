@@ -7,9 +7,11 @@ pub(crate) const QUICK_CALL_TIME: f64 = REPORT_TIME;
 /// A figure is an outlier from this multiple of comparable ones on, as in a loop of retries.
 pub(crate) const OUTLIER: f64 = 4.0;
 
-/// How long a closed circuit must harm its users before that is an incident, in milliseconds.
+/// How long a closed circuit must harm its users before that is an incident, in milliseconds. A
+/// shorter harm pages nobody.
 pub(crate) const INCIDENT_AFTER_MS: u64 = 60_000;
-/// The time between two checks whether such an incident begins or ends, in milliseconds.
+/// The time between two checks whether such an incident begins or ends, in milliseconds. The harm
+/// lasts far longer, so a check after each report would gain nothing.
 pub(crate) const INCIDENT_CHECK_MS: u64 = 2000;
 /// The fewest suspended clients that are an incident. One sick replica pages nobody, even if it is
 /// the only one that calls.

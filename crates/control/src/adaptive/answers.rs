@@ -15,8 +15,8 @@ use super::{LARGE_WORKING_FLEET, Reporter, seconds};
 const KIND_FACTOR: f64 = 3.0;
 /// The number of clients whose last success is kept: that of the report, and two to compare with.
 const KEPT_ANSWERS: usize = 3;
-/// The fewest clients with much slower successes that make a time doubtful.
-const MIN_SLOWER_CLIENTS: usize = 2;
+/// The fewest clients that overrule the time of another. One alone can be wrong.
+const CONFIRMING_CLIENTS: usize = 2;
 /// A success is recent for this many seconds, or for as long as it took.
 const RECENT_ANSWER_TIME: f64 = 1.0;
 
@@ -71,7 +71,7 @@ impl LastAnswers {
                 .filter(|other| age(other) < LATENCY_NOISE * took && KIND_FACTOR * other.took < took)
         };
         let needed = if reporter.working >= LARGE_WORKING_FLEET {
-            2
+            CONFIRMING_CLIENTS
         } else {
             1
         };
@@ -86,7 +86,7 @@ impl LastAnswers {
         let slower = others().filter(|other| is_recent(other) && other.took > KIND_FACTOR * took);
         let is_doubtful = match others().count() {
             0 => took > DEFAULT_LONGEST_CALL && reporter.load.timeout_ms == 0,
-            others => slower.count() >= others.max(MIN_SLOWER_CLIENTS),
+            others => slower.count() >= others.max(CONFIRMING_CLIENTS),
         };
         if is_doubtful {
             Timing::Doubtful

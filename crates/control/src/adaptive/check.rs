@@ -17,7 +17,8 @@ use super::tally::{Cancelled, Tally, Yield};
 use super::{Fleet, seconds};
 use crate::{Reason, Rule};
 
-/// The part of the successes that a limit may lose, against a measurement without it.
+/// The part of the successes that a limit may lose, against a measurement without it. A limit
+/// cannot meet a capacity exactly.
 const TOLERATED_LOSS: f64 = 0.04;
 /// Each failure that a limit avoids raises its tolerated loss as much as this many successes do.
 const AVOIDED_FAILURE_WEIGHT: f64 = 2.0;
@@ -36,7 +37,8 @@ const CALLS_PER_REJECTION: f64 = 2.0;
 const BASELINE_ERROR: f64 = 1.25;
 /// The most running calls of each client that count as not yet reported.
 const UNREPORTED_PER_CLIENT: f64 = 3.0;
-/// Evidence is recent for this many seconds, or for the time of the longest call.
+/// Evidence is recent for this many seconds, or for the time of the longest call. A limit hides the
+/// evidence against itself, so old evidence must expire.
 const RECENT_EVIDENCE_TIME: f64 = 20.0;
 /// The time constant with which the calls of a trial decay, in seconds.
 const TRIAL_MEMORY_TIME: f64 = 20.0;

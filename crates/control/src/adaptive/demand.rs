@@ -16,7 +16,8 @@ use crate::table::client::Client;
 use crate::table::load::DEMAND_TIME;
 use crate::tuning::OUTLIER;
 
-/// Clients form one group if their demands differ by less than this factor.
+/// Clients form one group if their demands differ by less than this factor. The sums of a limit
+/// then run over a few groups, and not over all clients.
 const GROUP_FACTOR: f64 = 1.5;
 /// The calls a second below which the token bucket of a client acts too late. A share then sets the
 /// rate of the fleet.
@@ -34,9 +35,11 @@ const MAX_UNKNOWN_SHARE: f64 = 0.125;
 pub(super) const DEFAULT_LONGEST_CALL: f64 = 30.0;
 /// The lowest demand of a fleet, in calls a second. Formulas divide by the demand.
 const LEAST_DEMAND: f64 = 1.0 / 30.0;
-/// The shortest time over which the rate of a client is measured, in seconds.
+/// The shortest time over which the rate of a client is measured, in seconds. A shorter time would
+/// turn one burst into a high rate.
 const MIN_RATE_TIME: f64 = DEMAND_TIME / 2.0;
-/// The running calls that a client has stated count for the time of this many calls in a row.
+/// The running calls that a client has stated count for the time of this many calls in a row. After
+/// that, those calls have probably ended.
 const RUNNING_VALID_CALLS: f64 = 2.0;
 /// One slot in each client may exceed the wanted running calls by this many standard deviations.
 /// Slots act sooner than a rate does, so they stay while they are only a little too many.

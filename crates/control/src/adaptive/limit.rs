@@ -20,13 +20,16 @@ use crate::evaluation::Evaluation;
 use crate::tuning::OUTLIER;
 use crate::{Reason, Rule};
 
-/// The shortest time between two steps of a formula, in seconds.
+/// The shortest time between two steps of a formula, in seconds. Each step can be a decision, and a
+/// view for each client.
 const MIN_STEP_TIME: f64 = 0.15;
 /// The most steps in the time of one call. The effect of a step shows only when its calls end.
 const STEPS_PER_CALL: f64 = 4.0;
-/// The largest factor by which one step raises or lowers the rate.
+/// The largest factor by which one step raises or lowers the rate. So one wrong measurement cannot
+/// move the rate far.
 const MAX_STEP_FACTOR: f64 = 2.0;
-/// A step leaves at least one call in this many seconds, or in the time of a call.
+/// A step leaves at least one call in this many seconds, or in the time of a call. Without calls,
+/// the formula would learn nothing.
 const LONGEST_GAP: f64 = OWN_PAUSE_TIME;
 /// After a stop without a known capacity, a ramp begins at this part of the demand.
 const RAMP_OF_DEMAND: f64 = 0.4;
@@ -35,13 +38,16 @@ const RAMP_OF_DEMAND: f64 = 0.4;
 const QUEUE_OF_DEMAND: f64 = 0.2;
 /// A rate of up to this many calls a second needs no ramp after a stop.
 const LIGHT_LOAD: f64 = 40.0;
-/// After an overload, a limit ends when `rate >= ABOVE_DEMAND * demand`.
+/// After an overload, a limit ends when `rate >= ABOVE_DEMAND * demand`. The limit then has no
+/// effect, even on a demand that varies.
 const ABOVE_DEMAND: f64 = 1.3;
-/// The part of the rate that passes while a queue drains or a quota is blocked.
+/// The part of the rate that passes while a queue drains or a quota is blocked. Those calls show
+/// when the dependency works again.
 const DRAINING_SHARE: f64 = 0.2;
 /// The lowest first rate, in calls a second. Formulas multiply the rate, so 0 could never grow.
 const LEAST_RATE: f64 = 0.001;
-/// The fewest sampled successes from which a step takes the capacity.
+/// The fewest sampled successes from which a step takes the capacity. Fewer would give a rate by
+/// chance.
 const CAPACITY_SAMPLES: f64 = 6.0;
 /// A limit for refusals gives way to one for a queue only after this many seconds without an
 /// overload, or after the time of a call.

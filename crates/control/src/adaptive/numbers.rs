@@ -28,13 +28,16 @@ pub(super) const REGULAR_REPORT_TIME: f64 = 1.0;
 pub(super) const OWN_PAUSE_TIME: f64 = MAX_PAUSE_MS as f64 / 1000.0;
 /// After an overload, the rate begins at `BELOW_CAPACITY * capacity`, so that a queue drains.
 pub(super) const BELOW_CAPACITY: f64 = 0.85;
-/// The factor by which a formula lowers a rate that has made most calls fail.
+/// The factor by which a formula lowers a rate that has made most calls fail. The measured answers
+/// say too little then to give a new rate.
 pub(super) const RATE_CUT: f64 = 0.85;
-/// Without a sign of load, a limit keeps `rate <= MAX_RATE_PER_ANSWERS * answers`.
+/// Without a sign of load, a limit keeps `rate <= MAX_RATE_PER_ANSWERS * answers`. So the rate
+/// stays near what the dependency has shown to serve.
 pub(super) const MAX_RATE_PER_ANSWERS: f64 = 3.0;
 /// Every call has ended after this multiple of the fleet's median timeout.
 pub(super) const LONGEST_CALL_TIMEOUTS: f64 = 2.0;
-/// A limit or a stop ends when no client has reported for this many milliseconds.
+/// A limit or a stop ends when no client has reported for this many milliseconds. Without reports,
+/// nothing could show that it is still needed.
 pub(super) const IDLE_MS: u64 = 30_000;
 /// The most views a second that the steps of one limit or stop cause. Each step can send a view to
 /// each client, so a large fleet gets fewer steps.

@@ -336,7 +336,7 @@ impl Outage {
         recent.truncate(OVERDUE_CLIENTS);
         plan.exempt = recent;
         if !self.rotates() && limit.total <= OVERDUE_CLIENTS as f64 {
-            // One slot holds each client, in place of a rate.
+            // One slot holds each client, instead of a rate.
             limit.running = 1.0;
             limit.rate = 0.0;
         }

@@ -18,9 +18,11 @@ const LEASE_MS: u64 = 20_000;
 /// A shedding is renewed when this many microseconds of its lease are left: half of it.
 const RENEW_AHEAD_US: u64 = 1000 * LEASE_MS / 2;
 /// How long a controller waits for its decision to be applied, in milliseconds. On a follower, it
-/// is applied only if the leader decides alike.
+/// is applied only if the leader decides alike. After that time, the controller returns to the
+/// applied decision.
 const PENDING_MS: u64 = 1000;
-/// The incident of an outage ends when all calls have passed for this many milliseconds.
+/// The incident of an outage ends when all calls have passed for this many milliseconds. A relapse
+/// within that time belongs to the same incident.
 const OUTAGE_TAIL_MS: u64 = 5000;
 /// The incident of an overload ends when all calls have passed for this many milliseconds. It is
 /// longer than after an outage, because an overload often returns.

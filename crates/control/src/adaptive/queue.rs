@@ -20,11 +20,13 @@ const TARGET_OF_BUDGET: f64 = 0.5;
 /// Calls that usually take longer get the target
 /// `min(ABOVE_USUAL * usual_latency, MAX_TARGET_OF_TIMEOUT * timeout)`.
 const ABOVE_USUAL: f64 = 1.4;
-/// The highest target, as a part of the timeout.
+/// The highest target, as a part of the timeout. The rest is room for the calls that take longer
+/// than the mean.
 const MAX_TARGET_OF_TIMEOUT: f64 = 0.75;
 /// If nothing is known of the budget, it is this multiple of the usual latency.
 const GUESSED_BUDGET_LATENCIES: f64 = 8.0;
-/// The shortest guessed budget, in seconds.
+/// The shortest guessed budget, in seconds. Without it, the noise of very quick calls would look
+/// like a queue.
 const MIN_GUESSED_BUDGET: f64 = 1.0;
 /// The fewest samples in a measured latency.
 const LATENCY_SAMPLES: f64 = 6.0;

@@ -15,7 +15,8 @@ use crate::evaluation::Evaluation;
 const ANSWERS_TIME: f64 = 0.7;
 /// The fewest samples in a measurement of the answers.
 const ANSWERS_SAMPLES: f64 = 24.0;
-/// The shortest measurement of the share of slow calls, in seconds.
+/// The shortest measurement of the share of slow calls, in seconds. It is half of [`ANSWERS_TIME`],
+/// so that an overload shows early.
 const SLOW_SHARE_TIME: f64 = 0.35;
 /// The share of slow calls above which the dependency is overloaded.
 const MANY_SLOW_SHARE: f64 = 0.4;

@@ -14,14 +14,15 @@ use crate::tuning::REPORT_TIME;
 pub(super) const MANY_THROTTLED_SHARE: f64 = 0.1;
 /// The share of failures other than 429s that begins a limit.
 pub(super) const MANY_FAILURES_SHARE: f64 = 0.6;
-/// The fewest refusals that begin a limit.
+/// The fewest refusals that begin a limit. Fewer can be a short burst.
 const MIN_REFUSALS: f64 = 20.0;
 /// The refusals a second from which a limit begins at once. A wrong limit costs about 50 calls
 /// until the check ends it, so fewer refusals must first last for [`RARE_REFUSALS_TIME`].
 const WORTHWHILE_REFUSAL_RATE: f64 = 4.0;
 /// The seconds after which rare refusals begin a limit too.
 const RARE_REFUSALS_TIME: f64 = 120.0;
-/// A collapse is sudden: it needs `failure_rate - usual_failure_rate >= SUDDEN_SHARE`.
+/// A collapse is sudden: it needs `failure_rate - usual_failure_rate >= SUDDEN_SHARE`. A dependency
+/// that always fails often is not overloaded.
 const SUDDEN_SHARE: f64 = 0.35;
 /// A collapse is measured over the time of this many calls in a row. At the start of an outage, the
 /// successes of earlier calls still arrive.
@@ -29,7 +30,7 @@ const COLLAPSE_LATENCIES: f64 = 3.0;
 /// A limit aims at `refused_share = EXCESS_FACTOR / sqrt(rate)`. Calls at random times need that
 /// excess to use a whole quota.
 const EXCESS_FACTOR: f64 = 0.2;
-/// The lowest share of 429s at which a limit aims.
+/// The lowest share of 429s at which a limit aims. Those refusals show that the quota is used up.
 const MIN_REFUSED_SHARE: f64 = 0.03;
 /// The highest share of refusals at which a limit aims. A higher one would itself begin a limit.
 const MAX_REFUSED_SHARE: f64 = MANY_THROTTLED_SHARE;
@@ -45,7 +46,8 @@ const MAX_REACTION_TIME: f64 = 2.4;
 /// After a collapse, the rate reacts this many times as slowly. The check must object before the
 /// rate has cost many successes.
 const COLLAPSE_REACTION_FACTOR: f64 = 2.0;
-/// Without 429s, the growth of the rate doubles in this many seconds, or in the time of a call.
+/// Without 429s, the growth of the rate doubles in this many seconds, or in the time of a call. So
+/// a limit soon finds a quota that has been raised.
 const QUOTA_DOUBLING_TIME: f64 = 2.4;
 /// After a collapse, the growth of the rate doubles in this many seconds, or in the time of a call.
 /// It is shorter than for a quota, because a collapse ends.

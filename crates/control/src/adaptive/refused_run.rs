@@ -9,7 +9,8 @@ use super::{Fleet, seconds};
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 
-/// The fewest refusals that stop a fleet.
+/// The fewest refusals that stop a fleet. It is more than a run needs, because successes still
+/// arrive.
 const MIN_OUTAGE_REFUSALS: f64 = 40.0;
 /// The shortest time in which the refusals of an outage come, in seconds. A blip is shorter.
 const MIN_REFUSED_TIME: f64 = 1.0;

@@ -12,7 +12,8 @@ use crate::table::client::Client;
 use crate::tuning::{OUTLIER, REPORT_TIME};
 use crate::verdict::Verdict;
 
-/// The shortest run of sampled failures that stops a fleet.
+/// The shortest run of sampled failures that stops a fleet. A stop hits all clients, so it needs
+/// more evidence than a suspension.
 const MIN_RUN: u64 = 10;
 /// Failures within this many seconds can be one short blip, however quick calls are.
 const SHORTEST_BLIP: f64 = REPORT_TIME;

@@ -11,9 +11,9 @@ use super::tally::Tally;
 use super::{Reporter, seconds};
 use crate::tuning::REPORT_TIME;
 
-/// The number of slices in the history of calls.
+/// The number of slices in the history of calls. It bounds the memory of a circuit.
 const SLICES: usize = 64;
-/// The shortest slice, in seconds.
+/// The shortest slice, in seconds. It bounds how often a small fleet causes an evaluation.
 const SLICE_TIME: f64 = 0.05;
 /// The most slices in the time of one call, so that the history covers several long calls.
 const SLICES_PER_CALL: f64 = 8.0;
@@ -22,13 +22,15 @@ const SLICES_PER_CALL: f64 = 8.0;
 const OLD_SLICE_TIME: f64 = 10.0;
 /// The largest fleet whose calls all count as sampled, because its clients report so often.
 const MAX_UNSAMPLED_CLIENTS: usize = 24;
-/// The number of successes in the moving average of the current latency.
+/// The number of successes in the moving average of the current latency. They are few, so that a
+/// growing queue shows soon.
 const AVERAGED_SUCCESSES: f64 = 5.0;
 /// The number of successes in the moving average [`Traffic::of_timeout`].
 const OF_TIMEOUT_SUCCESSES: f64 = 3.0;
-/// The usual latency is known once it rests on more than this many successes.
+/// The usual latency is known once it rests on more than this many successes. Before that, no
+/// latency counts as risen.
 const MIN_USUAL_SUCCESSES: f64 = 5.0;
-/// The number of successes that give the first latency of a rise.
+/// The number of successes that give the first latency of a rise. One alone can be slow by chance.
 const FIRST_RISE_SUCCESSES: f64 = 3.0;
 /// No rise begins while most of this many last samples have failed. When an outage begins, the last
 /// successes are those of the longest calls.

@@ -8,15 +8,18 @@ use super::tally::{Cancelled, Tally, Yield};
 use super::{after, seconds};
 use crate::Rule;
 
-/// The seconds from a limit that did not help to the next try by the same rule.
+/// The seconds from a limit that did not help to the next try by the same rule. Each try costs
+/// successes.
 const FIRST_WAIT: f64 = 120.0;
 /// The factor by which each further wait is longer than the last.
 const WAIT_GROWTH: f64 = 2.0;
-/// The longest wait between two tries, in seconds.
+/// The longest wait between two tries, in seconds. The dependency can change, so the tries never
+/// end.
 const LONGEST_WAIT: f64 = 960.0;
 /// The seconds after its end for which a wait still makes the next one longer.
 const WAIT_MEMORY_TIME: f64 = LONGEST_WAIT;
-/// The seconds for which the calls that a limit has cancelled are remembered.
+/// The seconds for which the calls that a limit has cancelled are remembered. A stop within that
+/// time begins as a rotation.
 const CANCELLED_MEMORY_TIME: f64 = 120.0;
 /// The rules that begin a limit. A decision names one by its index, so a new one goes to the end.
 const SIGNS: [Rule; 5] = [

@@ -10,7 +10,8 @@ use crate::table::client::Client;
 use crate::table::window::WINDOW_DECAY;
 use crate::verdict::Verdict;
 
-/// Some clients cause a rate if the rest of the fleet stays below this share of the threshold.
+/// Some clients cause a rate if the rest of the fleet stays below this share of the threshold. A
+/// rest that is nearer to the threshold can have the same trouble.
 const REST_OF_THRESHOLD: f64 = 0.5;
 /// The weight that the calls of one window have on average, with [`WINDOW_DECAY`].
 const MEAN_WEIGHT: f64 = 0.5;

@@ -10,7 +10,8 @@ use crate::table::client::Client;
 use crate::tuning::{INCIDENT_AFTER_MS, INCIDENT_CHECK_MS, MIN_INCIDENT_CLIENTS};
 use crate::verdict::Verdict;
 
-/// A client makes calls if it is present, or has reported within this many milliseconds.
+/// A client makes calls if it is present, or has reported within this many milliseconds. So quiet
+/// clients that work count against the incident.
 const CALLING_MS: u64 = 30_000;
 /// The incident begins when more than one in this many calling clients stays suspended.
 const BEGINS_ABOVE_ONE_IN: usize = 2;

@@ -17,10 +17,10 @@ use crate::tuning::{OUTLIER, QUICK_CALL_TIME};
 /// suspended clients together probe at a fixed rate.
 const ADAPTIVE_PROBE_MS: u64 = 150;
 /// With `adaptive`, the pause of a client grows to at least this many milliseconds, however few are
-/// suspended.
+/// suspended. Each pause costs a decision.
 const MIN_ADAPTIVE_PAUSE_MS: u64 = 1000;
 /// With `adaptive`, each pause of a suspension has a decision during its first `ANNOUNCED_MS`
-/// milliseconds.
+/// milliseconds. Decisions for all later pauses would fill the event log.
 const ANNOUNCED_MS: u64 = 60_000;
 /// The number of suspensions for which a circuit stores whole reasons. With all reasons, it would
 /// take 4 MiB, and a node of 0.9.0 could not write its snapshot.
@@ -207,7 +207,7 @@ impl Evaluation<'_> {
     /// The longest pause with `adaptive`. `None`: the client needs no decision.
     fn adaptive_pause_ms(&self, id: u128, client: &Client, since: ClusterTime) -> Option<u64> {
         let (suspended, now) = (self.circuit.suspended, self.now);
-        // Later pauses would fill the event log. The client then probes as without a cluster.
+        // Without a decision, the client probes as it would without a cluster.
         let is_known = since.ms_until(now) > ANNOUNCED_MS
             && (suspended.get(&id)).is_some_and(|own| own.lasts(now.plus_ms(RENEW_AHEAD_MS)));
         if is_known || client.failed_at.plus_ms(MAX_PAUSE_MS) < now {

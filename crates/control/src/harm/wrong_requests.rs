@@ -16,9 +16,9 @@ use crate::tuning::{INCIDENT_AFTER_MS, INCIDENT_CHECK_MS};
 use crate::verdict::Verdict;
 use crate::{Rule, Tuning};
 
-/// The fewest successes that are regular.
+/// The fewest successes that are regular. Fewer can be a test or a single job.
 const MIN_REGULAR_SUCCESSES: f32 = 10.0;
-/// The fewest wrong requests that are an incident.
+/// The fewest wrong requests that are an incident. Fewer can be the mistake of one user.
 const MIN_WRONG_REQUESTS: u64 = 10;
 /// The usual number of wrong requests is raised by this many for each success, as if a third of
 /// all calls had been wrong.

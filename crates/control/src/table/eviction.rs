@@ -30,6 +30,8 @@ const AVERAGED_REPORTS_PER_CLIENT: f64 = 2.0;
 const MAX_ROWS_PER_FOLLOWED: usize = 3;
 /// An eviction leaves one row in this many free, so that not every new client causes one.
 const ROWS_PER_FREE_ROW: usize = 8;
+/// One row in this many belongs to the fixed sample of the fleet.
+const ROWS_PER_SAMPLE_ROW: usize = 2;
 
 impl Table {
     /// An estimate of the table's memory, in bytes. O(1).
@@ -120,7 +122,7 @@ impl Table {
                 .map(|span| span.first);
             (first_success.is_none(), first_success)
         });
-        let sample = rows.iter().take(max_rows / 2);
+        let sample = rows.iter().take(max_rows / ROWS_PER_SAMPLE_ROW);
         let sample = sample
             .filter(|(_, client)| client.successes > 0 && has_claim(client))
             .count();

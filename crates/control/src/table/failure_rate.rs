@@ -4,12 +4,14 @@ use brama_core::ClusterTime;
 
 use crate::Tuning;
 
-/// A run is unusual if `failures > UNUSUAL_RUN_FACTOR * longest`, for the longest recent run.
+/// A run is unusual if `failures > UNUSUAL_RUN_FACTOR * longest`, for the longest recent run. The
+/// margin covers runs that are longer by chance.
 const UNUSUAL_RUN_FACTOR: f64 = 3.0;
 /// The number of calls in the recent average. It is so small that one long run with a success at
 /// its end makes the next such run no surprise.
 const RECENT_CALLS: f64 = 5.0;
-/// The recent share of failures above which the failure rate has a [`Spike`].
+/// The recent share of failures above which the failure rate has a [`Spike`]. The lasting average
+/// would follow such a change too slowly.
 const SPIKE_SHARE: f64 = 0.25;
 
 /// Two moving averages: `rate = (rate * memory + failures) / (memory + failures + successes)`.

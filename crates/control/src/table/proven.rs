@@ -8,7 +8,8 @@ const BITS_PER_ROW: usize = 512;
 const BITS_PER_CLIENT: usize = 20;
 /// The number of bits that stand for one client in a Bloom filter.
 const HASHES: usize = 8;
-/// The factor by which a new filter is larger than the full one before it.
+/// The factor by which a new filter is larger than the full one before it. So a table has few
+/// filters, and a small fleet takes little memory.
 const FILTER_GROWTH: usize = 4;
 /// The bits in one word of a filter.
 const WORD_BITS: usize = u64::BITS as usize;

@@ -4,7 +4,8 @@
 //! every timeout limits the whole call: one for connections does not, and a stream outlasts that of
 //! a read. So a timeout counts only if successes come near it, and until one outlasts it.
 
-/// A success is near a timeout if `took >= NEAR_TIMEOUT_SHARE * timeout`.
+/// A success is near a timeout if `took >= NEAR_TIMEOUT_SHARE * timeout`. If all successes are much
+/// quicker, the timeout can be one for connections.
 const NEAR_TIMEOUT_SHARE: f32 = 0.6;
 /// A call outlasts a timeout if `took > OUTLAST_FACTOR * timeout`. Timers and busy hosts explain
 /// less.

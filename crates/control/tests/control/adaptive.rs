@@ -1,4 +1,4 @@
-//! The phases of an adaptive circuit. `bench/outages` judges the limits that it finds.
+//! The phases of an adaptive circuit. `bench/outages` tests the limits that it finds.
 
 use brama_control::{Controller, Rule};
 use brama_core::circuit::StateName;
@@ -262,7 +262,7 @@ fn each_decision_of_an_outage_names_its_rule_and_its_figures() {
 }
 
 #[test]
-fn a_large_fleet_is_judged_only_if_a_report_can_change_anything() {
+fn a_large_fleet_is_evaluated_only_if_a_report_can_change_anything() {
     let mut fleet = Fleet::established(600, adaptive());
     let mut evaluations = |clients: std::ops::Range<u128>, outcome| {
         fleet.evaluations = 0;

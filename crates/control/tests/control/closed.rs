@@ -81,7 +81,7 @@ fn a_stray_failure_with_a_shared_event_is_one_observation() {
 
 /// A crowded node asks for a regular report only every 20 s.
 #[test]
-fn the_clients_of_a_calm_circuit_are_not_gone_because_they_are_silent() {
+fn the_clients_of_a_circuit_without_sampling_are_not_gone_because_they_are_silent() {
     for (silence_ms, suspended, periods) in [(19_000, vec![1], vec![]), (26_000, vec![], vec![1000])] {
         let mut fleet = Fleet::established(3, Policy::new());
         fleet.pass(silence_ms);

@@ -93,13 +93,13 @@ fn decisions_for(clients: u128) -> (Vec<u128>, Vec<u64>, usize) {
         fleet.fail(clients + 1..clients + 7);
     }
     second(&mut fleet, true);
-    let places = |client: u128| {
+    let index_of = |client: u128| {
         sick.iter()
             .position(|sick| *sick == client)
-            .map(|place| place as u128)
+            .map(|index| index as u128)
     };
     let suspended = fleet.suspended().into_iter();
-    let suspended = suspended.map(|client| places(client).unwrap_or_else(|| 10 + client - clients));
+    let suspended = suspended.map(|client| index_of(client).unwrap_or_else(|| 10 + client - clients));
     let suspended = suspended.collect();
     // The reports of a large fleet remove the event of an opening.
     let opens = |action: &Action| matches!(action, Action::Open { .. });

@@ -111,7 +111,7 @@ fn the_search_slows_down_later_if_most_calls_usually_fail() {
 
 #[test]
 fn cancelled_calls_lift_no_stop_but_let_one_client_make_whole_requests() {
-    let (mut fleet, mut turns) = (stopped(12, "timeout"), BTreeSet::new());
+    let (mut fleet, mut rotated) = (stopped(12, "timeout"), BTreeSet::new());
     (0..8).for_each(|_| reject(&mut fleet, &[1]));
     for _ in 0..240 {
         let exempt = exempt(&fleet);
@@ -119,12 +119,12 @@ fn cancelled_calls_lift_no_stop_but_let_one_client_make_whole_requests() {
             is_stopped(&fleet) && share(&fleet) < 1e-4 && exempt.len() <= 1,
             "{exempt:?}"
         );
-        turns.extend(exempt.clone());
+        rotated.extend(exempt.clone());
         reject(&mut fleet, &exempt);
     }
     assert!(
-        turns.len() == 12 && fleet.status().limit.unwrap().running > 1000.0,
-        "{turns:?}"
+        rotated.len() == 12 && fleet.status().limit.unwrap().running > 1000.0,
+        "{rotated:?}"
     );
     fleet.call(1, true);
     assert_eq!(fleet.status().limit, None);

@@ -11,7 +11,7 @@ use crate::evaluation::Evaluation;
 /// The most clients that are exempt because they are quiet. Fewer can share one broken host.
 const QUIET_CLIENTS: usize = 5;
 /// An overdue search expects calls of the clients that have reported within this many
-/// milliseconds.
+/// milliseconds. Rare callers are not present, but they can still find the recovery.
 const RECENT_REPORT_MS: u64 = 2 * IDLE_MS;
 
 /// Adds the decision that exempts these clients from an applied stop, unless they are exempt.

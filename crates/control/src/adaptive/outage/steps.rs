@@ -8,7 +8,7 @@ use crate::tuning::REPORT_TIME;
 
 /// The factor by which each step widens the search.
 pub(super) const STEP_FACTOR: f64 = 2.0;
-/// The shortest step, in seconds.
+/// The shortest step, in seconds. The calls of a step need that time to show in the reports.
 const SHORTEST_STEP: f64 = REPORT_TIME / 2.0;
 /// The fleet is silent after this many seconds without rejections. By then, a regular report is
 /// clearly late.

@@ -7,7 +7,8 @@ use crate::evaluation::Evaluation;
 
 /// The age with which a trickle begins, in seconds. Its formulas divide by the age.
 const FIRST_AGE: f64 = 1.0;
-/// The trickle has at most `FIRST_RATE / sqrt(age)` calls a second.
+/// The trickle has at most `FIRST_RATE / sqrt(age)` calls a second. That bounds the calls of a
+/// large fleet.
 const FIRST_RATE: f64 = 22.0;
 /// The calls of each client in a time as long as the outage has lasted. With [`CALLS_PER_EXPIRY`],
 /// it keeps the trickle near what breakers in the processes send.
@@ -26,13 +27,15 @@ const TRICKLE_PAUSE: PauseRule = PauseRule {
 /// The fewest calls a second between two pauses. A slower trickle pauses after each refusal,
 /// because a low share would leave long gaps by chance.
 const BURST_RATE: f64 = 4.0;
-/// Between two pauses, the trickle has at least this multiple of its mean rate.
+/// Between two pauses, the trickle has at least this multiple of its mean rate. So the next call
+/// follows soon after a pause.
 const BURST_FACTOR: f64 = 3.0;
 /// The views that each pause sends to each client: one at its start, and one at its end.
 const VIEWS_PER_PAUSE: f64 = 2.0;
 /// The most views a second that pauses may cause. A larger fleet gets a trickle without pauses.
 const PAUSE_VIEWS_PER_SECOND: f64 = 500.0;
-/// The fewest calls a second of a trickle without pauses.
+/// The fewest calls a second of a trickle without pauses. A lower rate would leave long gaps by
+/// chance.
 const MIN_EVEN_RATE: f64 = 1.0;
 /// The calls a second that a large and busy fleet keeps, because it loses much by a late return.
 const LARGE_FLEET_RATE: f64 = 1.0;
