@@ -83,6 +83,7 @@ needs=build-services ignores=$for_rust node_step rust rust_conformance
 ignores="$pages $(clients_but)" node_step smallest-client tests/conformance/run -- python3 -m smallest
 ignores="$pages $(clients_but)" node_step grpc tests/python/run
 ignores="$notes $(clients_but python)" node_step dashboard tests/dashboard/run
+ignores='' step waiting site tests/site/run
 ignores="$notes $(clients_but)" node_step monitoring tests/monitoring/run
 ignores="$notes $(clients_but)" node_step chart packaging/checks/run chart
 ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring released-tests

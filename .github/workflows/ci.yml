@@ -35,7 +35,7 @@ jobs:
           - { job: crates, steps: format lints crates faults programs random-properties random-faults }
           - { job: tools, steps: scenarios simulations doc-examples tool-lints }
           - { job: upgrade, steps: upgrade procedures }
-          - { job: interfaces, steps: manual grpc openapi dashboard monitoring chart }
+          - { job: interfaces, steps: manual grpc openapi dashboard site monitoring chart }
           - { job: python, steps: python-lints python smallest-client python-comparison python-sdks sdks-page }
           - { job: typescript, steps: typescript-lints typescript typescript-comparison typescript-sdks }
           - { job: go, steps: go-lints go servers-lints servers go-comparison go-sdks }
