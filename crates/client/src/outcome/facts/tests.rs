@@ -169,7 +169,7 @@ fn a_reason_has_no_values_of_redis() {
         ("Incompatible type - \"No number\" (value was nil)", ""),
         ("too large (value was 7)", ""),
     ] {
-        assert_eq!(database::without_values(&format!("{kept}{values}")), kept);
+        assert_eq!(databases::without_values(&format!("{kept}{values}")), kept);
     }
 }
 
