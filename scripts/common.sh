@@ -86,7 +86,11 @@ skip() {
 # on a disk, a compiler can delay the `fsync` of a node for longer than an election timeout.
 new_tmpdir() {
   local parent=${TMPDIR:-/tmp}
-  if [ -w /dev/shm ] && (($(df -k --output=avail /dev/shm | tail -n 1) >= 2 << 20)); then parent=/dev/shm; fi
+  # Some tests run programs in this folder, which `noexec` forbids.
+  if [ -w /dev/shm ] && ! grep -qs ' /dev/shm .*noexec' /proc/mounts &&
+    (($(df -k --output=avail /dev/shm | tail -n 1) >= 2 << 20)); then
+    parent=/dev/shm
+  fi
   TMPDIR=$(mktemp -d "$parent/brama.XXXXXX")
   export TMPDIR
 }
