@@ -63,6 +63,8 @@ fn a_dependency_with_room_keeps_its_healthy_callers() {
         (700_447, "most calls of all clients begin to hang"),
         (811_214, "a stop cancels the calls of a fan-out"),
         (820_720, "an election interrupts a measurement"),
+        // This case is near the bound: it loses 9 of 180 good requests, and 10 would break it.
+        (3_200_106, "a round has successes, but ends with a failure"),
         (3_100_919, "the only healthy client waits for its turn"),
     ] {
         let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
