@@ -263,7 +263,7 @@ impl Circuit {
     ) -> Result<T, CallError<E>> {
         let mut permit = self.try_acquire().map_err(CallError::widen)?;
         let result = Running::new(&mut permit).enter(work);
-        crate::outcome::unseen::check::<T>(&mut permit);
+        crate::calls::unseen::check::<T>(&mut permit);
         permit.end(classify(&result).ending_of(&result));
         result.map_err(CallError::Inner)
     }

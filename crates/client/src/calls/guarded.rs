@@ -5,10 +5,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use crate::calls::running::Running;
+use crate::calls::unseen;
 use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
-use crate::outcome::unseen;
 use crate::types::call_error::CallError;
 use crate::types::error::Error;
 

@@ -8,5 +8,6 @@ pub(crate) mod guarded;
 pub(crate) mod layer;
 pub(crate) mod permit;
 pub(crate) mod running;
+pub(crate) mod unseen;
 mod waiting;
 pub(crate) mod within;

@@ -209,7 +209,7 @@ pub fn complete<T, E, O: ErrorOutcome>(
     result: &Result<T, E>,
     on_error: impl FnOnce(&E) -> O,
 ) {
-    crate::outcome::unseen::check::<T>(&mut permit);
+    crate::calls::unseen::check::<T>(&mut permit);
     match result {
         Ok(_) => permit.success(),
         Err(error) => on_error(error).complete(permit, result),

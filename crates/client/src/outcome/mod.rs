@@ -14,5 +14,4 @@ pub(crate) mod reason;
 pub(crate) mod retry_after;
 mod search;
 pub(crate) mod secrets;
-pub(crate) mod unseen;
 pub(crate) mod url_secrets;

@@ -4,9 +4,6 @@ use std::any::type_name;
 
 use crate::calls::running::Admitted;
 
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::calls::unseen";
-
 /// Warns once for each such type `T`. The compiler removes the check for all other types.
 #[inline]
 pub(crate) fn check<T>(permit: &mut impl Admitted) {
@@ -32,7 +29,6 @@ fn warn(permit: &mut impl Admitted, result: &'static str) {
     let warned = cached.client().unseen_types.as_ref();
     if warned.is_some_and(|types| types.lock().insert(result)) {
         tracing::warn!(
-            target: LOG_TARGET,
             circuit = brama_proto::convert::escaped(cached.name()),
             result,
             "a guarded call returns a stream or a query and counts as a success, however that ends; \
