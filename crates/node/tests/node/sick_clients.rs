@@ -155,7 +155,7 @@ async fn a_stopped_client_is_told_so_and_operators_see_why() {
         (&json!("all"), &json!("no route"))
     );
     let first = view_with(&mut stream, |view| view.suspension.is_some()).await;
-    assert_eq!(first.report.unwrap().every_ms, 500);
+    assert_eq!(first.report.unwrap().every_ms, 30_000, "half of the pause");
     assert!(healthy.sync(&cluster, leader, json!({})).await["views"][0]["suspension"].is_null());
 
     cluster.revision(follower).await;
@@ -179,7 +179,9 @@ async fn a_stopped_client_is_told_so_and_operators_see_why() {
 async fn a_stopped_client_gets_a_short_pause_and_the_next_one_on_any_node() {
     let (cluster, leader, mut sick, _) = before_a_stop(Tuning::default()).await;
     let mut stream = watch(&cluster, leader, &sick.session()).await;
-    let first = sick.report(&cluster, leader, calls("failure", 1)).await["suspension"].clone();
+    let view = sick.report(&cluster, leader, calls("failure", 1)).await;
+    assert_eq!(view["report"]["every_ms"], 500, "{view}");
+    let first = &view["suspension"];
     assert!(first["remaining_ms"].as_u64().unwrap() < 1000, "{first}");
 
     let first_revision = first["revision"].as_u64().unwrap();
