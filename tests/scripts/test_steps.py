@@ -172,12 +172,12 @@ def test_the_workflow_has_each_step_of_ci(tmp_path: Path) -> None:
     assert set(re.findall(r"image: rust:(.*)-", workflow)) == set(pinned)
 
 
-def test_the_readme_command_and_the_audit_are_never_reused(tmp_path: Path) -> None:
+def test_the_readme_command_the_audit_and_new_seeds_are_never_reused(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, "tests/steps.sh")
     declared = ". scripts/common.sh; . scripts/steps.sh; . tests/steps.sh"
     reused = set(checkout.run(f"{declared}; echo ${{!step_ignores[@]}}").split())
     extended = set(re.findall(r"^(\S+) +extended ", checkout.run("scripts/test --list"), re.M))
-    assert reused == extended - {"dependencies", "packages"}
+    assert reused == extended - {"dependencies", "packages", "random-faults", "random-properties"}
 
 
 @pytest.mark.parametrize(
