@@ -55,7 +55,8 @@ fn a_guessed_limit_stays_only_if_it_keeps_the_successes() {
     for (name, most) in [("slowing-503", f64::MAX), ("delaying-503", 100.0)] {
         let mut runs = runs(name, false, size(3, 10));
         let good = runs.iter().map(|run| run.good).sum::<f64>() / runs.len() as f64;
-        // The check errs towards ending a limit, so a single run can waste many calls.
+        // The check errs towards ending a limit, so a single run can waste many calls. Of 20 seeds
+        // of `delaying-503`, 3 waste about 630 calls, and the others at most 27.
         runs.sort_by(|a, b| a.wasted.total_cmp(&b.wasted));
         let wasted = runs[runs.len() / 2].wasted;
         assert!(good >= 90.0 && wasted <= most, "{name}: {good}, {wasted}");
@@ -64,9 +65,10 @@ fn a_guessed_limit_stays_only_if_it_keeps_the_successes() {
 
 #[test]
 fn all_calls_pass_soon_after_an_outage() {
-    for (name, least) in [("lock", 75.0), ("restart", 82.0)] {
-        let (good, wasted) = means(name, true, size(4, 10));
-        assert!(good >= least && wasted <= 200.0, "{name}: {good}, {wasted}");
+    // Single seeds give `lock` 38 to 101 %, so fewer than ten say little.
+    for name in ["lock", "restart"] {
+        let (good, wasted) = means(name, true, size(10, 40));
+        assert!(good >= 88.0 && wasted <= 200.0, "{name}: {good}, {wasted}");
     }
 }
 
