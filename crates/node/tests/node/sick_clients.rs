@@ -164,19 +164,11 @@ async fn a_stopped_client_is_told_so_and_operators_see_why() {
     let stopped = &callers.json()["failing"][0];
     let shown = ["/host", "/suspect", "/stop/rule/kind"].map(|field| stopped.pointer(field).cloned());
     assert_eq!(json!(shown), json!(["web-1", true, "max_attempts"]), "{stopped}");
-
-    sick.report(&cluster, follower, own_probe("success")).await;
-    cluster.revision(follower).await;
-    let recovered = &sick.sync(&cluster, follower, json!({})).await["views"][0];
-    assert_eq!(recovered["admit"], "all", "{recovered}");
-    assert!(recovered["suspension"].is_null(), "{recovered}");
-    let last = view_with(&mut stream, |view| view.suspension.is_none()).await;
-    assert_eq!((last.admit(), last.report.unwrap().every_ms), (v1::Admit::All, 0));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_client_gets_a_short_pause_and_the_next_one_on_any_node() {
+async fn a_stopped_client_gets_short_pauses_and_recovers_on_any_node() {
     let (cluster, leader, mut sick, _) = before_a_stop(Tuning::default()).await;
     let mut stream = watch(&cluster, leader, &sick.session()).await;
     let view = sick.report(&cluster, leader, calls("failure", 1)).await;
@@ -185,8 +177,8 @@ async fn a_stopped_client_gets_a_short_pause_and_the_next_one_on_any_node() {
     assert!(first["remaining_ms"].as_u64().unwrap() < 1000, "{first}");
 
     let first_revision = first["revision"].as_u64().unwrap();
+    let follower = (leader + 1) % 3;
     within("the next pause", async {
-        let follower = (leader + 1) % 3;
         loop {
             let view = sick.report(&cluster, follower, own_probe("failure")).await;
             if view["suspension"]["revision"].as_u64() > Some(first_revision) {
@@ -198,6 +190,14 @@ async fn a_stopped_client_gets_a_short_pause_and_the_next_one_on_any_node() {
     .await;
     let revision = |view: &v1::CircuitView| view.suspension.as_ref().map(|suspension| suspension.revision);
     view_with(&mut stream, |next| revision(next) > Some(first_revision)).await;
+
+    sick.report(&cluster, follower, own_probe("success")).await;
+    cluster.revision(follower).await;
+    let recovered = &sick.sync(&cluster, follower, json!({})).await["views"][0];
+    assert_eq!(recovered["admit"], "all", "{recovered}");
+    assert!(recovered["suspension"].is_null(), "{recovered}");
+    let last = view_with(&mut stream, |view| view.suspension.is_none()).await;
+    assert_eq!((last.admit(), last.report.unwrap().every_ms), (v1::Admit::All, 0));
     cluster.stop().await;
 }
 
