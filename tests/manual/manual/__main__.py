@@ -14,7 +14,9 @@ from conformance.expect import until
 from .page import PROJECT, Block, blocks, shows
 from .terminal import Terminal
 
-# An incident ends only after seconds without a rejection, which a busy machine delays.
+# An incident ends only after seconds without a rejection, which a busy machine delays. That of an
+# overload needs 15 s, and did not end within a minute at a load average of 44 on 2 cores. So the
+# tutorial waits only for the end of the rejections. The simulator checks the end of the incident.
 PATIENCE = 120.0
 BANK = """
 class CardDeclined(Exception): pass
