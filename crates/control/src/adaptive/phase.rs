@@ -69,6 +69,8 @@ impl Adaptive {
         }
         let reason = self.step_limit(demand, now)?;
         self.phase = Phase::Free;
+        // The streaks are from before the limit, so the next limit needs a new measurement.
+        self.streaks = Streaks::default();
         Some(reason)
     }
 
@@ -160,8 +162,6 @@ impl Adaptive {
         }
         let objection = trial.check(limit.status(fleet), fleet)?;
         self.waits.propose(trial, objection.ends_wait, now);
-        // The next limit needs a new measurement.
-        self.streaks = Streaks::default();
         if objection.reason.rule == Rule::NoEvidence {
             self.traffic.forget_rise();
         }
@@ -215,13 +215,11 @@ impl Adaptive {
     pub(super) fn usual_reason(&self, demand: &Demand, now: ClusterTime) -> Reason {
         let (traffic, free_for) = (&self.traffic, seconds(self.limited_at, now));
         match &self.phase {
-            Phase::Limited(limit, _) if demand.clients > 0.0 => {
-                limit.reason(Rule::Adjust, &Fleet { traffic, demand, now })
-            }
-            Phase::Stopped(outage) if demand.clients > 0.0 => {
+            Phase::Limited(limit, _) => limit.reason(Rule::Adjust, &Fleet { traffic, demand, now }),
+            Phase::Stopped(outage) => {
                 Rule::Adjust.with([("stopped_for", outage.age(now)), ("demand", demand.total)])
             }
-            _ => Rule::IncidentOver.with([("free_for", free_for), ("clients", demand.clients)]),
+            Phase::Free => Rule::IncidentOver.with([("free_for", free_for), ("clients", demand.clients)]),
         }
     }
 }

@@ -118,8 +118,13 @@ pub(super) fn begin(
     let (rule, rate) = match case {
         RefusalCase::Collapse => (Rule::Collapse, demand.total),
         RefusalCase::Blocked => {
-            let before = traffic.last(BEFORE_BLOCK_TIME, QUICK_SAMPLES, traffic.succeeded_at);
-            (Rule::Throttled, before.rate(before.successes))
+            let accepted_before = |at| {
+                let before = traffic.last(BEFORE_BLOCK_TIME, QUICK_SAMPLES, at);
+                before.rate(before.successes)
+            };
+            // The last success can be the first of a new window, and then follows the block.
+            let rate = accepted_before(traffic.succeeded_at).max(accepted_before(streak.since));
+            (Rule::Throttled, rate)
         }
         RefusalCase::OverQuota => {
             // Clients turn the rate into tokens by the share of ignored calls that is usual so far.
