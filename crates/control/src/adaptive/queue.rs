@@ -157,6 +157,14 @@ impl Fleet<'_> {
         of_usual.max(TARGET_OF_BUDGET * self.stated_budget().unwrap_or(budget))
     }
 
+    /// Whether calls take longer than most clients wait, and are far from the timeouts of the
+    /// others. The answers are then few because most calls time out, with or without a queue.
+    fn only_long_timeouts_succeed(&self) -> bool {
+        let traffic = self.traffic;
+        traffic.of_timeout < USED_TIMEOUT_SHARE
+            && (self.demand.timeout).is_some_and(|timeout| traffic.last_latency > timeout)
+    }
+
     /// The calls that have timed out in a queue.
     fn timeouts(&self, calls: &Calls, target: f64) -> f64 {
         let traffic = self.traffic;
@@ -195,8 +203,9 @@ pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     // The measured time begins with the first answer, so `n` answers span `n - 1` gaps.
     let answers = answered.rate(answered.successes) * (samples - 1.0) / samples;
     // A quiet client reports its calls late. But in a queue, all that began after the last answered
-    // one still run.
-    let running = (demand.total * last.latency.get().unwrap_or(0.0)).max(demand.running);
+    // one still run. Those late reports also make the demand seem lower than it usually is.
+    let begun = demand.total.max(traffic.usual_rate());
+    let running = (begun * last.latency.get().unwrap_or(0.0)).max(demand.running);
     let onset = Onset {
         rise,
         first_latency: rise.first.get()?,
@@ -235,7 +244,9 @@ impl Onset {
     /// calls as begin.
     fn case(&self, fleet: &Fleet) -> Option<QueueCase> {
         let is_rising = fleet.traffic.latency > LATENCY_NOISE * self.first_latency;
-        if self.is_overfull(fleet) && (is_rising || self.falls_behind(fleet)) {
+        if fleet.only_long_timeouts_succeed() {
+            None
+        } else if self.is_overfull(fleet) && (is_rising || self.falls_behind(fleet)) {
             Some(QueueCase::WillTimeOut)
         } else if self.most_time_out(fleet) && (is_rising || fleet.demand.timeout.is_some()) {
             Some(QueueCase::TimesOut)

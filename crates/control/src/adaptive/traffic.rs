@@ -51,6 +51,9 @@ const JITTER_TIME: f64 = 0.002;
 /// After a silence, a success with `took > JUMP_FACTOR * latency` begins a new rise. A delay causes
 /// such a jump, and a queue does not.
 const JUMP_FACTOR: f64 = 1.8;
+/// When all calls are delayed, no success arrives for the time of that delay. A jump needs at least
+/// this part of that silence. In a quiet fleet, shorter silences occur by chance.
+const SILENT_PART_OF_DELAY: f64 = 0.8;
 
 /// The calls that have ended in some time. A sampled call counts for all that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -103,6 +106,8 @@ pub(super) struct Traffic {
     pub(super) reported_at: ClusterTime,
     /// The current time of a success. 0: no client states it.
     pub(super) latency: f64,
+    /// The time of the last success that has counted for `latency`.
+    pub(super) last_latency: f64,
     /// The moving average of the successes that no others have overtaken. Only this latency shows a
     /// queue.
     typical: f64,
@@ -288,6 +293,7 @@ impl Traffic {
         load.count_excess(load.latency - counted.unwrap_or(self.latency));
         let took = counted?;
         self.latency = smoothed(self.latency, took);
+        self.last_latency = took;
         let used = (1000.0 * took / load.timeout_ms as f64).min(1.0);
         self.of_timeout += (used - self.of_timeout) / OF_TIMEOUT_SUCCESSES;
         Some(took)
@@ -303,7 +309,9 @@ impl Traffic {
     /// Counts a typical success.
     fn count_rise(&mut self, took: f64, is_free: bool, at: ClusterTime) {
         // A queue raises the latency step by step. A delay raises it at once, after a silence.
-        let was_silent = seconds(self.succeeded_at, at) * self.usual_rate() > SILENT_CALLS;
+        let silence = seconds(self.succeeded_at, at);
+        let was_silent = silence * self.usual_rate() > SILENT_CALLS
+            && silence > SILENT_PART_OF_DELAY * (took - self.typical);
         self.rise
             .take_if(|_| took > JUMP_FACTOR * self.typical && was_silent);
         self.typical = smoothed(self.typical, took);
