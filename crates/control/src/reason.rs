@@ -33,6 +33,8 @@ rules! {
     SickClient = "sick_client",
     /// The probe of a suspended client has failed.
     NextPause = "next_pause",
+    /// A client that was suspended at about the same time has returned: the pause ends early.
+    OtherReturned = "other_returned",
     /// A run of failures needs clients that have never succeeded: the circuit stays closed.
     UnprovenRun = "unproven_run",
     /// A rate is reached only through some clients, or too early: the circuit stays closed.
@@ -110,7 +112,12 @@ impl Rule {
     pub fn is_adjustment(self) -> bool {
         matches!(
             self,
-            Self::Adjust | Self::Renew | Self::ProbeOrder | Self::NextPause | Self::Measure
+            Self::Adjust
+                | Self::Renew
+                | Self::ProbeOrder
+                | Self::NextPause
+                | Self::OtherReturned
+                | Self::Measure
         )
     }
 

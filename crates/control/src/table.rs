@@ -6,6 +6,7 @@ mod failure_rate;
 pub(crate) mod fleet_run;
 pub(crate) mod load;
 mod proven;
+mod returns;
 pub(crate) mod run;
 mod timeout;
 pub(crate) mod window;
@@ -22,6 +23,7 @@ use self::client::{Client, Suspension};
 use self::failure_rate::{EndedRun, FailureRate};
 use self::fleet_run::{FleetRun, NewFailures};
 use self::proven::ProvenClients;
+use self::returns::Returns;
 use self::run::StrayCalls;
 use self::window::WindowClock;
 use crate::Tuning;
@@ -63,6 +65,7 @@ pub(crate) struct Table {
     pub(crate) stray_calls: StrayCalls,
     pub(crate) run: FleetRun,
     pub(crate) window: WindowClock,
+    pub(crate) returns: Returns,
 }
 
 /// The outcomes of a report that the state machine counts for the run of the fleet.
@@ -175,7 +178,7 @@ impl Table {
         self.count_row_bytes();
     }
 
-    /// Counts the calls of a report. Returns whether they can lead to a suspension or an opening.
+    /// Counts the calls of a report. Returns whether they can lead to a pause or an opening.
     fn count(&mut self, calls: &ReportedCalls, is_stopped: bool, at: ClusterTime, tuning: &Tuning) -> bool {
         let summary = &calls.summary;
         let is_closed = self.outage_since.is_none();
@@ -191,6 +194,7 @@ impl Table {
             self.stray_failures.count(&ended, tuning);
             self.stray_calls.failures += ended.failures;
         }
+        let has_returned = calls.adaptive.is_some() && self.returns.count(client, calls, at);
         client.on_report(calls, at);
         // After a closing, late failures are those of the outage, or the probes of a suspension.
         let was_suspended = calls.is_suspended || client.suspension.is_some();
@@ -247,7 +251,7 @@ impl Table {
         let is_sick = client.met_rule().is_some() || was_suspended || has_own_rate;
         let meets_rule = has_failed && (is_sick || self.run.met_at == Some(at));
         let awaits_pause = was_suspended && client.needs_pause && client.is_rejecting;
-        meets_rule || awaits_pause
+        meets_rule || awaits_pause || has_returned
     }
 
     /// Learns the suspensions from the replicated state, and forgets the sessions that have ended.

@@ -19,6 +19,8 @@ const ADAPTIVE_PROBE_MS: u64 = 150;
 /// With `adaptive`, the pause of a client grows to at least this many milliseconds, however few are
 /// suspended. Each pause costs a decision.
 const MIN_ADAPTIVE_PAUSE_MS: u64 = 1000;
+/// The pause of a client that is to probe at once, in milliseconds.
+const SHORTEST_PAUSE_MS: u64 = 1;
 /// With `adaptive`, each pause of a suspension has a decision during its first `ANNOUNCED_MS`
 /// milliseconds. Decisions for all later pauses would fill the event log.
 const ANNOUNCED_MS: u64 = 60_000;
@@ -52,6 +54,7 @@ enum RunCause {
 impl Evaluation<'_> {
     /// Begins or continues the suspension of each sick client.
     pub(crate) fn suspend_sick_clients(&mut self) {
+        self.end_outdated_pauses();
         let others_are_calling = self.are_calling(self.healthy());
         for (id, client) in self.clients().filter(|(_, client)| client.needs_pause) {
             if let Some(Suspension { since, rule }) = self.current_suspension(id, client) {
@@ -60,6 +63,26 @@ impl Evaluation<'_> {
                 && let Some(rule) = self.rule_for_suspension(id, client)
             {
                 self.suspend(id, client, rule, self.now);
+            }
+        }
+    }
+
+    /// Lets the clients probe at once that were suspended together with one that has returned.
+    fn end_outdated_pauses(&mut self) {
+        for (id, own) in self.circuit.suspended {
+            // A client that needs a pause gets this one from `adaptive_pause_ms`.
+            let is_outdated = self.table.clients.get(id).is_some_and(|client| {
+                self.table.returns.outdates(own, client) && !client.needs_pause && self.is_present(client)
+            });
+            if is_outdated {
+                let action = Action::Suspend {
+                    client: *id,
+                    pause_ms: SHORTEST_PAUSE_MS,
+                    rule: own.rule.clone(),
+                    reason: None,
+                };
+                let age = self.now.since(own.since).as_secs_f64();
+                self.act(action, Rule::OtherReturned.with([("suspended_for", age)]));
             }
         }
     }
@@ -207,11 +230,17 @@ impl Evaluation<'_> {
     /// The longest pause with `adaptive`. `None`: the client needs no decision.
     fn adaptive_pause_ms(&self, id: u128, client: &Client, since: ClusterTime) -> Option<u64> {
         let (suspended, now) = (self.circuit.suspended, self.now);
-        // Without a decision, the client probes as it would without a cluster.
+        // Without a decision, the client probes as it would without a cluster. The shortest pause
+        // must not stay, because it makes the client report often.
         let is_known = since.ms_until(now) > ANNOUNCED_MS
-            && (suspended.get(&id)).is_some_and(|own| own.lasts(now.plus_ms(RENEW_AHEAD_MS)));
+            && (suspended.get(&id)).is_some_and(|own| {
+                own.pause_ms > SHORTEST_PAUSE_MS && own.lasts(now.plus_ms(RENEW_AHEAD_MS))
+            });
         if is_known || client.failed_at.plus_ms(MAX_PAUSE_MS) < now {
             return None;
+        }
+        if (suspended.get(&id)).is_some_and(|own| self.table.returns.outdates(own, client)) {
+            return Some(SHORTEST_PAUSE_MS);
         }
         // A client returns only with a success, so one that fails like all others probes at once.
         if self.cause_of_run(client) != RunCause::Client || client.ends_with_wrong_requests() {

@@ -9,6 +9,7 @@ mod harm;
 mod incidents;
 mod memory;
 mod outage;
+mod returns;
 mod search;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
