@@ -15,6 +15,8 @@ const HEADROOM: f64 = 1.5;
 /// The time of a refused call, and the pause of a worker after a rejection.
 const QUICK: f64 = 0.002;
 const PAUSE: f64 = 0.02;
+/// The seconds of a fixed window.
+const WINDOW: f64 = 10.0;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Server {
@@ -23,6 +25,8 @@ enum Server {
     Unlimited,
     /// A bucket for the calls of one second.
     Quota,
+    /// A quota for each fixed window of [`WINDOW`] seconds.
+    Windows,
     /// A quota that refuses with 503. Its answers become five times as slow, whatever the load.
     Slowing,
     /// It delays ten calls above its rate and refuses further ones with 503, as nginx can.
@@ -93,6 +97,7 @@ impl Overload {
             Self { workers: 80, ..new("batch", Server::Workers) },
             spike("quota", Server::Quota),
             long("long-quota", Server::Quota),
+            Self { replicas: 4, rate: rate / 3.0, spike: 1.75, ..new("windows", Server::Windows) },
             Self { replicas: 4, rate: rate / 3.0, timeout: f64::INFINITY, ..spike("slowing-503", Server::Slowing) },
             Self { replicas: 4, rate: rate / 3.0, timeout: f64::INFINITY, ..spike("delaying-503", Server::Delaying) },
             spike("counted", Server::Counted),
@@ -105,6 +110,12 @@ impl Overload {
             spike("burst", Server::Unlimited),
             Self { stretch: 4.0, ..new("decay", Server::Decaying) },
         ]
+    }
+
+    /// The same scenario, with the times of the fault and of the run multiplied by `stretch`.
+    #[must_use]
+    pub fn stretched(self, stretch: f64) -> Self {
+        Self { stretch, ..self }
     }
 
     /// Sends the load through an adaptive circuit, with or without `slow_call_duration`.
@@ -212,6 +223,13 @@ impl<'a> Run<'a> {
                 self.recent_calls.push_back(now);
                 self.recent_calls.retain(|at| now < at + 2.0);
                 if self.recent_calls.len() as f64 > 2.0 * quota {
+                    return Err(Ending::Throttled);
+                }
+            }
+            Server::Windows => {
+                self.recent_calls.push_back(now);
+                self.recent_calls.retain(|at| now - now % WINDOW <= *at);
+                if self.recent_calls.len() as f64 > WINDOW * quota {
                     return Err(Ending::Throttled);
                 }
             }

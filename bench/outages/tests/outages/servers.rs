@@ -51,6 +51,17 @@ fn a_quota_is_used_with_few_refused_calls() {
 }
 
 #[test]
+fn a_limit_that_begins_at_the_end_of_a_window_admits_the_next_one() {
+    let all = Overload::all(10, 40.0, 0.1);
+    let scenario = all.iter().find(|scenario| scenario.name == "windows");
+    // With these seeds, a limit ends and begins again just after a new window has begun.
+    for seed in [4, 49, 53] {
+        let good = scenario.unwrap().run(false, seed).good;
+        assert!(good >= 88.0, "seed {seed}: {good}");
+    }
+}
+
+#[test]
 fn a_guessed_limit_stays_only_if_it_keeps_the_successes() {
     for (name, most) in [("slowing-503", f64::MAX), ("delaying-503", 100.0)] {
         let mut runs = runs(name, false, size(3, 10));
@@ -83,8 +94,31 @@ fn a_dependency_that_answers_all_calls_is_not_limited() {
 
 #[test]
 fn calls_that_would_work_are_not_rejected() {
-    for (name, least) in [("two-services", 88.0), ("decay", 97.0)] {
-        let (good, _) = means(name, true, size(2, 10));
+    for (name, least) in [("two-services", 96.0), ("decay", 97.0)] {
+        let (good, _) = means(name, true, size(4, 10));
         assert!(good >= least, "{name}: {good}");
     }
+}
+
+#[test]
+fn answers_that_only_long_timeouts_see_are_no_queue() {
+    // With these seeds, a slow call from before the fault makes the latency seem to rise gradually.
+    let all = Overload::all(20, 60.0, 0.15);
+    let scenario = all.iter().find(|scenario| scenario.name == "two-services");
+    for seed in [1, 9, 11] {
+        let run = scenario.unwrap().run(true, seed);
+        assert_eq!(run.journal.decisions.sheddings, 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn the_incident_of_an_overload_ends() {
+    let all = Overload::all(10, 40.0, 0.1);
+    let scenario = all.iter().find(|scenario| scenario.name == "backlog");
+    let run = scenario.unwrap().clone().stretched(3.0).run(false, 101);
+    let [incident] = &run.journal.incidents[..] else {
+        panic!("{:?}", run.journal.incidents);
+    };
+    // The fault ends at 120 s, and the incident needs 15 s without a limit.
+    assert!((135.0..144.0).contains(&incident.end), "{incident:?}");
 }
