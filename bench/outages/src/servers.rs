@@ -107,6 +107,7 @@ impl Overload {
             Self { added: 0.55, ..new("far", Server::Unlimited) },
             Self { added: 1.0, patient: replicas.div_ceil(5), ..new("two-services", Server::Unlimited) },
             Self { slowdown: 4.5, ..new("slower", Server::Unlimited) },
+            Self { slowdown: 4.5, spike: 0.5, ..new("slower-fewer", Server::Unlimited) },
             spike("burst", Server::Unlimited),
             Self { stretch: 4.0, ..new("decay", Server::Decaying) },
         ]

@@ -101,6 +101,14 @@ fn calls_that_would_work_are_not_rejected() {
 }
 
 #[test]
+fn a_load_that_falls_while_calls_get_slower_is_no_queue() {
+    // 4 of 30 seeds get a short limit, and their mean is 99 %. An estimate of the running calls
+    // from the usual rate limits all of them, and serves 90 %.
+    let (good, _) = means("slower-fewer", true, size(6, 30));
+    assert!(good >= 96.0, "{good}");
+}
+
+#[test]
 fn answers_that_only_long_timeouts_see_are_no_queue() {
     // With these seeds, a slow call from before the fault makes the latency seem to rise gradually.
     let all = Overload::all(20, 60.0, 0.15);

@@ -203,9 +203,8 @@ pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     // The measured time begins with the first answer, so `n` answers span `n - 1` gaps.
     let answers = answered.rate(answered.successes) * (samples - 1.0) / samples;
     // A quiet client reports its calls late. But in a queue, all that began after the last answered
-    // one still run. Those late reports also make the demand seem lower than it usually is.
-    let begun = demand.total.max(traffic.usual_rate());
-    let running = (begun * last.latency.get().unwrap_or(0.0)).max(demand.running);
+    // one still run.
+    let running = (demand.total * last.latency.get().unwrap_or(0.0)).max(demand.running);
     let onset = Onset {
         rise,
         first_latency: rise.first.get()?,

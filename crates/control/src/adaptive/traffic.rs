@@ -51,9 +51,6 @@ const JITTER_TIME: f64 = 0.002;
 /// After a silence, a success with `took > JUMP_FACTOR * latency` begins a new rise. A delay causes
 /// such a jump, and a queue does not.
 const JUMP_FACTOR: f64 = 1.8;
-/// When all calls are delayed, no success arrives for the time of that delay. A jump needs at least
-/// this part of that silence. In a quiet fleet, shorter silences occur by chance.
-const SILENT_PART_OF_DELAY: f64 = 0.8;
 
 /// The calls that have ended in some time. A sampled call counts for all that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -309,9 +306,7 @@ impl Traffic {
     /// Counts a typical success.
     fn count_rise(&mut self, took: f64, is_free: bool, at: ClusterTime) {
         // A queue raises the latency step by step. A delay raises it at once, after a silence.
-        let silence = seconds(self.succeeded_at, at);
-        let was_silent = silence * self.usual_rate() > SILENT_CALLS
-            && silence > SILENT_PART_OF_DELAY * (took - self.typical);
+        let was_silent = seconds(self.succeeded_at, at) * self.usual_rate() > SILENT_CALLS;
         self.rise
             .take_if(|_| took > JUMP_FACTOR * self.typical && was_silent);
         self.typical = smoothed(self.typical, took);
