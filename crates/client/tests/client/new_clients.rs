@@ -1,10 +1,14 @@
 //! Clients that start while a node is silent, or while no node has a quorum.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use brama_client::{CallError, Circuit, CircuitMode, Policy, RejectionCause};
 use brama_harness::in_process::{self, Options};
+use brama_proto::v1::SyncRequest;
+use brama_proto::v1::fleet_client::FleetClient;
 use tokio::net::TcpListener;
+use tonic::transport::Endpoint;
 
 use crate::support::{Cluster, patient, within};
 
@@ -25,6 +29,15 @@ async fn is_forced(circuit: &Circuit) -> bool {
             ..
         })
     )
+}
+
+/// Ends when the streams of a node say that it has no quorum. A new client believes its stream,
+/// which learns of that later than the node's replica.
+async fn no_quorum(node: SocketAddr) {
+    let endpoint = Endpoint::from_shared(format!("http://{node}")).unwrap();
+    let mut client = FleetClient::new(endpoint.connect().await.unwrap());
+    let mut stream = client.watch(SyncRequest::default()).await.unwrap().into_inner();
+    while stream.message().await.unwrap().unwrap().has_quorum {}
 }
 
 #[tokio::test]
@@ -109,8 +122,11 @@ async fn a_node_that_is_cut_off_does_not_bring_a_lifted_mode_back() {
     start(&[stale]).status().await.unwrap();
     cluster.peer_link(stale).down();
     operator.set_mode(CircuitMode::Normal, None, None).await.unwrap();
-    // After this time, a node that lacks a commit claims no quorum (G16).
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    within(
+        "the node says that it is behind",
+        no_quorum(cluster.address(stale)),
+    )
+    .await;
 
     assert!(start(&[stale, leader]).try_acquire().await.is_ok());
     assert!(is_forced(&start(&[stale])).await);
