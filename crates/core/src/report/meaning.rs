@@ -92,6 +92,8 @@ pub struct Facts {
     pub members: Vec<Facts>,
     /// How long the call ran, in milliseconds. 0: it is not known.
     pub duration_ms: u64,
+    /// Whether the database has ended the session, as with PostgreSQL's severity `FATAL`.
+    pub fatal: bool,
 }
 
 /// What the cluster makes of a failure.
@@ -140,6 +142,16 @@ pub struct Group<T> {
 }
 
 impl Facts {
+    /// Whether a database, or its driver, blames this one request. The text of such an error can
+    /// quote the request's values. A group counts if one of its members does.
+    pub fn has_wrong_request_of_database(&self) -> bool {
+        let is_wrong = |finding: Finding| {
+            finding.meaning == Meaning::WrongRequest
+                && finding.code.is_some_and(|code| databases::knows(&code))
+        };
+        is_wrong(self.judge_chain()) || self.members.iter().map(Self::judge_chain).any(is_wrong)
+    }
+
     /// What the failure means. A group has the finding of its first member of the gravest meaning,
     /// so it is a wrong request only if all members are.
     pub fn judge(&self) -> Finding {
@@ -194,12 +206,16 @@ impl Facts {
             .type_names()
             .filter(|_| self.status == 0)
             .filter_map(databases::find_type);
+        let can_be_wrong = !self.is_server_error() && !databases::has_no_session(self);
         databases::find_reply(self)
             .into_iter()
             .chain(by_codes)
             .chain(by_types)
-            .find(|finding| finding.meaning != Meaning::WrongRequest || !self.is_server_error())
-            .unwrap_or_else(|| Finding::unnamed(self.judge_status()))
+            .find(|finding| finding.meaning != Meaning::WrongRequest || can_be_wrong)
+            .unwrap_or_else(|| match self.judge_status() {
+                Meaning::WrongRequest if !can_be_wrong => Finding::unnamed(Meaning::Failure),
+                meaning => Finding::unnamed(meaning),
+            })
     }
 
     fn judge_status(&self) -> Meaning {

@@ -25,6 +25,7 @@ fn group_of(entry: v1::FailureFacts) -> Group<Facts> {
             sqlstate: entry.sqlstate,
             types: entry.types,
             number: entry.number,
+            fatal: entry.fatal,
             members: entry.members.into_iter().map(member_of).collect(),
             duration_ms: entry.duration_ms,
         },
@@ -41,6 +42,7 @@ fn member_of(member: v1::MemberFacts) -> Facts {
         sqlstate: member.sqlstate,
         types: member.types,
         number: member.number,
+        fatal: member.fatal,
         ..Facts::default()
     }
 }
@@ -58,6 +60,7 @@ pub(super) fn facts_message(group: &Group<Facts>) -> v1::FailureFacts {
         sqlstate: facts.sqlstate.clone(),
         types: facts.types.clone(),
         number: facts.number,
+        fatal: facts.fatal,
         members: facts.members.iter().map(member_message).collect(),
         duration_ms: facts.duration_ms,
     }
@@ -73,5 +76,6 @@ fn member_message(member: &Facts) -> v1::MemberFacts {
         sqlstate: member.sqlstate.clone(),
         types: member.types.clone(),
         number: member.number,
+        fatal: member.fatal,
     }
 }

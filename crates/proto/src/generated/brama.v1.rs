@@ -1528,6 +1528,9 @@ pub struct FailureFacts {
     /// How long the last of these calls ran. 0: that is not known.
     #[prost(uint64, tag = "12")]
     pub duration_ms: u64,
+    /// The database has ended the session, as with PostgreSQL's severity FATAL.
+    #[prost(bool, tag = "13")]
+    pub fatal: bool,
 }
 /// One member of a group of errors. The fields are those of FailureFacts.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1548,6 +1551,8 @@ pub struct MemberFacts {
     pub types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint32, tag = "8")]
     pub number: u32,
+    #[prost(bool, tag = "9")]
+    pub fatal: bool,
 }
 /// What a client measures of its calls. 0 stands for a value that it does not know.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

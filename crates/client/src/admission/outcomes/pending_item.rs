@@ -116,6 +116,7 @@ impl PendingItem {
                 facts.number,
                 facts.timeout,
                 facts.network,
+                facts.fatal,
                 facts.retry_after_ms.is_some(),
             )
         };

@@ -14,7 +14,8 @@ pub(super) struct Answer {
     /// The primary result codes of SQLite.
     pub sqlite: &'static [u32],
     pub mongodb: &'static [u32],
-    /// The codes of Redis and Prisma, and the names of MySQL's and SQLite's numbers.
+    pub sql_server: &'static [u32],
+    /// The codes of Redis, Prisma and PostgREST, and the names of MySQL's and SQLite's numbers.
     pub codes: &'static [&'static str],
     /// A type belongs here only if all its subtypes have the meaning.
     pub types: &'static [&'static str],
@@ -37,7 +38,8 @@ const MISSING_ROW: Answer = Answer {
     mysql: &[1329],
     sqlite: &[],
     mongodb: &[],
-    codes: &["P2001", "P2015", "P2018", "P2025"],
+    sql_server: &[],
+    codes: &["P2001", "P2015", "P2018", "P2025", "PGRST116"],
     types: &[
         // Python
         "django.core.exceptions.ObjectDoesNotExist",
@@ -93,6 +95,7 @@ const CACHE_MISS: Answer = Answer {
     mysql: &[],
     sqlite: &[],
     mongodb: &[],
+    sql_server: &[],
     codes: &["NOSCRIPT"],
     types: &[
         "redis.exceptions.NoScriptError",
@@ -118,6 +121,7 @@ const VIOLATED_CONSTRAINT: Answer = Answer {
     ],
     sqlite: &[19],
     mongodb: &[121, 11000, 11001, 12582],
+    sql_server: &[515, 547, 2601, 2627],
     codes: &[
         "BUSYGROUP",
         "BUSYKEY",
@@ -142,6 +146,9 @@ const VIOLATED_CONSTRAINT: Answer = Answer {
         "sqlite3.IntegrityError",
         "tortoise.exceptions.IntegrityError",
         // TypeScript
+        "DriverAdapterError.ForeignKeyConstraintViolation",
+        "DriverAdapterError.NullConstraintViolation",
+        "DriverAdapterError.UniqueConstraintViolation",
         "SequelizeExclusionConstraintError",
         "SequelizeForeignKeyConstraintError",
         "SequelizeUniqueConstraintError",
@@ -172,10 +179,11 @@ pub(super) const INVALID_VALUE: Answer = Answer {
     meaning: Meaning::WrongRequest,
     sqlstates: &["22"],
     mysql: &[
-        1263, 1264, 1265, 1292, 1365, 1366, 1367, 1406, 1411, 1416, 1441, 1690, 3140,
+        1139, 1263, 1264, 1265, 1267, 1292, 1365, 1366, 1367, 1406, 1411, 1416, 1441, 1690, 3140,
     ],
     sqlite: &[18, 20],
-    mongodb: &[2, 14, 28, 40, 52, 53, 66, 241, 10334],
+    mongodb: &[2, 14, 28, 40, 52, 53, 66, 241, 10334, 16755, 51091],
+    sql_server: &[220, 232, 241, 242, 245, 248, 2628, 8114, 8115, 8134, 8152, 8169],
     codes: &[
         "CROSSSLOT",
         "WRONGTYPE",
@@ -194,6 +202,7 @@ pub(super) const INVALID_VALUE: Answer = Answer {
     ],
     types: &[
         // Python
+        "asyncpg.exceptions.DataError",
         "asyncpg.exceptions._base.DataError",
         "bson.errors.InvalidDocument",
         "bson.errors.InvalidId",
@@ -211,6 +220,8 @@ pub(super) const INVALID_VALUE: Answer = Answer {
         "valkey.exceptions.DataError",
         // TypeScript
         "CastError",
+        "DriverAdapterError.LengthMismatch",
+        "DriverAdapterError.ValueOutOfRange",
         "PrismaClientValidationError",
         "SequelizeValidationError",
         "ValidatorError",
@@ -239,6 +250,7 @@ const CONFLICT: Answer = Answer {
     mysql: &[1213, 3572],
     sqlite: &[],
     mongodb: &[112],
+    sql_server: &[1205, 3960],
     codes: &["ER_LOCK_NOWAIT", "P2034"],
     types: &[
         // Python. The `WatchError` of Redis can also be a lost connection.
@@ -247,6 +259,7 @@ const CONFLICT: Answer = Answer {
         "sqlalchemy.orm.exc.StaleDataError",
         "valkey.exceptions.LockError",
         // TypeScript
+        "DriverAdapterError.TransactionWriteConflict",
         "OptimisticLockVersionMismatchError",
         "ResourceLockedError",
         "SequelizeOptimisticLockError",
@@ -274,6 +287,7 @@ const STATEMENT_TIMEOUT: Answer = Answer {
     mysql: &[1205, 1969, 3024],
     sqlite: &[],
     mongodb: &[24, 50, 262],
+    sql_server: &[1222],
     codes: &[
         "ER_LOCK_WAIT_TIMEOUT",
         "ER_QUERY_TIMEOUT",
@@ -298,6 +312,7 @@ const FAILURE: Answer = Answer {
     mysql: &[],
     sqlite: &[],
     mongodb: &[],
+    sql_server: &[],
     codes: &[
         "CLUSTERDOWN",
         "LOADING",
@@ -327,6 +342,7 @@ pub(super) const MYSQL_TYPES: &[&str] = &[
     "mariadb.Error",
     "mysql.connector.errors.Error",
     "pymysql.err.MySQLError",
+    "DriverAdapterError.mysql",
     "mysql.MySQLError",
     "com.mysql.cj.jdbc.exceptions.MySQLTransactionRollbackException",
     "MyXQL.Error",
@@ -338,6 +354,7 @@ pub(super) const SQLITE_TYPES: &[&str] = &[
     "sqlite3.Error",
     "sqlite.Error",
     "org.sqlite.SQLiteException",
+    "DriverAdapterError.sqlite",
     "ERR_SQLITE_ERROR",
 ];
 
@@ -355,8 +372,39 @@ pub(super) const MONGODB_TYPES: &[&str] = &[
     "mongodb::error::Error",
 ];
 
-/// The types that Java's drivers share. Beside a vague SQLSTATE, their number is one of MySQL.
+/// The types whose number is one of SQL Server.
+pub(super) const SQL_SERVER_TYPES: &[&str] = &[
+    "pymssql._mssql.MSSQLException",
+    "pymssql.exceptions.Error",
+    "pyodbc.Error",
+    "DriverAdapterError.mssql",
+    "EREQUEST",
+    "MSSQLError",
+    "mssql.Error",
+    "com.microsoft.sqlserver.jdbc.SQLServerException",
+    "Tds.Error",
+    "tiberius::TokenError",
+];
+
+/// The types that Java's drivers share. Their SQLSTATE says whose number they have.
 pub(super) const SHARED_TYPES: &[&str] = &["io.r2dbc.spi.R2dbcException", "java.sql.SQLException"];
 
-/// The SQLSTATEs that drivers use for errors of several meanings.
-pub(super) const VAGUE_SQLSTATES: &[&str] = &["00000", "01000", "70100", "HY000", "S1000"];
+/// The types with which a pool or a driver says that it could not connect. The server's error
+/// inside them is about the connection's settings, which all requests share.
+pub(super) const CONNECT_TYPES: &[&str] = &[
+    "psycopg_pool.PoolTimeout",
+    "PrismaClientInitializationError",
+    "SequelizeConnectionError",
+    "pgconn.ConnectError",
+    "com.zaxxer.hikari.pool.HikariPool$PoolInitializationException",
+    "java.sql.SQLNonTransientConnectionException",
+    "java.sql.SQLTransientConnectionException",
+    "org.hibernate.exception.JDBCConnectionException",
+    "org.springframework.jdbc.CannotGetJdbcConnectionException",
+    "org.springframework.transaction.CannotCreateTransactionException",
+    "DBConnection.ConnectionError",
+];
+
+/// The SQLSTATEs that drivers use for errors of several meanings. ClickHouse and Snowflake give
+/// 22000 to their outages too.
+pub(super) const VAGUE_SQLSTATES: &[&str] = &["00000", "01000", "22000", "70100", "HY000", "S1000"];

@@ -1,10 +1,14 @@
 //! Looks up the facts of a database's error in the table of answers.
 
 use super::answers::{
-    ANSWERS, Answer, INVALID_VALUE, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES, SQLITE_TYPES, VAGUE_SQLSTATES,
+    ANSWERS, Answer, CONNECT_TYPES, INVALID_VALUE, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES,
+    SQL_SERVER_TYPES, SQLITE_TYPES, VAGUE_SQLSTATES,
 };
 use super::{Facts, Finding, Meaning};
 use crate::types::ids::Name;
+
+/// MySQL gives an invalid regular expression the SQLSTATE of a syntax error.
+const INVALID_PATTERN: (&str, u32) = ("42000", 1139);
 
 /// A database that numbers its errors.
 #[derive(Clone, Copy)]
@@ -12,6 +16,7 @@ enum Database {
     MySql,
     Sqlite,
     MongoDb,
+    SqlServer,
 }
 
 impl Database {
@@ -20,17 +25,27 @@ impl Database {
         if facts.number == 0 {
             return None;
         }
-        let is_vague = VAGUE_SQLSTATES.contains(&facts.sqlstate.as_str());
-        // The errors of `node:sqlite` have no type, so their code stands for one.
-        facts.type_names().chain(facts.code_names()).find_map(|name| {
-            if MYSQL_TYPES.contains(&name) || (is_vague && SHARED_TYPES.contains(&name)) {
-                Some(Self::MySql)
-            } else if SQLITE_TYPES.contains(&name) {
-                Some(Self::Sqlite)
-            } else {
-                MONGODB_TYPES.contains(&name).then_some(Self::MongoDb)
-            }
-        })
+        // The errors of Node.js drivers can have no type, so their code stands for one.
+        facts
+            .type_names()
+            .chain(facts.code_names())
+            .find_map(|name| match name {
+                _ if MYSQL_TYPES.contains(&name) || name.starts_with("ER_") => Some(Self::MySql),
+                _ if SQLITE_TYPES.contains(&name) => Some(Self::Sqlite),
+                _ if MONGODB_TYPES.contains(&name) => Some(Self::MongoDb),
+                _ if SQL_SERVER_TYPES.contains(&name) => Some(Self::SqlServer),
+                _ if SHARED_TYPES.contains(&name) => Self::of_shared_type(&facts.sqlstate, facts.number),
+                _ => None,
+            })
+    }
+
+    fn of_shared_type(sqlstate: &str, number: u32) -> Option<Self> {
+        if VAGUE_SQLSTATES.contains(&sqlstate) || (sqlstate, number) == INVALID_PATTERN {
+            Some(Self::MySql)
+        } else {
+            // SQL Server's driver writes the server's own state like this: `S0001`.
+            sqlstate.starts_with("S0").then_some(Self::SqlServer)
+        }
     }
 
     fn answer(self, number: u32) -> Option<&'static Answer> {
@@ -39,6 +54,7 @@ impl Database {
             // The low byte of an extended result code is the primary one.
             Self::Sqlite => answer.sqlite.contains(&(number & 0xff)),
             Self::MongoDb => answer.mongodb.contains(&number),
+            Self::SqlServer => answer.sql_server.contains(&number),
         })
     }
 }
@@ -52,6 +68,16 @@ pub(super) fn find_reply(facts: &Facts) -> Option<Finding> {
         .map(finding)
         .or_else(|| find_sqlstate(&facts.sqlstate))
         .or_else(|| database.map(|_| Finding::unnamed(Meaning::Failure)))
+}
+
+/// Whether the database has refused or ended the session, so that no request can be to blame.
+pub(super) fn has_no_session(facts: &Facts) -> bool {
+    // MariaDB's driver gives a connection's type to each error that has no better one. So the
+    // innermost type says less than a listed number.
+    let has_listed_number =
+        || Database::of(facts).is_some_and(|database| database.answer(facts.number).is_some());
+    let at = facts.type_names().position(|name| CONNECT_TYPES.contains(&name));
+    facts.fatal || at.is_some_and(|at| at > 0 || !has_listed_number())
 }
 
 fn find_sqlstate(sqlstate: &str) -> Option<Finding> {
@@ -89,14 +115,22 @@ pub(super) fn find_type(name: &str) -> Option<Finding> {
         .map(finding)
 }
 
+/// Whether the code of a finding is that of a database.
+pub(super) fn knows(code: &str) -> bool {
+    answer_with(code).is_some()
+}
+
 /// Whether the code of a wrong request is that of a database, and says more than "invalid value".
 pub(super) fn is_routine(code: &str) -> bool {
-    let has_code = |answer: &&Answer| {
+    answer_with(code).is_some_and(|answer| answer.name != INVALID_VALUE.name)
+}
+
+fn answer_with(code: &str) -> Option<&'static Answer> {
+    ANSWERS.iter().find(|answer| {
         answer.name == Some(code)
             || answer.codes.contains(&code)
             || (code.len() == 5 && answer.sqlstates.iter().any(|start| code.starts_with(start)))
-    };
-    (ANSWERS.iter().find(has_code)).is_some_and(|answer| answer.name != INVALID_VALUE.name)
+    })
 }
 
 fn finding(answer: &Answer) -> Finding {

@@ -5,11 +5,14 @@ use std::fmt::Display;
 
 use serde_json::Value;
 
-use super::answers::{ANSWERS, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES, SQLITE_TYPES, VAGUE_SQLSTATES};
+use super::answers::{
+    ANSWERS, Answer, CONNECT_TYPES, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES, SQL_SERVER_TYPES, SQLITE_TYPES,
+    VAGUE_SQLSTATES,
+};
 use super::*;
 
-/// `text`: a status, codes, `state=`, `type=`, `number=`, and the words `timeout`, `network` and
-/// `retry`. Commas separate the members of a group.
+/// `text`: a status, codes, `state=`, `type=`, `number=`, and the words `timeout`, `network`,
+/// `fatal` and `retry`. Commas separate the members of a group.
 fn facts(text: &str) -> Facts {
     let mut found = Facts::default();
     if text.contains(',') {
@@ -20,6 +23,7 @@ fn facts(text: &str) -> Facts {
         match word.split_once('=').unwrap_or((word, "")) {
             ("timeout", _) => found.timeout = true,
             ("network", _) => found.network = true,
+            ("fatal", _) => found.fatal = true,
             ("retry", _) => found.retry_after_ms = Some(1000),
             ("state", state) => found.sqlstate = state.to_owned(),
             ("type", name) => found.types.push(name.to_owned()),
@@ -149,6 +153,128 @@ fn a_number_counts_only_for_its_database() {
 }
 
 #[test]
+fn no_outage_of_a_database_is_a_wrong_request() {
+    const PG: &str = "state=22023 type=org.postgresql.util.PSQLException type=java.sql.SQLException";
+    const MARIADB: &str =
+        "state=HY000 type=java.sql.SQLTransientConnectionException type=java.sql.SQLException";
+    assert_judged(&[
+        ("state=22000", "failure"),
+        (
+            "state=22000 number=241 type=java.sql.SQLDataException type=java.sql.SQLException",
+            "failure",
+        ),
+        ("state=22023 fatal type=psycopg.DataError", "failure"),
+        ("400 fatal", "failure"),
+        ("state=57P01 fatal", "failure 57P01"),
+        ("state=25P04 fatal", "timeout 25P04"),
+        ("state=23505, state=22023 fatal", "failure"),
+        (
+            "state=22023 type=pgconn.PgError type=pgconn.ConnectError",
+            "failure",
+        ),
+        (
+            &format!("{PG} type=java.sql.SQLTransientConnectionException"),
+            "failure",
+        ),
+        (
+            "state=22023 type=java.sql.SQLTransientConnectionException",
+            "failure",
+        ),
+        // The opposite cases.
+        (PG, "wrong_request 22023"),
+        (
+            "state=22000 type=asyncpg.exceptions.DataError",
+            "wrong_request invalid_value",
+        ),
+        (
+            "state=22000 number=1366 type=java.sql.SQLException",
+            "wrong_request invalid_value",
+        ),
+        (
+            &format!("{MARIADB} number=1364"),
+            "wrong_request violated_constraint",
+        ),
+    ]);
+    for sqlstate in ["22001", "22003", "22007", "22012", "22P02"] {
+        assert_judged(&[(&format!("state={sqlstate}"), &format!("wrong_request {sqlstate}"))]);
+    }
+}
+
+#[test]
+fn each_driver_can_show_whose_number_it_has() {
+    assert_judged(&[
+        (
+            "number=2627 type=pymssql.exceptions.Error",
+            "wrong_request violated_constraint",
+        ),
+        ("number=547 EREQUEST", "wrong_request violated_constraint"),
+        ("number=1205 type=mssql.Error", "wrong_request conflict"),
+        ("number=9002 type=mssql.Error", "failure"),
+        (
+            "number=2628 state=S0001 type=java.sql.SQLException",
+            "wrong_request invalid_value",
+        ),
+        (
+            "number=9002 state=S0002 type=java.sql.SQLException",
+            "failure S0002",
+        ),
+        (
+            "number=1139 state=42000 ER_REGEXP_ERROR",
+            "wrong_request invalid_value",
+        ),
+        (
+            "number=1139 state=42000 type=java.sql.SQLException",
+            "wrong_request invalid_value",
+        ),
+        (
+            "number=1762 state=42000 type=java.sql.SQLException",
+            "failure 42000",
+        ),
+        ("number=1644 state=45000 ER_SIGNAL_EXCEPTION", "failure 45000"),
+        (
+            "number=51091 type=MongoServerError",
+            "wrong_request invalid_value",
+        ),
+        ("PGRST116", "wrong_request PGRST116"),
+        ("PGRST001", "failure"),
+    ]);
+}
+
+#[test]
+fn only_wrong_requests_of_databases_can_quote_stored_values() {
+    for (text, expected) in [
+        ("state=22P02", true),
+        ("number=1062 type=MyXQL.Error", true),
+        ("number=11000 type=Mongo.Error, number=91 type=Mongo.Error", true),
+        ("number=1040 type=MyXQL.Error", false),
+        ("state=22023 fatal", false),
+        ("404 NOT_FOUND", false),
+    ] {
+        assert_eq!(facts(text).has_wrong_request_of_database(), expected, "{text}");
+    }
+}
+
+#[test]
+fn clients_hide_the_texts_of_exactly_the_wrong_requests() {
+    fn wrong<T: Clone + Into<Value> + 'static>(entries: fn(&Answer) -> &'static [T]) -> Value {
+        let answers = ANSWERS
+            .iter()
+            .filter(|answer| answer.meaning == Meaning::WrongRequest);
+        answers.flat_map(entries).cloned().collect()
+    }
+    let shared: Value = serde_json::from_str(&read("tests/conformance/wrong-requests.json")).unwrap();
+    assert_eq!(shared["sqlstates"], wrong(|answer| answer.sqlstates));
+    assert_eq!(shared["mysql"], wrong(|answer| answer.mysql));
+    assert_eq!(shared["sqlite"], wrong(|answer| answer.sqlite));
+    assert_eq!(shared["mongodb"], wrong(|answer| answer.mongodb));
+    assert_eq!(shared["sql_server"], wrong(|answer| answer.sql_server));
+    for sqlstate in shared["other_sqlstates"].as_array().unwrap() {
+        let text = format!("state={}", sqlstate.as_str().unwrap());
+        assert_eq!(facts(&text).judge().meaning, Meaning::Failure);
+    }
+}
+
+#[test]
 fn codes_and_the_innermost_type_of_a_database_decide() {
     assert_judged(&[
         ("SQLITE_CONSTRAINT_UNIQUE", "wrong_request SQLITE_CONSTRAINT"),
@@ -215,6 +341,7 @@ fn the_shared_vectors_have_their_meanings() {
             timeout: json["timeout"].as_bool().unwrap_or(false),
             network: json["network"].as_bool().unwrap_or(false),
             retry_after_ms: json["retry_after_ms"].as_u64(),
+            fatal: json["fatal"].as_bool().unwrap_or(false),
             sqlstate: text(&json["sqlstate"]),
             members: list("members").map(parse).collect(),
             ..Facts::default()
@@ -248,6 +375,7 @@ fn no_entry_hides_another() {
     assert_distinct(ANSWERS.iter().flat_map(|answer| answer.mysql));
     assert_distinct(ANSWERS.iter().flat_map(|answer| answer.sqlite));
     assert_distinct(ANSWERS.iter().flat_map(|answer| answer.mongodb));
+    assert_distinct(ANSWERS.iter().flat_map(|answer| answer.sql_server));
     assert_distinct(ANSWERS.iter().flat_map(|answer| answer.types));
 }
 
@@ -277,12 +405,17 @@ fn the_manual_has_each_table() {
                 cell(answer.codes),
             ],
         );
-        assert_row(&name, &[answer.mysql, answer.sqlite, answer.mongodb].map(cell));
+        assert_row(
+            &name,
+            &[answer.mysql, answer.sqlite, answer.mongodb, answer.sql_server].map(cell),
+        );
         assert_row(&name, &[cell(answer.types)]);
     }
     assert_row("MySQL", &[cell(MYSQL_TYPES)]);
     assert_row("SQLite", &[cell(SQLITE_TYPES)]);
     assert_row("MongoDB", &[cell(MONGODB_TYPES)]);
-    assert_row("MySQL, with a vague SQLSTATE", &[cell(SHARED_TYPES)]);
+    assert_row("SQL Server", &[cell(SQL_SERVER_TYPES)]);
+    assert!(page.contains(&cell(SHARED_TYPES)));
+    assert!(page.contains(&cell(CONNECT_TYPES)));
     assert!(page.contains(&cell(VAGUE_SQLSTATES)));
 }
