@@ -72,6 +72,7 @@ pub(crate) fn remember<E: Debug + ?Sized>(error: &E, reason: &str) {
     databases::sqlstate_in_fields(&fields)
         .unwrap_or_default()
         .clone_into(&mut facts.sqlstate);
+    facts.fatal = databases::is_fatal_in_fields(&fields);
     facts.types.extend(variant(type_name::<E>(), &fields));
     let found = (facts != Facts::default()).then(|| (reason.to_owned(), facts));
     let _ = OF_LAST_ERROR.try_with(|last| last.set(found));
@@ -100,9 +101,11 @@ pub(crate) fn of_failure(reason: &str, class: Option<&str>, error_type: Option<&
         _ => {}
     }
     // A response can quote the database of its server. So a text displaces no error of a server,
-    // and other statuses only with a SQLSTATE.
+    // and other statuses only with a SQLSTATE. A number of SQL Server can look like a status.
     let displaces = |answer: &Facts| {
-        !is_grpc && (facts.status == 0 || (facts.status < 500 && !answer.sqlstate.is_empty()))
+        !is_grpc
+            && ([0, answer.number].contains(&facts.status)
+                || (facts.status < 500 && !answer.sqlstate.is_empty()))
     };
     if !facts.sqlstate.is_empty() {
         facts.status = 0;
@@ -111,6 +114,7 @@ pub(crate) fn of_failure(reason: &str, class: Option<&str>, error_type: Option<&
         facts = Facts {
             timeout: facts.timeout,
             network: facts.network,
+            fatal: facts.fatal || answer.fatal,
             ..answer
         };
     } else if is_grpc || facts.status > 0 {

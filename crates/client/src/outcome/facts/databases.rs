@@ -5,6 +5,7 @@
 
 use brama_core::report::meaning::{Facts, MAX_MEMBERS};
 
+use super::specific_type;
 use crate::outcome::search::{around, causes};
 
 /// How the messages of PostgreSQL and MySQL begin, with their SQLSTATE.
@@ -40,12 +41,30 @@ const VARIANTS: [(&str, &str); 10] = [
     ("Key already exists in the server.", "memcache::CommandError::KeyExists"),
 ];
 
+/// The program gives this variant a text of its own, which often has the missing key.
+const RECORD_NOT_FOUND: &str = "sea_orm::DbErr::RecordNotFound";
+
 /// In an error of Redis, keys or values follow these texts. Each has a byte that is rare in texts.
 const REDIS_VALUES: [(&str, u8); 3] = [
     (", with args beginning with:", b','),
     (" (value was ", b'('),
     (" (response was ", b'('),
 ];
+
+/// The severities of PostgreSQL that end the session.
+const FATAL_SEVERITIES: [&str; 2] = ["FATAL", "PANIC"];
+
+/// Whether `Debug` shows a severity that ends the session.
+pub(super) fn is_fatal_in_fields(fields: &str) -> bool {
+    around(fields, "severity: ", b'v')
+        .filter(|(before, _)| !ends_in_string(before))
+        .filter_map(|(_, value)| value.trim_start_matches("Some(").trim_start_matches('"').get(..5))
+        .any(|value| {
+            FATAL_SEVERITIES
+                .iter()
+                .any(|fatal| fatal.eq_ignore_ascii_case(value))
+        })
+}
 
 /// The innermost SQLSTATE among the fields that `Debug` shows.
 pub(super) fn sqlstate_in_fields(fields: &str) -> Option<&str> {
@@ -70,13 +89,32 @@ pub(super) fn answer_in_text(text: &str) -> Option<(&str, Facts)> {
     for cause in causes(text) {
         let (before, rest) = text.split_at(at);
         if let Some(facts) = answer(cause, rest) {
-            return Some((before, facts));
+            let fatal = causes(before).any(|cause| FATAL_SEVERITIES.contains(&cause));
+            return Some((before, Facts { fatal, ..facts }));
         }
         at += cause.len() + ": ".len();
     }
     VARIANTS
         .iter()
         .find_map(|(end, name)| Some((text.strip_suffix(end)?, of_type(name, 0))))
+}
+
+/// What replaces the text of a wrong request, because a database quotes the values that it refuses.
+/// `None`: the text can stay.
+pub(crate) fn refusal(facts: &Facts, error_type: Option<&str>) -> Option<String> {
+    let mut chains = facts.members.iter().chain([facts]);
+    let wrong = chains.find(|chain| chain.has_wrong_request_of_database())?;
+    let name = error_type.and_then(specific_type).unwrap_or("database error");
+    if wrong.number != 0 {
+        Some(format!("{name}: error {}", wrong.number))
+    } else if !wrong.sqlstate.is_empty() {
+        Some(format!("{name}: SQLSTATE {}", wrong.sqlstate))
+    } else {
+        // The other texts that drivers make themselves are constants.
+        (wrong.types.iter())
+            .find(|name| *name == RECORD_NOT_FOUND)
+            .cloned()
+    }
 }
 
 /// The text without the keys and values that an error of Redis quotes.
@@ -97,7 +135,8 @@ fn answer(cause: &str, rest: &str) -> Option<Facts> {
             around(rest, ", error: ", b',')
                 .map(|(_, error)| causes(error).next().and_then(redis).unwrap_or_default()),
         ),
-        "RecordNotFound Error" => Some(of_type("sea_orm::DbErr::RecordNotFound", 0)),
+        "RecordNotFound Error" => Some(of_type(RECORD_NOT_FOUND, 0)),
+        "Token error" => sql_server(rest),
         _ => mysql(cause)
             .or_else(|| sqlite(cause))
             .or_else(|| redis(cause))
@@ -119,6 +158,12 @@ fn mysql(cause: &str) -> Option<Facts> {
         sqlstate: sqlstate.to_owned(),
         ..of_type("mysql::MySqlError", number)
     })
+}
+
+/// tiberius ends its text with `(code: 2627, state: 1, class: 14)`.
+fn sql_server(text: &str) -> Option<Facts> {
+    let (number, _) = text.rsplit_once(" (code: ")?.1.split_once(", state: ")?;
+    Some(of_type("tiberius::TokenError", number.parse().ok()?))
 }
 
 fn sqlite(cause: &str) -> Option<Facts> {

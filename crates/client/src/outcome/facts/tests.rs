@@ -114,11 +114,14 @@ fn the_texts_of_drivers_have_their_meanings() {
         "Pipeline failure: [(Index 0, error: \"WRONGTYPE\": Operation)]",
         "WRONGTYPE: Operation against a key",
         "Key was not found in the server.",
+        "Token error: 'Violation of PRIMARY KEY' on server a executing  on line 1 (code: 2627, state: 1, class: 14)",
     ] {
         assert_eq!(meaning(text, ""), "wrong_request", "{text}");
     }
     for text in [
         "db error",
+        "db error: FATAL: invalid input syntax for type integer: \"a\"",
+        "Token error: 'The log is full' on server a executing  on line 1 (code: 9002, state: 2, class: 17)",
         "Record not found: connection closed",
         "500 Internal Server Error: duplicate key value violates unique constraint",
         "Unknown: duplicate key value violates unique constraint",
@@ -142,6 +145,66 @@ fn a_sqlstate_is_a_field_beside_a_severity() {
     assert_eq!(meaning("failed", r#"E { code: "22012" }"#), "failure");
     let body = r#"E { status: 500, body: "DbError { severity: \"ERROR\", code: SqlState(E23505) }" }"#;
     assert_eq!(meaning("failed", body), "failure");
+}
+
+#[test]
+fn the_severity_fatal_is_no_wrong_request() {
+    for (fields, expected) in [
+        (r#"PgDatabaseError { severity: Fatal, code: "22023" }"#, "failure"),
+        (
+            r#"DbError { severity: "ВАЖНО", parsed_severity: Some(Fatal), code: SqlState(E22023) }"#,
+            "failure",
+        ),
+        (
+            r#"DbError { severity: "ERROR", code: SqlState(E22023), message: "severity: FATAL" }"#,
+            "wrong_request",
+        ),
+    ] {
+        assert_eq!(meaning("failed", fields), expected, "{fields}");
+    }
+}
+
+#[test]
+fn a_number_of_sql_server_is_no_status() {
+    let text = "Token error: 'conflict' on server a executing  on line 1 (code: 547, state: 0, class: 16)";
+    assert_eq!(
+        meaning(text, "Server(TokenError { code: 547, state: 0 })"),
+        "wrong_request"
+    );
+}
+
+#[test]
+fn only_the_text_of_a_wrong_request_is_replaced() {
+    for (text, expected) in [
+        (
+            "error returned from database: 1062 (23000): Duplicate entry 'ann'",
+            Some("shop::Error: error 1062"),
+        ),
+        (
+            "db error: ERROR: invalid input syntax for type integer: \"ann\"",
+            Some("shop::Error: SQLSTATE 22P02"),
+        ),
+        (
+            "Kind: [E { code: 91, code_name: None }, E { code: 11000, code_name: None }]",
+            Some("shop::Error: error 11000"),
+        ),
+        (
+            "RecordNotFound Error: ann",
+            Some("sea_orm::DbErr::RecordNotFound"),
+        ),
+        (
+            "error returned from database: 1040 (08004): Too many connections",
+            None,
+        ),
+        (
+            "error returned from database: 1146 (42S02): Table 'shop.orders' doesn't exist",
+            None,
+        ),
+        ("Record not found", None),
+    ] {
+        let refusal = databases::refusal(&of_reason(text), Some("shop::Error"));
+        assert_eq!(refusal.as_deref(), expected, "{text}");
+    }
 }
 
 #[test]
@@ -181,6 +244,7 @@ struct Built {
     status: Option<u64>,
     code: Option<String>,
     retry_after: Option<u64>,
+    severity: Option<String>,
     sqlstate: Option<String>,
     source: Option<AnyError>,
 }
@@ -209,6 +273,7 @@ fn build(tree: &Value) -> Option<AnyError> {
             status: tree["status"].as_u64(),
             code: tree["code"].as_str().map(str::to_owned),
             retry_after: tree["retry_after_ms"].as_u64().map(|ms| ms / 1000),
+            severity: tree["severity"].as_str().map(str::to_owned),
             sqlstate: tree["sqlstate"].as_str().map(str::to_owned),
             source,
         }),
@@ -232,6 +297,7 @@ fn the_trees_of_the_conformance_suite_have_their_facts() {
             sqlstate: facts["sqlstate"].as_str().unwrap_or_default().to_owned(),
             timeout: facts["timeout"] == true,
             network: facts["network"] == true,
+            fatal: facts["fatal"] == true,
             retry_after_ms: facts["retry_after_ms"].as_u64(),
             ..Facts::default()
         };

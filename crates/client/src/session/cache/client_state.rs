@@ -174,7 +174,13 @@ impl ClientState {
         let error_type = failure.error_type;
         let own_class = class::of_reason(&failure.reason);
         let mut facts = facts::of_failure(&failure.reason, own_class.as_deref(), error_type);
-        let failure = self.hooks.describe(circuit, failure);
+        let refusal =
+            facts::databases::refusal(&facts, error_type).map(|text| (failure.reason.clone(), text));
+        let mut failure = self.hooks.describe(circuit, failure);
+        // A reason that the program's hook has chosen stays.
+        if let Some((_, text)) = refusal.filter(|(original, _)| *original == failure.reason) {
+            failure.reason = text;
+        }
         let advised = failure
             .advised
             .or(failure.retry_after.filter(|time| !time.is_zero()));
