@@ -64,7 +64,8 @@
 //! A [stall](brama_core::types::stalls) of the cluster is no silence of a client. Right after it,
 //! the failures of a few clients do not open the circuit.
 //!
-//! With the option `adaptive`, a limit of calls replaces rules 2 and 4 (`adaptive.rs`).
+//! With the option `adaptive`, a limit of calls replaces rules 2 and 4 (`adaptive.rs`). A single
+//! client that is new or quiet still opens its circuit (`evaluation/single_client.rs`).
 
 // The modules, from the lowest layer to the highest. Each imports only those before it.
 mod reason;

@@ -191,7 +191,11 @@ impl Evaluation<'_> {
             .clients()
             .any(|(_, client)| client.failures() > 0 || client.recent.has_any_bad());
         let is_short = is_by_clients && self.has_short_periods();
-        let period_ms = is_short.then_some(self.tuning.first_period_ms);
+        self.open_for(is_short.then_some(self.tuning.first_period_ms), rule, by);
+    }
+
+    /// As [`Evaluation::open`]. `period_ms`: `None` for the open period of the policy.
+    pub(super) fn open_for(&mut self, period_ms: Option<u64>, rule: Option<DecidingRule>, by: Rule) {
         let met = rule
             .as_ref()
             .or(self.circuit.waiting.as_ref().map(|waiting| &waiting.rule));

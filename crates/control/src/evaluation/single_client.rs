@@ -1,4 +1,9 @@
-//! Gives the only client of an adaptive circuit a plain breaker, if it has no load to shed.
+//! Opens the circuit of an adaptive policy for its only client, if that is no fleet of one.
+//!
+//! A fleet stops only after a run of failures that chance cannot explain. A process that is new or
+//! quiet has too few calls for that test. Yet a test of its program expects an open circuit after
+//! five failures, and a rare job must page. So such a process opens its circuit. Five failures are
+//! weak evidence, so it gets the short open periods of a fleet.
 
 use brama_core::controller::decision::Action;
 use brama_core::event::{DecidingRule, RuleKind};
@@ -7,13 +12,19 @@ use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 
-/// A single client with fewer calls a second has no load to shed.
-const MIN_SHEDDING_RATE: f64 = 10.0;
-/// A single client with fewer successes has not shown a load to shed.
-const MIN_SHEDDING_SUCCESSES: u64 = 10;
+/// The fewest successes of a fleet of one.
+const MIN_FLEET_SUCCESSES: u64 = 10;
+/// The fewest calls a second of a fleet of one. A loop that sleeps for a second has a little less
+/// than one.
+const MIN_FLEET_RATE: f64 = 0.9;
+/// Below this many calls a second, a single client has no load to shed. So it follows what a user
+/// or a rate limit has stated.
+const MAX_STATED_RATE: f64 = 10.0;
 
 /// How the circuit of a single client opens.
 pub(crate) enum SingleClientOpening {
+    /// For the short open periods, by the built-in `max_attempts`.
+    Briefly(DecidingRule),
     /// For the open period of the policy, by the rule that the client meets.
     ByRule(DecidingRule),
     /// Until the time that a rate limit has stated, and at most for `expiry`.
@@ -31,18 +42,22 @@ impl<'a> Evaluation<'a> {
         let circuit = self.circuit;
         // After a silence, the first client of a stopped fleet seems to be alone.
         let has_incident = circuit.shed.is_some() || self.table.run.has_stopped;
-        if has_incident || circuit.policy.min_reporters > 1 {
+        // After a silence, a suspended client can seem to be alone too. Others have worked beside it.
+        if has_incident || !circuit.suspended.is_empty() || circuit.policy.min_reporters > 1 {
             return None;
         }
         let client = self.single_client()?;
-        let has_few_calls =
-            1000.0 * client.rate() < MIN_SHEDDING_RATE || client.successes < MIN_SHEDDING_SUCCESSES;
-        let run = client.run.as_deref().filter(|_| has_few_calls)?;
+        let is_below = |rate| client.successes < MIN_FLEET_SUCCESSES || 1000.0 * client.rate() < rate;
+        let run = client.run.as_deref().filter(|_| is_below(MAX_STATED_RATE))?;
         let rule = run.rule.as_ref()?;
 
-        let counts_throttled = circuit.sets_max_attempts || rule.kind != RuleKind::MaxAttempts;
-        if counts_throttled || rule.figure - run.rate_limited as f64 >= rule.threshold {
+        let is_stated_rule = circuit.sets_max_attempts || rule.kind != RuleKind::MaxAttempts;
+        let has_failed = rule.figure - run.rate_limited as f64 >= rule.threshold;
+        if is_stated_rule || (has_failed && !circuit.has_built_in_expiry) {
             return Some(SingleClientOpening::ByRule(rule.clone()));
+        }
+        if has_failed && is_below(MIN_FLEET_RATE) {
+            return Some(SingleClientOpening::Briefly(rule.clone()));
         }
         let is_blocked = run.long_refusals as f64 >= rule.threshold && self.now < run.retry_at;
         // With `expiry = never`, the user wants to end each opening.
@@ -76,6 +91,9 @@ impl<'a> Evaluation<'a> {
     /// Adds the action for the opening of a single client's circuit.
     pub(crate) fn open_for_single_client(&mut self, opening: SingleClientOpening) {
         match opening {
+            SingleClientOpening::Briefly(rule) => {
+                self.open_for(Some(self.tuning.first_period_ms), Some(rule), Rule::SingleClient);
+            }
             SingleClientOpening::ByRule(rule) => self.open(Some(rule), Rule::SingleClient),
             SingleClientOpening::ForStatedTime {
                 stated_ms,

@@ -75,13 +75,6 @@ fn failures_after_a_rise_of_microseconds_are_an_outage() {
 }
 
 #[test]
-fn a_single_client_with_few_calls_has_a_plain_breaker() {
-    let mut fleet = Fleet::established(1, adaptive());
-    fleet.run(1250, |_| false);
-    assert_eq!((fleet.periods(), fleet.status().shedding), (vec![60_000], None));
-}
-
-#[test]
 fn wrong_requests_open_the_circuit_of_a_single_client_only_by_a_rule_of_the_user() {
     let by_class = adaptive().class("4xx", ClassRule::MaxAttempts(5));
     for (policy, opens) in [
@@ -89,7 +82,7 @@ fn wrong_requests_open_the_circuit_of_a_single_client_only_by_a_rule_of_the_user
         (adaptive().max_attempts(5), true),
         (by_class, true),
     ] {
-        let mut fleet = Fleet::established(1, policy);
+        let mut fleet = Fleet::new(1, policy);
         fleet.class = Some("404");
         fleet.run(5000, |_| false);
         fleet.class = Some("503");

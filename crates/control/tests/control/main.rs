@@ -11,6 +11,7 @@ mod memory;
 mod outage;
 mod returns;
 mod search;
+mod single_client;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
 mod size;

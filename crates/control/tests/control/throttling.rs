@@ -41,7 +41,7 @@ fn five_refusals_open_the_circuit_of_a_single_client_only_for_a_long_stated_time
         (with_expiry(), "429", 9, &[9000]),
         (with_expiry(), "429", 45, &[20_000]),
         (adaptive().max_attempts(5), "429", 1, &[60_000]),
-        (adaptive(), "503", 1, &[60_000]),
+        (adaptive(), "503", 1, &[1000]),
     ] {
         let mut fleet = Fleet::new(1, policy);
         answer(&mut fleet, status, seconds);
