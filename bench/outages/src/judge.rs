@@ -182,7 +182,7 @@ fn table(by_kind: &BTreeMap<Kind, Tally>, by_expiry: &[Tally; 2], all: &Tally) -
     let header = ["kind".to_owned()].into_iter().chain(properties);
     table
         .load_preset(ASCII_MARKDOWN)
-        .set_header(header.chain(["Brama is better".to_owned()]));
+        .set_header(header.chain(["Brama is better", "pages"].map(str::to_owned)));
     let rows = by_kind.iter().map(|(kind, tally)| (kind.to_string(), tally));
     let sums = [
         ("all, no expiry set", &by_expiry[0]),
@@ -191,7 +191,12 @@ fn table(by_kind: &BTreeMap<Kind, Tally>, by_expiry: &[Tally; 2], all: &Tally) -
     ];
     for (name, tally) in rows.chain(sums.map(|(name, tally)| (name.to_owned(), tally))) {
         let shares = Property::ALL.map(|property| tally.share(property));
-        table.add_row([name].into_iter().chain(shares).chain([tally.better.to_string()]));
+        table.add_row(
+            [name]
+                .into_iter()
+                .chain(shares)
+                .chain([tally.better.to_string(), tally.pages.to_string()]),
+        );
     }
     table
 }

@@ -34,8 +34,8 @@ const OBSERVED: f64 = 20.0;
 /// What the cases of all seeds have in common.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Limits {
-    /// The largest fleet
-    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(2..=3000))]
+    /// The largest fleet. With 1, each case has a single process
+    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u16).range(1..=3000))]
     pub clients: u16,
     /// The most requests a second of a fleet. It gets at least 0.2 for each client
     #[arg(long, default_value_t = 150.0, value_parser = positive)]
@@ -123,7 +123,7 @@ impl Case {
             )
         };
         let timeout = dice.uniform(1.0, 5.0).max(2.0 * latency);
-        let clients = match dice.feature(0.06) {
+        let clients = match dice.feature(0.06) || limits.clients == 1 {
             true => 1,
             false => dice.log_uniform(2.0, f64::from(limits.clients) + 1.0) as usize,
         };

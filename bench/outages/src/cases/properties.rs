@@ -137,8 +137,8 @@ impl Case {
         }
     }
 
-    /// Whether one client with few calls can be the only one that has called lately. It then opens
-    /// an adaptive circuit for its expiry.
+    /// Whether one client with few calls can be the only one that has called lately. It can then
+    /// open an adaptive circuit.
     fn can_seem_single(&self) -> bool {
         let busiest = self
             .processes
@@ -150,11 +150,17 @@ impl Case {
 
     /// The longest time between a failure and the next call that the policy allows, in seconds.
     pub fn pause(&self) -> f64 {
-        if self.is_adaptive() && !self.can_seem_single() {
-            self.expiry().min(shedding::MAX_PAUSE_MS as f64 / 1000.0)
-        } else {
-            self.expiry()
-        }
+        let own_pause = shedding::MAX_PAUSE_MS as f64 / 1000.0;
+        let longest = match (self.is_adaptive(), self.can_seem_single(), self.policy.expiry) {
+            (true, false, _) => own_pause,
+            // The short periods grow only while calls fail.
+            (true, true, None) => {
+                let failing = self.healthy_at() + self.timeout - self.faults[0].time.start;
+                own_pause.max(FIRST_PERIOD + (PERIOD_GROWTH - 1.0) * failing)
+            }
+            _ => f64::INFINITY,
+        };
+        self.expiry().min(longest)
     }
 }
 
@@ -184,7 +190,7 @@ pub struct Verdict {
     /// The calls that began in a total outage. `None`: the case has none.
     pub outage_calls: Option<[u32; 2]>,
     /// With the judged guard, and with breakers of 3 s and of 60 s. `None`: the first fault is no
-    /// total outage, or the case has one client, which has a plain breaker.
+    /// total outage, or the case has one client, which shares nothing.
     pub outage: Option<[OutageFigures; 3]>,
     /// The probes of the short open periods in those outages.
     pub promised_probes: u32,
@@ -201,6 +207,8 @@ pub struct Verdict {
     pub needs_incident: bool,
     /// The first time at which that incident was missing, in seconds.
     pub untold_at: Option<f64>,
+    /// How often a pager has rung.
+    pub pages: usize,
 }
 
 impl<'a> Trial<'a> {
@@ -257,8 +265,9 @@ impl<'a> Trial<'a> {
             let mut incidents = self.journal.incidents.iter();
             incidents.any(|incident| incident.start <= time.end && time.start <= incident.end)
         };
-        // A single client has a plain breaker, as the Elixir library fixes it.
-        let has_room = case.clients > 1 && case.faults.iter().all(|fault| fault.kind.has_room());
+        // A single client follows the rule and the open period that its policy states.
+        let is_plain = case.clients == 1 && case.policy.expiry.is_some();
+        let has_room = !is_plain && case.faults.iter().all(|fault| fault.kind.has_room());
         let outages = case.faults.iter().filter(|fault| fault.kind.is_outage());
         Verdict {
             outage: (case.kind().is_outage() && case.clients > 1).then(|| {
@@ -276,6 +285,7 @@ impl<'a> Trial<'a> {
             outage_calls: has_outage.then(|| runs.map(|run| outage_calls(case, &run.records))),
             recovery: (last_rejection(case, &self.guarded) - case.healthy_at()).max(0.0),
             recovery_bound: case.recovery_bound(),
+            pages: self.journal.pages(),
             needs_incident: !failing.is_empty(),
             untold_at: failing.iter().find(|time| !is_told(time)).map(|time| time.end),
         }

@@ -9,6 +9,8 @@ pub struct Tally {
     pub cases: u32,
     /// The cases in which the guard is better than the local breakers.
     pub better: u32,
+    /// How often a pager has rung.
+    pub pages: usize,
     /// The calls in the outages of the kind `refuse`, with the guard and with the local breakers.
     pub refused_calls: [u64; 2],
     /// By property: the cases that break it, and those to which it applies.
@@ -19,6 +21,7 @@ impl Tally {
     /// Counts a case.
     pub fn add(&mut self, verdict: &Verdict) {
         self.cases += 1;
+        self.pages += verdict.pages;
         self.better += u32::from(verdict.is_better());
         if let Some(calls) = verdict.outage_calls.filter(|_| verdict.kind == Kind::Refuse) {
             self.refused_calls = [0, 1].map(|guard| self.refused_calls[guard] + u64::from(calls[guard]));

@@ -9,6 +9,9 @@ use brama_core::event::{Event, EventKind, EventSubkind};
 
 use super::network::CIRCUIT;
 
+/// The default of a webhook's `resolve_after`, in seconds.
+const RESOLVE_AFTER: f64 = 30.0;
+
 /// How often the cluster has made each decision, and what that has cost.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Decisions {
@@ -65,6 +68,14 @@ impl Journal {
             incidents,
             ..Self::default()
         }
+    }
+
+    /// How often PagerDuty would page. It takes incidents as one outage if they follow each other
+    /// within [`RESOLVE_AFTER`].
+    pub fn pages(&self) -> usize {
+        let pairs = self.incidents.windows(2);
+        let continued = pairs.filter(|pair| pair[1].start < pair[0].end + RESOLVE_AFTER);
+        self.incidents.len() - continued.count()
     }
 
     pub(super) fn add_session(&mut self, session: u128, process: usize) {

@@ -52,6 +52,26 @@ fn the_adaptive_policy_breaks_only_the_known_cases() {
     assert_breaks_only(true, &[1, 3, 4, 39, 54].map(|seed| (seed, Property::Shared)));
 }
 
+#[test]
+fn a_single_adaptive_process_returns_soon_after_an_outage_that_pages_once() {
+    let limits = Limits {
+        clients: 1,
+        basic: true,
+        ..LIMITS
+    };
+    let seeds = (1..).filter(|seed| limits.kind_of(*seed).is_outage());
+    let mut paged = 0;
+    for seed in seeds.take(24) {
+        let trial_case = Case::generate(seed, &limits, true);
+        let trial = Trial::of_brama(&trial_case);
+        let verdict = trial.verdict();
+        assert!(verdict.recovery < 15.0 && verdict.pages <= 1, "{trial}");
+        assert_ne!(verdict.holds(Property::Told), Some(false), "{trial}");
+        paged += verdict.pages;
+    }
+    assert!(paged >= 12, "{paged}");
+}
+
 /// Each seed has broken *harmless* in one way.
 #[test]
 fn a_dependency_with_room_keeps_its_healthy_callers() {
