@@ -10,6 +10,7 @@
 
 mod format_10;
 mod format_11;
+mod format_12;
 mod format_7;
 mod format_8;
 mod format_9;
@@ -59,6 +60,7 @@ archives! {
     a_cluster_continues_with_the_data_of_0_9_0: "format-9.tar.zst",
     a_cluster_continues_with_the_data_of_0_10_0: "format-10.tar.zst",
     a_cluster_continues_with_the_data_of_0_11_0: "format-11.tar.zst",
+    a_cluster_continues_with_the_data_of_0_12_0: "format-12.tar.zst",
 }
 
 #[test]
