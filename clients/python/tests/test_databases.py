@@ -11,12 +11,54 @@ import pymysql
 import pytest
 import redis
 import sqlalchemy.exc
-from test_facts import ApiError, caused, entry_after
+from test_facts import ApiError, caused, entry_after, facts_after
 
 from brama._base.wire import Json
 from support import throw
 
+
+def typed(name: str, *arguments: object, **fields: object) -> Exception:
+    """An error of a library that the tests do not install."""
+    module, _, plain = name.rpartition(".")
+    error: Exception = type(plain, (Exception,), {"__module__": module})(*arguments)
+    vars(error).update(fields)
+    return error
+
+
+def of_asyncpg(**fields: str) -> Exception:
+    error: Exception = asyncpg.PostgresError.new({"C": "22023", "M": "unknown time zone"} | fields)
+    return error
+
+
+def of_psycopg(severity: bytes) -> Exception:
+    fields = {psycopg.pq.DiagnosticField.SEVERITY_NONLOCALIZED: severity}
+    error: Exception = psycopg.errors.InvalidParameterValue(info=fields)
+    return error
+
+
+def of_pyodbc(sqlstate: str, text: str) -> Exception:
+    return typed("pyodbc.Error", sqlstate, f"[{sqlstate}] {text} (SQLExecDirectW)")
+
+
+def of_postgrest(code: str) -> Exception:
+    return typed("postgrest.exceptions.APIError", code=code, details=None, hint=None)
+
+
+FATAL, NOT_FATAL = {"sqlstate": "22023", "fatal": True}, {"sqlstate": "22023"}
 SHAPES = [
+    (of_asyncpg(S="FATAL"), FATAL),
+    (of_asyncpg(S="ВАЖНО", V="FATAL"), FATAL),
+    (of_asyncpg(S="ERROR", V="ERROR"), NOT_FATAL),
+    (sqlalchemy.exc.DataError("", (), of_psycopg(b"PANIC")), FATAL),
+    (of_psycopg(b"ERROR"), NOT_FATAL),
+    (type("DatabaseError", (Exception,), {})({"S": "ВАЖНО", "V": "FATAL", "C": "22023"}), FATAL),
+    (ApiError(status=404, severity="FATAL"), {"status": 404}),
+    (of_postgrest("23505"), {"sqlstate": "23505"}),
+    (of_postgrest("PGRST116"), {}),
+    (ApiError(code="23505", details="of a provider"), {}),
+    (typed("pymssql.exceptions.Error", number=2627, severity=14), {"number": 2627}),
+    (of_pyodbc("42000", "[FreeTDS][SQL Server]value (7) (2628)"), {"sqlstate": "42000", "number": 2628}),
+    (of_pyodbc("HY000", "[ma-3.1.15][10.11.19-MariaDB]Lock wait (1205)"), {"sqlstate": "HY000"}),
     (psycopg.errors.UniqueViolation(), {"sqlstate": "23505"}),
     (asyncpg.TooManyConnectionsError("full"), {"sqlstate": "53300"}),
     (sqlalchemy.exc.OperationalError("", (), psycopg.errors.QueryCanceled()), {"sqlstate": "57014"}),
@@ -37,7 +79,7 @@ SHAPES = [
 def test_the_answer_of_a_database_is_found(error: Exception, facts: Json) -> None:
     entry = entry_after(lambda: throw(error))
     assert {
-        name: entry[name] for name in ("status", "sqlstate", "number", "network") if name in entry
+        name: entry[name] for name in ("status", "sqlstate", "number", "network", "fatal") if name in entry
     } == facts
     assert ("types" in entry) != ("status" in entry)
 
@@ -67,6 +109,18 @@ def test_a_bulk_write_is_a_group(concerns: list[Json], numbers: list[int]) -> No
     )
     entry = entry_after(lambda: throw(error))
     assert [member["number"] for member in entry.get("members", [entry])] == numbers
+
+
+@pytest.mark.parametrize("module", ["elasticsearch.helpers", "opensearchpy.helpers.errors"])
+@pytest.mark.parametrize(
+    ("statuses", "facts"),
+    [([400, 400], "400"), ([*99 * [400], 503], "400 | 503"), ([403], "403"), ([409, "N/A"], "409 | ")],
+)
+def test_the_items_of_a_bulk_request_are_a_group(module: str, statuses: list[object], facts: str) -> None:
+    error = typed(f"{module}.BulkIndexError", errors=[{"index": {"status": each}} for each in statuses])
+    assert facts_after(lambda: throw(error)) == facts
+    assert facts_after(lambda: throw(caused(ApiError(status=502), error))) == facts
+    assert facts_after(lambda: throw(ApiError(**vars(error)))) == ""
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ KINDS: dict[str, Callable[[Json], BaseException]] = {
     "plain": lambda _: RuntimeError(),
     "http": lambda tree: ApiError(**{name: tree.get(name) for name in ("status", "code", "retry_after_ms")}),
     "grpc": lambda tree: grpc.aio.AioRpcError(grpc.StatusCode[tree["code"]], None, None),
-    "sql": lambda tree: ApiError(sqlstate=tree["sqlstate"]),
+    "sql": lambda tree: ApiError(sqlstate=tree["sqlstate"], severity=tree.get("severity")),
     "timeout": lambda _: TimeoutError(),
     "network": lambda _: ConnectionRefusedError(),
     "cancelled": lambda _: asyncio.CancelledError(),

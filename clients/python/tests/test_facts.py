@@ -176,8 +176,19 @@ def test_only_a_handler_that_replaces_an_error_passes_its_facts_on(url: str) -> 
         ("raise RuntimeError from None", ""),
         ("raise ConnectionRefusedError", "404 HTTPError network"),
         ("raise sqlite3.OperationalError", " | 404 HTTPError"),
-        ("raise ApiError(status=503)", "503 ApiError | 404 HTTPError"),
+        ("raise ApiError(sqlstate='53300')", " | 404 HTTPError"),
+        ("raise ApiError(status=503, response=mirror(503))", "503 ApiError | 404 HTTPError"),
+        ("second = mirror(401); raise ApiError(status=401)", "401 ApiError | 404 HTTPError"),
+        ("second = mirror(500); raise ApiError(status=502)", "502 ApiError | 404 HTTPError"),
+        ("give_up(mirror(500).status_code)", ""),
         # These translate the 404.
+        ("raise HTTPException(401, 'Invalid credentials')", "404 HTTPError"),
+        ("raise HTTPException(502, error.response.text)", "404 HTTPError"),
+        ("raise ApiError(status=502, response=error.response)", "404 HTTPError"),
+        ("first = mirror(200); own = ApiError(status=503); raise own", "404 HTTPError"),
+        ("raise ApiError(code=Code.DEADLINE_EXCEEDED)", "404 HTTPError"),
+        ("give_up(error.response.status_code)", "404 HTTPError"),
+        ("give_up(f'lookup: {error}')", "404 HTTPError"),
         ("raise ApiError(status=503) from error", "404 HTTPError"),
         ("raise ApiError(status=503, detail=str(error))", "404 HTTPError"),
         ("raise KeyError", "404 HTTPError"),
@@ -187,7 +198,8 @@ def test_only_a_handler_that_replaces_an_error_passes_its_facts_on(url: str) -> 
 )
 def test_a_second_failure_is_not_the_handled_404(handler: str, facts: str, url: str, tmp_path: Path) -> None:
     program = f"""
-def give_up(error=None): raise RuntimeError
+def give_up(error=None): raise RuntimeError(str(error) if type(error) is str else "")
+def mirror(status): return requests.get(f"{url}/{{status}}")
 def fall_back(error): connect()
 def read():
  try: requests.get("{url}/404").raise_for_status()

@@ -2,14 +2,14 @@
 
 import asyncio
 from collections.abc import Generator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
 import pytest
 
 from brama import Client
-from support import totals
+from support import run, totals
 
 
 class FailingQuery:
@@ -66,6 +66,36 @@ def test_an_awaited_result_counts_and_has_a_fallback(brama_client: Client, expre
     circuit.open()
     guarded = circuit.with_fallback(lambda *_: "cached")(lambda *_: FailingQuery())
     assert "cached" in evaluate(expression, guarded)
+
+
+def test_only_async_with_gets_a_stand_in(brama_client: Client) -> None:
+    circuit, manager = brama_client.circuit("db"), nullcontext()
+
+    async def main() -> None:
+        with circuit.call(lambda: manager):
+            kept = circuit.call(lambda: manager)
+        assert type(kept) is nullcontext
+        with suppress(ConnectionError):
+            async with circuit.call(lambda: manager):
+                raise ConnectionError
+
+    asyncio.run(main())
+    assert totals(circuit) == (2, 1, 0, 0)
+
+
+@pytest.mark.parametrize(
+    "fault", [{}, {"_AWAITS": {}}, {"_SKIPPED": ("LOAD_ATTR", "LOAD_METHOD")}, {"path_through": None}]
+)
+def test_a_reader_that_fails_its_own_test_warns_once(fault: dict[str, object]) -> None:
+    program = f"""
+import asyncio, contextlib, logging, sys, brama
+from brama._api import takers
+logging.basicConfig(stream=sys.stdout)
+vars(takers).update({fault})
+for _ in range(2):
+    brama.Client(standalone=True).circuit("db").call(contextlib.nullcontext)
+"""
+    assert run(program).count("cannot read the bytecode") == bool(fault)
 
 
 @pytest.mark.parametrize(

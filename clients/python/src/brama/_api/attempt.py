@@ -20,6 +20,7 @@ from .._outcome.failure import TIMEOUT, is_interruption, is_rejection_by
 from .._outcome.verdict import Failure, Kind, Verdict
 from .._rules import Outcome, Rules
 from .._session.runtime import Runtime
+from .progress import Progress
 from .takers import goes_to_await
 from .waits import AsyncWakeup, Wakeup, cancel_after, interrupt_after
 
@@ -85,6 +86,7 @@ class Attempt(Running):
     _is_async = False
     # The call's `timeout`, once the caller's block has begun.
     _block_timeout = inf
+    _progress: Progress | None = None
     _caller: Caller
 
     def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
@@ -236,11 +238,17 @@ class Attempt(Running):
 
     def begin_block(self) -> None:
         """In the caller's block, time alone makes the call neither slow nor a failure."""
-        self._block_timeout = self.timeout or inf
+        if self.timeout:
+            self._block_timeout = self.timeout
+            self._progress = Progress(self.timeout, self.gate.shared.now, lambda: self.ended)
         if self.timed:
             with self.gate.shared.lock:
                 self.gate.timers.check(self, self.gate.shared.now())
                 self.slow_at = self.fail_at = inf
+
+    def end_block(self) -> None:
+        if self._progress:
+            self._progress.stop()
 
     def begin_exit(self) -> bool:
         """Lets the call fail if the exit of its block alone passes `timeout`. Returns if it can."""
@@ -282,7 +290,7 @@ class Attempt(Running):
         works = self.gate.recorder.success_mark > self.success_mark
         duration = self.duration()
         kind, failure = classify_error(self.rules, error, duration, works, in_block)
-        has_hung = kind == "ignored" and duration >= self._block_timeout and not works
+        has_hung = kind == "ignored" and not works and self._progress and self._progress.hangs()
         if has_hung and is_interruption(error) and not isinstance(error, _EXITS):
             return "failures", failure_from_text(
                 self.rules, f"a block was cancelled after {duration:.3f} s", TIMEOUT

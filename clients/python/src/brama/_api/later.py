@@ -265,6 +265,7 @@ class Followed(_Awaitable):
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Any:
         attempt, leave = self._attempt, partial(self._target.__aexit__, kind, error, traceback)
+        attempt.end_block()
         if error is None and self._failed_response is not None:
             attempt.gate.shared.unseen.examine(self._failed_response, attempt.gate)
         if error is None or attempt.ended:

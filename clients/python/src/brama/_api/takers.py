@@ -5,13 +5,14 @@ The first reading of a call site is slow, so hold no lock.
 
 import dis
 import sys
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from inspect import getattr_static
 from itertools import takewhile
 from types import CodeType, FrameType, FunctionType, MethodType, WrapperDescriptorType
 from typing import Any, NamedTuple
 
 from .bytecode import UNCONDITIONAL_JUMPS, Path, path_through
+from .reader_check import check_reader
 
 # The packages of the guards: this one, and that of `Circuit`.
 _OWN_PACKAGES = (__package__, str(__package__).rpartition(".")[0])
@@ -19,7 +20,7 @@ _AWAITS = {"GET_AWAITABLE": "await", "BEFORE_ASYNC_WITH": "await", "RETURN_VALUE
 # The functions of asyncio that await their first argument, with the name of that argument.
 _AWAITED_ARGUMENTS = {"wait_for": "fut", "shield": "arg", "ensure_future": "coro_or_future"}
 # These instructions neither take nor give a value.
-_SKIPPED = ("EXTENDED_ARG", "KW_NAMES", "NOP", "PRECALL", *UNCONDITIONAL_JUMPS)
+_SKIPPED = ("EXTENDED_ARG", "KW_NAMES", "NOP", "NOT_TAKEN", "PRECALL", *UNCONDITIONAL_JUMPS)
 # The instructions of calls without `*` and `**`.
 _CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION", "CALL_FUNCTION_KW", "CALL_METHOD")
 _VARIABLES = ("LOAD_DEREF", "LOAD_FAST", "LOAD_GLOBAL")
@@ -38,9 +39,26 @@ def goes_to_await(is_awaitable: bool = False) -> bool:
     In `await f(*map(guarded, keys))`, `f` takes the results. That counts as an `await` only if `f`
     is of asyncio, or if the result `is_awaitable`.
     """
+    _check_once()
     called, frame = None, sys._getframe(1)
     while frame.f_back and frame.f_globals.get("__package__") in _OWN_PACKAGES:
         called, frame = frame.f_code, frame.f_back
+    return _read(frame, called, is_awaitable)
+
+
+@cache
+def _check_once() -> None:
+    check_reader(_read)
+
+
+def _read(frame: FrameType, called: CodeType | None = None, is_awaitable: bool = False) -> bool:
+    try:
+        return _is_awaited(frame, called, is_awaitable)
+    except Exception:  # Unknown bytecode must not fail the call.
+        return False
+
+
+def _is_awaited(frame: FrameType, called: CodeType | None, is_awaitable: bool) -> bool:
     while True:
         taker = _taker(frame.f_code, frame.f_lasti)
         if not (taker.names[0] == "return" or _awaits(taker, frame)):
@@ -102,6 +120,10 @@ def _taker(code: CodeType, offset: int) -> _Taker:
     """What takes the result of the call at `offset`."""
     whole = path_through(code, offset)
     path, at = _essentials(whole, offset)
+    # From Python 3.14, `async with` copies the result, and loads this method from the copy.
+    following = [(step.opname, step.argrepr) for step, _ in path[at + 1 : at + 3]]
+    if following == [("COPY", ""), ("LOAD_SPECIAL", "__aexit__")]:
+        return _Taker(["await"])
     end = next((index for index in range(at + 1, len(path)) if _takes(*path[index], path[at][1])), at)
     taker, height = path[end]
     if taker.opname not in _CALLS or height >= path[at][1]:

@@ -1,7 +1,8 @@
 """Finds the causes of an error, and the members of a group."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from opcode import opmap
+from typing import Any
 
 from .._errors import Rejected
 from .failure import is_failure_status, is_interruption, traits_of
@@ -57,7 +58,7 @@ def _translated(reading: Reading, is_outermost: bool) -> list[BaseException]:
     The context of an error can also be an earlier failure, whose handler makes the guarded call or
     a second request. So the handler must be inside the call, and the error must come from its own
     `raise`. An error without an answer can also come from a function of the handler's module that
-    has got the handled error or its response.
+    has got the handled error, its response or its status, or that quotes its message.
     """
     error, context, origin = reading.error, reading.error.__context__, reading.error.__traceback__
     if context is None or error.__suppress_context__ or not (context.__traceback__ and origin):
@@ -74,24 +75,44 @@ def _translated(reading: Reading, is_outermost: bool) -> list[BaseException]:
         return [context]
     if reading.answer or raiser.f_globals is not handler.f_globals:
         return []
-    response = stored_in(context).get("response")
-    values = (value for value in raiser.f_locals.values() if value is not None)
-    return [context] if any(value is context or value is response for value in values) else []
+    response, status = stored_in(context).get("response"), Reading(context).status
+    values = [value for value in raiser.f_locals.values() if value is not None]
+    has_got_it = any(value is context or value is response for value in values)
+    has_got_status = status and status in _integers(values)
+    return [context] if has_got_it or has_got_status or _quotes(error, context) else []
 
 
 def _can_be_a_second_failure(outer: Reading, handled: Reading) -> bool:
     """Whether the error of a handler states something else than the answer that it has handled.
 
-    Unless it quotes that answer, it can be about another request. Both then count as a group.
+    With evidence of another request, and unless it quotes that answer, both count as a group.
     """
     return bool(
         outer.error.__context__ is handled.error
         and handled.answer not in ("", outer.answer)
         and not is_failure_status(handled.status)
-        and (outer.answer or "OperationalError" in traits_of(type(outer.error)).names)
         and not _causes(outer)
         and not _quotes(outer.error, handled.error)
+        and _shows_a_second_request(outer, handled)
     )
+
+
+def _shows_a_second_request(outer: Reading, handled: Reading) -> bool:
+    """A program chooses a status by itself. So the error or its handler must hold a response."""
+    if not outer.status:
+        names = traits_of(type(outer.error)).names
+        return bool(outer.sqlstate) or not names.isdisjoint(("OperationalError", "RpcError"))
+    held = [part.owner for part in outer.responses[1:]]
+    if handler := handled.error.__traceback__:
+        held += handler.tb_frame.f_locals.values()
+    stored = (stored_in(value) for value in held if not issubclass(type(value), BaseException))
+    statuses = _integers(fields.get(name) for fields in stored for name in ("status_code", "status"))
+    return any(status == outer.status or (is_failure_status(status) and status < 600) for status in statuses)
+
+
+def _integers(values: Iterable[Any]) -> list[int]:
+    """`isinstance` would evaluate a lazy object."""
+    return [value for value in values if issubclass(type(value), int)]
 
 
 def _quotes(outer: BaseException, handled: BaseException) -> bool:

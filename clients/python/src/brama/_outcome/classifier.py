@@ -22,7 +22,8 @@ from .failure import (
     text_of,
 )
 from .reason import class_name
-from .verdict import NO_FACTS, Failure, Verdict, describe
+from .verdict import NO_FACTS, Facts, Failure, Verdict, describe
+from .wrong_requests import refusal_in
 
 # In a group of exceptions, the first of these decides.
 _WEIGHTS = ("failures", "successes", "ignored")
@@ -40,6 +41,8 @@ def classify_error(
         try:
             if failure := plain_failure(error):
                 failure.facts = plain_facts(error, failure.error_class)
+                if failure.facts != NO_FACTS or error.__context__ is not None:
+                    failure.text = _text_of_wrong_request(error, failure.facts) or failure.text
         except Exception:
             failure = None
         if failure:
@@ -99,11 +102,23 @@ def _failure_of(rules: Rules, error: BaseException, in_block: bool) -> Failure |
         if (chosen := _ask(rules.reason, error, "reason", instead=text)) is not None:
             text = str(chosen)
         elif rules.reasons == "text":
-            text = text_of(error, facts)
+            found = facts_of(error, error_class, with_codes=False) if named else facts
+            text = _text_of_wrong_request(error, found) or text_of(error, facts)
     failure = describe(text, named or error_class, retry_after)
     if not named:
         failure.types, failure.facts = (class_name(name),), facts
     return failure
+
+
+def _text_of_wrong_request(error: BaseException, facts: Facts) -> str:
+    """The type and the number or SQLSTATE, if a database has refused the request. Else empty."""
+    refusal, handled = refusal_in(facts), error.__context__
+    # An error that is raised `from None`, or elsewhere, can still copy the handled one's text.
+    if refusal is None and handled is not None and not facts.status:
+        with suppress(Exception):
+            if (copied := str(handled).partition("\n")[0]) and copied in str(error):
+                refusal = refusal_in(facts_of(handled, "", with_codes=False))
+    return "" if refusal is None else f"{type(error).__name__}: {refusal}".removesuffix(": ")
 
 
 def _ask(

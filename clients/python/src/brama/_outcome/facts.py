@@ -13,7 +13,14 @@ from itertools import islice
 from typing import Any
 
 from .chains import Chain, chains_of
-from .databases import DRIVER_ERRORS, bulk_numbers, cancellation_codes, number_of, redis_code
+from .databases import (
+    bulk_numbers,
+    bulk_statuses,
+    cancellation_codes,
+    has_facts_in_arguments,
+    number_of,
+    redis_code,
+)
 from .failure import TIMEOUT, parse_retry_after, traits_of
 from .fields import BODIES, CODES, DETAILS, HEADERS, NAMES, SECONDS_OF
 from .reading import Part, parts_of
@@ -34,7 +41,7 @@ def plain_facts(error: BaseException, error_class: str) -> Facts:
         error.__context__ is None
         and _TELLING.isdisjoint(error.__dict__)
         and _TELLING.isdisjoint(traits.attributes)
-        and DRIVER_ERRORS.isdisjoint(traits.names)
+        and not has_facts_in_arguments(type(error))
     ):
         return traits.facts
     return facts_of(error, error_class, with_codes=True)
@@ -94,8 +101,16 @@ def _facts_of_chain(chain: Chain, with_codes: bool) -> Facts:
         number=next(filter(None, (number_of(reading.error, reading.fields) for reading in typed)), 0),
         timeout=any(reading.timeout for reading in chain),
         network=any(reading.network for reading in chain),
+        fatal=any(reading.fatal for reading in chain),
         retry_after_ms=next((ms for ms in _retry_times(responses, parts) if ms is not None), None),
     )
+    # The items of a bulk request are its answers, whatever status the program has put around them.
+    if statuses := [
+        each for inner in chain[: depth + 1] for each in bulk_statuses(inner.error, inner.fields)
+    ]:
+        return facts_of_group(
+            Facts(status, timeout=facts.timeout, network=facts.network) for status in statuses
+        )
     numbers = [number for reading in typed for number in bulk_numbers(reading.fields)]
     return facts_of_group(facts._replace(number=number) for number in numbers) if numbers else facts
 

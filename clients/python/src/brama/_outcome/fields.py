@@ -21,6 +21,8 @@ STATUSES = ("status_code", "http_status", "http_status_code", "http_code", "HTTP
 HEADERS = ("headers", "http_headers", "response_headers", "HTTPHeaders")
 RPC_CODES = ("code", "status", "grpc_status_code")
 SQLSTATES = ("sqlstate", "pgcode", "sql_state")
+# The name that is never translated comes first.
+SEVERITIES = ("severity_en", "severity")
 NUMBERS = ("sqlite_errorcode", "number", "code")
 SECONDS_OF = {"retry_after_ms": 0.001, "retry_after": 1, "retry_after_seconds": 1}
 _OWN_CODES = ("code", "Code", "error_code", "errorCode", "sqlite_errorname")
@@ -32,10 +34,10 @@ _GETTERS = frozenset({"response"}).union(
     CAUSES, STATUSES, HEADERS, RPC_CODES, SQLSTATES, SECONDS_OF, _OWN_CODES
 )
 NAMES = _GETTERS.union(
-    RESPONSES, DETAILS, BODIES, NUMBERS, CODES, ("exceptions", "severity", "errno", "CancellationReasons")
+    RESPONSES, DETAILS, BODIES, NUMBERS, CODES, SEVERITIES, ("exceptions", "errno", "CancellationReasons")
 )
 # These libraries compute further fields from a body that they have already read.
-_LIBRARIES = ("elasticsearch", "google", "opensearchpy", "pydantic", "stripe")
+_LIBRARIES = ("elasticsearch", "google", "opensearchpy", "pydantic", "pymssql", "stripe")
 _MAX_TYPES = 512
 
 

@@ -5,7 +5,7 @@ from enum import Enum
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
-from .databases import has_no_connection, sqlstate_of
+from .databases import has_no_connection, is_fatal, sqlstate_of
 from .failure import grpc_code, is_of_the_network, is_timeout, retried_status
 from .fields import HEADERS, RESPONSES, RPC_CODES, STATUSES, Fields, fields_of
 
@@ -28,6 +28,7 @@ class Reading:
         self.status = next(filter(None, map(_status, self.responses)), 0) or retried_status(error)
         self.rpc_code = _rpc_code(error, self.fields)
         self.sqlstate = sqlstate_of(error, self.fields)
+        self.fatal = bool(self.sqlstate) and is_fatal(error, self.fields)
         # Empty if the error states no answer.
         self.answer = self.status or self.rpc_code or self.sqlstate
         self.timeout = is_timeout(error)

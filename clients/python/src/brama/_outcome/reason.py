@@ -8,6 +8,9 @@ CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_LINE, _MAX_REASON, _MAX_CLASS = 2048, 1024, 64
 # A reason depends on only so much of a text, after its leading blanks.
 READ_CHARACTERS = _MAX_LINE + 1
+_DOCUMENTS = re.compile(
+    r"(?s)(?:, full error: |: \(\{'writeErrors': |\('(\d+ document\(s\) failed to index\.)', \[).*"
+)
 _REDIS_ARGUMENTS = re.compile(
     r",? with args beginning with:.*|(?<=permissions to access the )'.*' ", re.DOTALL
 )
@@ -42,6 +45,11 @@ def class_name(text: str) -> str:
 def without_redis_command(text: str) -> str:
     """Redis and redis-py quote the keys and values of a refused command."""
     return _REDIS_COMMAND.sub("", _REDIS_ARGUMENTS.sub("", text))
+
+
+def without_documents(text: str) -> str:
+    """PyMongo, MongoEngine and opensearch-py append the refused documents to their messages."""
+    return _DOCUMENTS.sub(lambda found: found[1] or "", text)
 
 
 def reason_of(text: str) -> str:

@@ -3,7 +3,7 @@
 from typing import Literal, NamedTuple
 
 from .._base.wire import Json, encode
-from .reason import READ_CHARACTERS, class_name, reason_of, without_redis_command
+from .reason import READ_CHARACTERS, class_name, reason_of, without_documents, without_redis_command
 
 Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
 MAX_RETRY_SECONDS = 30 * 86_400
@@ -22,6 +22,7 @@ class Facts(NamedTuple):
     number: int = 0
     timeout: bool = False
     network: bool = False
+    fatal: bool = False
     retry_after_ms: int | None = None
     members: tuple["Facts", ...] = ()
 
@@ -62,7 +63,7 @@ class Failure:
 
     @property
     def reason(self) -> str:
-        return reason_of(without_redis_command(self.text))
+        return reason_of(without_documents(without_redis_command(self.text)))
 
 
 Verdict = tuple[Kind, Failure | None]
