@@ -16,7 +16,6 @@ import java.net.ConnectException;
 import java.net.SocketTimeoutException;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -89,7 +88,9 @@ final class VectorsTest {
           case "http", "grpc" ->
               new FactsTest.Refusal((int) tree.integer("status", 0), tree.text("code", ""))
                   .with("retry-after-ms", String.valueOf(tree.integer("retry_after_ms", -1)));
-          case "sql" -> new SQLException("", tree.text("sqlstate"));
+          case "sql" ->
+              new DatabasesTest.Pgjdbc(
+                  tree.text("sqlstate"), Map.of('V', tree.text("severity", "ERROR")));
           case "timeout" -> new SocketTimeoutException();
           case "network" -> new ConnectException();
           case "cancelled" -> new InterruptedException();

@@ -89,9 +89,14 @@ final class Answer {
     return IS_OF_HTTP.get(result.getClass()) || Results.of(result).isResponse();
   }
 
+  /** Returns the error or the response itself. */
+  Object root() {
+    return holders.get(0);
+  }
+
   /** Returns a part of the error itself. */
   @Nullable Object own(String name) {
-    return part(holders.get(0), name);
+    return part(root(), name);
   }
 
   /** Returns the HTTP status, or 0. */

@@ -40,6 +40,7 @@ final class ChainLink {
   private final int status;
   private final List<String> codes = new ArrayList<>();
   private final String sqlstate;
+  private final boolean isFatal;
   private final List<Integer> numbers;
   private final @Nullable Duration retryAfter;
 
@@ -49,13 +50,19 @@ final class ChainLink {
     Answer answer = Shapes.isBare(error) ? null : new Answer(error);
     status = answer == null ? 0 : answer.status();
     sqlstate = answer == null ? "" : Databases.sqlstateOf(answer);
+    isFatal = !sqlstate.isEmpty() && Databases.isFatal(error);
     numbers = answer == null ? List.of() : Databases.numbersOf(answer);
     retryAfter = answer == null ? null : answer.retryAfter();
     addNew(codes, Databases.codesOf(error), MAX_CODES);
     addNew(codes, answer == null ? List.of() : answer.codes(), MAX_CODES);
   }
 
-  /** Returns the facts of the chain that ends here. A bulk write has them for each number. */
+  /** Returns the names of the error's type and of its bases, without the general ones. */
+  static List<String> typesOf(Throwable error) {
+    return TYPES.get(error.getClass());
+  }
+
+  /** Returns the facts of the chain that ends here, or of each kind of item of a bulk request. */
   List<Chain> chains(boolean withCodes) {
     ChainLink answer = find(link -> link.hasStatusOrGrpcCode() || !link.sqlstate.isEmpty());
     if (answer == null) {
@@ -68,11 +75,16 @@ final class ChainLink {
             answer.status,
             withCodes ? answer.codesWithWrappers() : List.of(),
             answer.sqlstate,
+            find(link -> link.isFatal) != null,
             withTypes ? types() : List.of(),
             0,
             find(link -> FailureKind.isTimeout(link.error)) != null,
             find(ChainLink::isOfNetwork) != null,
             answer.retryAfterWithWrappers());
+    List<Integer> items = Databases.statusesOfItems(error);
+    if (!items.isEmpty()) {
+      return items.stream().map(chain::ofItem).toList();
+    }
     ChainLink numbered = withTypes ? find(link -> !link.numbers.isEmpty()) : null;
     return numbered == null
         ? List.of(chain)
@@ -116,7 +128,7 @@ final class ChainLink {
   private List<String> types() {
     var all = new ArrayList<String>();
     for (ChainLink link = this; link != null; link = link.outer) {
-      addNew(all, TYPES.get(link.error.getClass()), MAX_TYPES);
+      addNew(all, typesOf(link.error), MAX_TYPES);
     }
     return all;
   }

@@ -114,18 +114,26 @@ public final class Classifier {
     Facts facts = chosen != null ? null : Chains.inError(error, !typeOnlyReasons);
     return text != null
         ? new Cause("", text, errorClass, null, isTimeout, facts)
-        : new Cause(type, textOf(error, status), errorClass, null, isTimeout, facts);
+        : new Cause(type, textOf(error, status, facts), errorClass, null, isTimeout, facts);
   }
 
-  /** Libraries put the body of a response into the message, and wrappers repeat that. */
-  private String textOf(Throwable error, int status) {
+  /**
+   * Libraries put the body of a response or a refused value into the message, and wrappers repeat
+   * that. {@code facts} is null if the program has chosen the class.
+   */
+  private String textOf(Throwable error, int status, @Nullable Facts facts) {
     if (typeOnlyReasons) {
       return "";
     }
     String message = HttpErrors.isFromParser(error) ? "" : Throwables.messageOf(error);
-    return status != 0 && (message.isEmpty() || HttpErrors.canQuoteBody(error, message))
-        ? "HTTP status " + status
-        : message;
+    if (status != 0) {
+      boolean hides = message.isEmpty() || HttpErrors.canQuoteBody(error, message);
+      return hides ? "HTTP status " + status : message;
+    } else if (!WrongRequests.canBeIn(error)) {
+      return message;
+    }
+    String text = WrongRequests.textOf(error, facts != null ? facts : Chains.inError(error, false));
+    return text != null ? text : Databases.withoutDocuments(Reason.firstLine(message));
   }
 
   public Cause describe(Failure failure) {

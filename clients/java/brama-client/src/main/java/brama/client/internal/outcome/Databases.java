@@ -1,9 +1,11 @@
 package brama.client.internal.outcome;
 
 import brama.client.internal.base.Throwables;
+import java.lang.reflect.Field;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -22,6 +24,13 @@ final class Databases {
   private static final Pattern REDIS_ARGUMENTS =
       Pattern.compile("(?s),? with args beginning with:.*|,? [cC]ommand: (\\([A-Z]|null, ).*");
 
+  private static final Pattern DOCUMENTS =
+      Pattern.compile(
+          "(?s) The full response is \\{.*|(Batch entry \\d\\S*) (?:.*( was aborted: )|.*)");
+
+  private static final String BULK_FAILURE =
+      "org.springframework.data.elasticsearch.BulkFailureException";
+
   private static final ClassValue<Boolean> IS_OF_REDIS =
       new ClassValue<>() {
         @Override
@@ -30,15 +39,63 @@ final class Databases {
         }
       };
 
+  /** The fields of pgjdbc that lead to the parts of the server's message. */
+  private static final ClassValue<Optional<Field>> SERVER_ERROR = fieldNamed("servererror");
+
+  private static final ClassValue<Optional<Field>> MESSAGE_PARTS = fieldNamed("mesgparts");
+
   private Databases() {}
+
+  /** Returns whether the type of the error has a part that can be a SQLSTATE. */
+  static boolean canHaveSqlstate(Throwable error) {
+    return Shapes.canHave(error, "sqlstate")
+        || Shapes.canHave(error, "severity")
+        || isOfPostgrest(error);
+  }
+
+  /** The error of PostgREST has these parts, even if they are null. */
+  static boolean isOfPostgrest(Object error) {
+    return Shapes.canHave(error, "details") && Shapes.canHave(error, "hint");
+  }
 
   /** Returns the SQLSTATE, or "". */
   static String sqlstateOf(Answer error) {
     Object state = error.own("sqlstate");
-    if (state == null && error.own("severity") != null) {
+    if (state == null && (error.own("severity") != null || isOfPostgrest(error.root()))) {
       state = error.own("code");
     }
     return state instanceof String text && SQLSTATE.matcher(text).matches() ? text : "";
+  }
+
+  /** Returns whether PostgreSQL has ended the session, by pgjdbc, r2dbc-postgresql or Vert.x. */
+  static boolean isFatal(Throwable error) {
+    Object severity = Shapes.part(error, "severity");
+    Object details = Shapes.part(error, "errordetails");
+    if (stored(MESSAGE_PARTS, stored(SERVER_ERROR, error)) instanceof Map<?, ?> parts) {
+      // The server translates the part S, which is all that pgjdbc's getter returns.
+      severity = parts.containsKey('V') ? parts.get('V') : parts.get('S');
+    } else if (details != null) {
+      severity = Shapes.part(details, "severitynonlocalized");
+      severity = severity != null ? severity : Shapes.part(details, "severitylocalized");
+    }
+    return "FATAL".equals(severity) || "PANIC".equals(severity);
+  }
+
+  /** Returns whether Spring Data reports failed items of Elasticsearch or OpenSearch. */
+  static boolean isBulkFailure(Throwable error) {
+    return ChainLink.typesOf(error).contains(BULK_FAILURE);
+  }
+
+  /** Returns the different statuses of such items. An item without one has 0. */
+  static List<Integer> statusesOfItems(Throwable error) {
+    if (!isBulkFailure(error)) {
+      return List.of();
+    }
+    return entriesOf(Shapes.part(error, "faileddocuments"))
+        .map(item -> item == null ? 0 : numberOf(Shapes.part(item, "status")))
+        .map(status -> status >= 100 && status <= 599 ? status : 0)
+        .distinct()
+        .toList();
   }
 
   /** Returns the driver's number, or the different ones in a bulk write of MongoDB. */
@@ -77,6 +134,30 @@ final class Databases {
    */
   static String withoutRedisArguments(String message) {
     return REDIS_ARGUMENTS.matcher(message).replaceFirst("");
+  }
+
+  /** Removes the server's response that MongoDB appends, and the values in a batch of pgjdbc. */
+  static String withoutDocuments(String message) {
+    return DOCUMENTS.matcher(message).replaceFirst("$1$2");
+  }
+
+  private static ClassValue<Optional<Field>> fieldNamed(String name) {
+    return new ClassValue<>() {
+      @Override
+      protected Optional<Field> computeValue(Class<?> type) {
+        return Optional.ofNullable(Shapes.storageOf(type, name));
+      }
+    };
+  }
+
+  private static @Nullable Object stored(
+      ClassValue<Optional<Field>> fields, @Nullable Object owner) {
+    try {
+      Field field = owner == null ? null : fields.get(owner.getClass()).orElse(null);
+      return field == null ? null : field.get(owner);
+    } catch (IllegalAccessException unreadable) {
+      return null;
+    }
   }
 
   private static int numberOf(@Nullable Object value) {

@@ -23,6 +23,7 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
       int status,
       List<String> codes,
       String sqlstate,
+      boolean fatal,
       List<String> types,
       int number,
       boolean timeout,
@@ -31,15 +32,20 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
     static final Chain NONE = ofResponse(0, null);
 
     static Chain ofResponse(int status, @Nullable Duration retryAfter) {
-      return new Chain(status, List.of(), "", List.of(), 0, false, false, retryAfter);
+      return new Chain(status, List.of(), "", false, List.of(), 0, false, false, retryAfter);
     }
 
     Chain withNumber(int other) {
-      return new Chain(status, codes, sqlstate, types, other, timeout, network, retryAfter);
+      return new Chain(status, codes, sqlstate, fatal, types, other, timeout, network, retryAfter);
+    }
+
+    /** Returns the facts of an item of a bulk request, whose status is 0 if it has none. */
+    Chain ofItem(int item) {
+      return new Chain(item, List.of(), "", false, List.of(), 0, timeout, network, null);
     }
 
     private Chain asTimeout() {
-      return new Chain(status, codes, sqlstate, types, number, true, network, retryAfter);
+      return new Chain(status, codes, sqlstate, fatal, types, number, true, network, retryAfter);
     }
 
     /** Returns whether both differ at most in the length of the time to retry. */
@@ -47,6 +53,7 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
       return status == other.status
           && codes.equals(other.codes)
           && sqlstate.equals(other.sqlstate)
+          && fatal == other.fatal
           && types.equals(other.types)
           && number == other.number
           && timeout == other.timeout
@@ -57,6 +64,7 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
     private boolean saysMoreThan(String errorClass) {
       return retryAfter != null
           || !sqlstate.isEmpty()
+          || fatal
           || !types.isEmpty()
           || (timeout && !errorClass.equals(Failure.TIMEOUT))
           || (status != 0 && (network || !errorClass.equals(String.valueOf(status))))
@@ -66,6 +74,7 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
     private Json encode() {
       return Json.of("status", status == 0 ? null : status, "codes", codes.isEmpty() ? null : codes)
           .put("sqlstate", sqlstate.isEmpty() ? null : sqlstate)
+          .put("fatal", fatal ? true : null)
           .put("types", types.isEmpty() ? null : types)
           .put("number", number == 0 ? null : number)
           .put("timeout", timeout ? true : null)

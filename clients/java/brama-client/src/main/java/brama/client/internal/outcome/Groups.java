@@ -33,7 +33,7 @@ final class Groups {
   }
 
   /** Reactor, RxJava and Mutiny all call their groups {@code CompositeException}. */
-  private static boolean isGroup(Throwable error) {
+  static boolean isGroup(Throwable error) {
     return error.getClass().getName().endsWith("CompositeException");
   }
 

@@ -1,0 +1,157 @@
+package brama.client.internal.outcome;
+
+import static java.util.stream.Collectors.joining;
+
+import brama.client.internal.base.Throwables;
+import brama.client.internal.outcome.Facts.Chain;
+import java.util.Collections;
+import java.util.List;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Knows the errors of databases whose text can quote a value: "Reasons" in protocol.md. The numbers
+ * and the SQLSTATEs are a copy of tests/conformance/wrong-requests.json.
+ */
+final class WrongRequests {
+  private static final Set<String> SQLSTATES =
+      Set.of("02000", "P0002", "23", "40002", "44000", "22", "40001", "40P01");
+  private static final Set<String> OTHER_SQLSTATES = Set.of("22000", "2200H");
+  private static final Set<String> VAGUE_SQLSTATES =
+      Set.of("", "01000", "22000", "70100", "HY000", "S1000");
+
+  private static final Set<Integer> MYSQL =
+      Set.of(
+          1329, 1022, 1048, 1062, 1169, 1216, 1217, 1364, 1369, 1451, 1452, 1557, 1586, 1761, 1762,
+          1859, 3819, 4025, 1139, 1263, 1264, 1265, 1267, 1292, 1365, 1366, 1367, 1406, 1411, 1416,
+          1441, 1690, 3140, 1213, 3572);
+  private static final Set<Integer> SQLITE = Set.of(19, 18, 20);
+  private static final Set<Integer> MONGODB =
+      Set.of(121, 11000, 11001, 12582, 2, 14, 28, 40, 52, 53, 66, 241, 10334, 16755, 51091, 112);
+  private static final Set<Integer> SQL_SERVER =
+      Set.of(
+          515, 547, 2601, 2627, 220, 232, 241, 242, 245, 248, 2628, 8114, 8115, 8134, 8152, 8169,
+          1205, 3960);
+
+  private static final String MONGODB_TYPE = "com.mongodb.MongoException";
+
+  /** The types of wrong requests whose text can have a key or a value. */
+  private static final Set<String> QUOTING_TYPES =
+      Set.of(
+          "io.r2dbc.spi.R2dbcDataIntegrityViolationException",
+          "jakarta.persistence.EntityExistsException",
+          "jakarta.persistence.EntityNotFoundException",
+          "jakarta.persistence.NoResultException",
+          "jakarta.persistence.OptimisticLockException",
+          "jakarta.validation.ConstraintViolationException",
+          "java.sql.SQLDataException",
+          "java.sql.SQLIntegrityConstraintViolationException",
+          "javax.persistence.EntityExistsException",
+          "javax.persistence.EntityNotFoundException",
+          "javax.persistence.NoResultException",
+          "javax.persistence.OptimisticLockException",
+          "javax.validation.ConstraintViolationException",
+          "org.hibernate.ObjectNotFoundException",
+          "org.hibernate.StaleStateException",
+          "org.hibernate.exception.ConstraintViolationException",
+          "org.springframework.dao.DuplicateKeyException",
+          "org.springframework.dao.EmptyResultDataAccessException",
+          "org.springframework.dao.OptimisticLockingFailureException");
+
+  private static final String TRANSIENT_CONNECTION = "java.sql.SQLTransientConnectionException";
+  private static final Set<String> FAILURES_TO_CONNECT =
+      Set.of(
+          TRANSIENT_CONNECTION,
+          "java.sql.SQLNonTransientConnectionException",
+          "com.zaxxer.hikari.pool.HikariPool$PoolInitializationException",
+          "org.hibernate.exception.JDBCConnectionException",
+          "org.springframework.jdbc.CannotGetJdbcConnectionException",
+          "org.springframework.transaction.CannotCreateTransactionException");
+
+  private WrongRequests() {}
+
+  /** Returns whether the error or a cause can be that of a database, by their types alone. */
+  static boolean canBeIn(Throwable error) {
+    return Throwables.find(error, each -> isOfDatabase(each) || Groups.isGroup(each)) != null;
+  }
+
+  /** Returns the text that replaces the message of the error, or null if the message stays. */
+  static @Nullable String textOf(Throwable error, Facts facts) {
+    if (facts.chains().stream().noneMatch(WrongRequests::quotes)
+        && Throwables.find(error, Databases::isBulkFailure) == null) {
+      return null;
+    }
+    // The message of a group repeats those of all members, so it goes even if some are failures.
+    return facts.chains().stream()
+        .map(WrongRequests::nameOf)
+        .filter(name -> !name.isEmpty())
+        .distinct()
+        .collect(joining(", "));
+  }
+
+  private static boolean isOfDatabase(Throwable error) {
+    List<String> types = ChainLink.typesOf(error);
+    return Databases.canHaveSqlstate(error)
+        || Databases.isBulkFailure(error)
+        || types.contains(MONGODB_TYPE)
+        || !Collections.disjoint(QUOTING_TYPES, types);
+  }
+
+  private static boolean quotes(Chain chain) {
+    if (chain.fatal() || failsToConnect(chain)) {
+      return false;
+    } else if (hasListedNumber(chain)) {
+      return true;
+    } else if (!VAGUE_SQLSTATES.contains(chain.sqlstate())) {
+      return isListed(chain.sqlstate()) && !isLockTimeoutOfMysql(chain);
+    }
+    return !Collections.disjoint(QUOTING_TYPES, chain.types());
+  }
+
+  private static boolean failsToConnect(Chain chain) {
+    // MariaDB's driver has this type for each SQLSTATE that it does not know.
+    boolean isOfMariaDb =
+        chain.types().indexOf(TRANSIENT_CONNECTION) == 0 && hasListedNumber(chain);
+    return !isOfMariaDb && !Collections.disjoint(FAILURES_TO_CONNECT, chain.types());
+  }
+
+  /** MySQL's driver gives this timeout the SQLSTATE of a deadlock. */
+  private static boolean isLockTimeoutOfMysql(Chain chain) {
+    return chain.number() == 1205
+        && chain.types().contains("com.mysql.cj.jdbc.exceptions.MySQLTransactionRollbackException");
+  }
+
+  private static boolean hasListedNumber(Chain chain) {
+    List<String> types = chain.types();
+    String state = chain.sqlstate();
+    int number = chain.number();
+    if (types.contains(MONGODB_TYPE)) {
+      return MONGODB.contains(number);
+    } else if (types.contains("org.sqlite.SQLiteException")) {
+      return SQLITE.contains(number & 0xff);
+    } else if (types.contains("com.microsoft.sqlserver.jdbc.SQLServerException")
+        || state.startsWith("S0")) {
+      return SQL_SERVER.contains(number);
+    }
+    // MySQL's drivers throw the types of JDBC and R2DBC, so only the SQLSTATE excludes other ones.
+    return MYSQL.contains(number)
+        && !state.isEmpty()
+        && (VAGUE_SQLSTATES.contains(state)
+            || isListed(state)
+            || (number == 1139 && state.equals("42000")));
+  }
+
+  private static boolean isListed(String sqlstate) {
+    return !OTHER_SQLSTATES.contains(sqlstate)
+        && (SQLSTATES.contains(sqlstate) || SQLSTATES.contains(sqlstate.substring(0, 2)));
+  }
+
+  private static String nameOf(Chain chain) {
+    if (hasListedNumber(chain) || (chain.number() != 0 && chain.sqlstate().isEmpty())) {
+      return "error " + chain.number();
+    } else if (!chain.sqlstate().isEmpty()) {
+      return "SQLSTATE " + chain.sqlstate();
+    }
+    return chain.status() == 0 ? "" : "HTTP status " + chain.status();
+  }
+}
