@@ -3,6 +3,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import brama.client.BramaClient;
 import brama.client.Circuit;
 import brama.client.ClientBuilder;
+import brama.client.Failure;
 import brama.client.Outcome;
 import brama.client.Policy;
 import brama.client.State;
@@ -49,6 +50,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import javax.sql.DataSource;
@@ -56,6 +59,7 @@ import org.apache.commons.dbcp2.PoolableConnectionFactory;
 import org.apache.commons.dbcp2.PoolingDataSource;
 import org.apache.commons.pool2.impl.GenericObjectPool;
 import org.apache.http.HttpHost;
+import org.apache.http.HttpResponse;
 import org.apache.http.conn.routing.HttpRoute;
 import org.apache.http.impl.conn.PoolingHttpClientConnectionManager;
 import reactor.core.publisher.Mono;
@@ -104,6 +108,8 @@ public final class JavaPrograms {
     refusals();
     grpc();
     classes();
+    responses();
+    databases();
     program("declared policies of many tenants", JavaPrograms::tenants);
     System.exit(0);
   }
@@ -375,6 +381,59 @@ public final class JavaPrograms {
     program(
         "the reason of an error with a response",
         () -> reasonAfter(new AnswerException("PRIVATE")));
+  }
+
+  /** Each program returns how often Brama has called a method of a mocked response. */
+  private static void responses() {
+    program("a mocked response", () -> callsOfMock(response -> circuit().call(() -> response)));
+    program(
+        "a mocked response with an own class",
+        () ->
+            callsOfMock(
+                response ->
+                    client
+                        .circuitBuilder("bank")
+                        .judgeResult(result -> new Failure("busy", "503", null))
+                        .build()
+                        .call(() -> response)));
+    Map.of(
+            "a mocked response in the adapter",
+            CircuitBreakerConfig.ofDefaults(),
+            "a mocked response in the adapter with a rule",
+            CircuitBreakerConfig.custom().recordResult(result -> false).build())
+        .forEach(
+            (name, config) ->
+                program(
+                    name,
+                    () ->
+                        callsOfMock(
+                            response ->
+                                BramaCircuitBreakerRegistry.builder(client)
+                                    .build()
+                                    .circuitBreaker("bank", config)
+                                    .executeSupplier(() -> response))));
+  }
+
+  private static int callsOfMock(Consumer<Object> guard) {
+    var calls = new AtomicInteger();
+    guard.accept(
+        Proxy.newProxyInstance(
+            JavaPrograms.class.getClassLoader(),
+            new Class<?>[] {HttpResponse.class},
+            (proxy, method, arguments) -> {
+              calls.incrementAndGet();
+              return null;
+            }));
+    return calls.get();
+  }
+
+  private static void databases() {
+    program(
+        "the reason of a duplicate key",
+        () -> reasonAfter(new SQLException("Duplicate entry 'ann'", "23000", 1062)));
+    program(
+        "the reason of a full database",
+        () -> reasonAfter(new SQLException("Too many connections", "08004", 1040)));
   }
 
   /** Returns how many of ten tenants open after the two failures of their policy. */

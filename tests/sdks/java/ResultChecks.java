@@ -1,18 +1,22 @@
 import brama.client.BramaClient;
 import brama.client.Failure;
 import brama.client.HttpResponses;
+import java.lang.reflect.Proxy;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.logging.Logger;
 import okhttp3.ResponseBody;
 import org.apache.hc.core5.http.message.BasicClassicHttpResponse;
 import org.apache.http.HttpVersion;
 import org.apache.http.message.BasicHttpResponse;
 import org.postgresql.ds.PGSimpleDataSource;
+import org.springframework.http.HttpStatus;
 import org.springframework.http.ResponseEntity;
+import org.springframework.http.client.ClientHttpResponse;
 import org.springframework.jdbc.core.simple.JdbcClient;
 
 /** Checks the rule and the warnings for the results of real libraries. Nothing connects. */
@@ -31,6 +35,25 @@ final class ResultChecks {
       responses(status, "Age").forEach(each -> expect(null, HttpResponses.failureOf(each), each));
     }
     checkWarnings();
+    checkGetters();
+  }
+
+  /** Only the rule may call this getter, which waits for the answer in Spring's default client. */
+  private static void checkGetters() {
+    var calls = new AtomicInteger();
+    Object response =
+        Proxy.newProxyInstance(
+            ResultChecks.class.getClassLoader(),
+            new Class<?>[] {ClientHttpResponse.class},
+            (proxy, method, arguments) -> {
+              calls.incrementAndGet();
+              return method.getName().equals("getStatusCode") ? HttpStatus.BAD_GATEWAY : null;
+            });
+    try (var client = BramaClient.builder().standalone(true).build()) {
+      client.circuit("lazy").call(() -> response);
+    }
+    expect(0, calls.get(), "calls of getters");
+    expect(true, HttpResponses.isFailure(response), "the rule");
   }
 
   private static void checkWarnings() {

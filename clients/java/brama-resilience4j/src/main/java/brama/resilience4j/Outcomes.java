@@ -3,8 +3,8 @@ package brama.resilience4j;
 import brama.client.Call;
 import brama.client.Circuit;
 import brama.client.Failure;
-import brama.client.HttpResponses;
 import brama.client.Outcome;
+import brama.client.internal.outcome.Results;
 import io.github.resilience4j.circuitbreaker.CallNotPermittedException;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
@@ -126,7 +126,7 @@ final class Outcomes {
     if (pause != null && phase.state() == State.CLOSED) {
       outcome = call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
     } else if (failure == null) {
-      boolean isAccepted = hasResultRule && HttpResponses.statusOf(result) != 0;
+      boolean isAccepted = hasResultRule && Results.of(result).isResponse();
       outcome = isAccepted ? call.succeed() : call.succeedWith(result);
     } else if (failure instanceof ResultRecordedAsFailureException) {
       // The error's message has the result, which is not for the whole fleet.

@@ -13,6 +13,8 @@ public final class Responses {
   /** Spring and Apache keep the number in a further object. */
   private static final int MAX_STEPS = 2;
 
+  private static final String REASON = "HTTP status ";
+
   private static final ClassValue<Optional<Method>> STATUS_GETTER =
       new ClassValue<>() {
         @Override
@@ -57,13 +59,15 @@ public final class Responses {
   }
 
   static Failure failure(int status, @Nullable Duration wait) {
-    return new Failure("HTTP status " + status, String.valueOf(status), wait);
+    return new Failure(REASON + status, String.valueOf(status), wait);
   }
 
   /**
    * Returns whether the failure is that of {@link #failureOf}, whose class no program has chosen.
    */
   static boolean isOwn(Failure failure, Object result) {
-    return failure.equals(failure(statusOf(result), failure.retryAfter()));
+    // The reason comes first, so that a failure of the program causes no call of a getter.
+    return (REASON + failure.errorClass()).equals(failure.reason())
+        && failure.equals(failure(statusOf(result), failure.retryAfter()));
   }
 }

@@ -85,7 +85,7 @@ public enum Results {
     return result == null ? PLAIN : ALL.get(BY_TYPE.get(result.getClass()));
   }
 
-  boolean isResponse() {
+  public boolean isResponse() {
     return this == RESPONSE || this == HTTP;
   }
 

@@ -148,7 +148,8 @@ final class Shapes {
         : List.of(getter);
   }
 
-  private static @Nullable Field storageOf(Class<?> type, String name) {
+  /** Returns the readable field of this name, which can be private. */
+  static @Nullable Field storageOf(Class<?> type, String name) {
     try {
       for (Class<?> each = type; each != null; each = each.getSuperclass()) {
         for (Field field : each.getDeclaredFields()) {

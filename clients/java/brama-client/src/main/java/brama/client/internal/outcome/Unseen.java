@@ -19,9 +19,7 @@ public final class Unseen {
   }
 
   void note(Object source, Object result, Results kind) {
-    if (!warns
-        || kind == Results.STAGE
-        || (kind.isResponse() && Responses.statusOf(result) < 500)) {
+    if (!warns || kind == Results.STAGE || (kind.isResponse() && StoredStatus.of(result) < 500)) {
       return;
     }
     String type = result.getClass().getName();
