@@ -142,6 +142,7 @@ type ErrorFacts struct {
 	SQLState     string       `json:"sqlstate,omitempty"`
 	Types        []string     `json:"types,omitempty"`
 	Number       int          `json:"number,omitempty"`
+	Fatal        bool         `json:"fatal,omitempty"`
 	Timeout      bool         `json:"timeout,omitempty"`
 	Network      bool         `json:"network,omitempty"`
 	RetryAfterMs *int64       `json:"retry_after_ms,omitempty"`

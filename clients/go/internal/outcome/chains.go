@@ -22,6 +22,9 @@ type factSearch struct {
 	// A connection or a body has ended. An empty body causes that, too.
 	eof   bool
 	steps int
+	// The search is only for the reason. Outside a database's errors, it reads only causes.
+	isForReason bool
+	refusals    refusals
 }
 
 // involvesDependency reports whether an error has a status, a timeout or an error of the network.
@@ -74,7 +77,9 @@ func (s *factSearch) visitForeign(err error) (chains []statement) {
 		}
 	}()
 	r.readError(err)
+	earlier := s.refusals.count
 	chains = s.visitCauses(err, &r)
+	s.refusals.note(err, &r.statement, s.refusals.count > earlier)
 	for index := range chains {
 		chains[index] = r.around(chains[index])
 	}
@@ -91,8 +96,11 @@ func (s *factSearch) visitForeign(err error) (chains []statement) {
 }
 
 func (s *factSearch) visitCauses(err error, r *reading) []statement {
-	if len(r.writeErrors) > 0 {
-		return s.visitGroup(r.writeErrors)
+	if len(r.items) > 0 {
+		s.hasGroup = true
+		return r.items
+	} else if len(r.innerErrors) > 0 {
+		return s.visitMembers(r.innerErrors)
 	}
 	switch wrapper := err.(type) {
 	case interface{ Unwrap() []error }:
@@ -108,7 +116,33 @@ func (s *factSearch) visitCauses(err error, r *reading) []statement {
 	return s.visit(r.cause)
 }
 
-func (s *factSearch) visitGroup(members []error) (chains []statement) {
+// visitGroup leaves out the labels before the answer of a service, such as ErrLookup in
+// errors.Join(ErrLookup, apiError). A plain error after the answer can be that of a clean-up.
+func (s *factSearch) visitGroup(members []error) []statement {
+	labels := slices.IndexFunc(members, func(member error) bool { return !canBeLabel(member) })
+	if labels <= 0 {
+		return s.visitMembers(members)
+	}
+	chains := s.visitMembers(members[labels:])
+	if first := &chains[0]; first.hasStatus() || first.codes[0] != "" || first.retry.isStated {
+		return chains
+	}
+	s.hasGroup = true
+	return append(s.visitMembers(members[:labels]), chains...)
+}
+
+// canBeLabel reports whether an error is a mere text, and not the end of a connection.
+func canBeLabel(err error) bool {
+	if err = withoutWrappers(err); err == nil || err == io.EOF || err == io.ErrUnexpectedEOF {
+		return false
+	}
+	t := reflect.TypeOf(err)
+	isConstant := t.Kind() == reflect.String && t.NumMethod() == 1 && shapeOf(t).driver == 0
+	// The last one is the type of errors.New in github.com/pkg/errors.
+	return t == plainType || isConstant || qualifiedName(t) == "errors.fundamental"
+}
+
+func (s *factSearch) visitMembers(members []error) (chains []statement) {
 	for _, member := range members {
 		if member != nil && !s.isExhausted() {
 			chains = append(chains, s.visit(member)...)

@@ -100,8 +100,10 @@ func (c *Classifier) describe(ctx context.Context, err error, found *findings, r
 		if found.responseType != "" && found.responseType != "brama.StatusError" {
 			f.Reason = found.responseType + ": " + f.Reason
 		}
+	case found.frozen != nil:
+		f.frozen = found.frozen
 	default:
-		f.Reason, f.frozen = found.text, found.frozen
+		f.Reason = cmp.Or(found.textWithoutValues(err), found.text)
 	}
 	return f
 }

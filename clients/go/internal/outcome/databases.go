@@ -1,7 +1,9 @@
 package outcome
 
 import (
+	"cmp"
 	"reflect"
+	"slices"
 	"strings"
 )
 
@@ -50,36 +52,83 @@ func sentinelFacts(text string) *Facts {
 	return sentinels[text]
 }
 
-// driverReader returns the function for a type whose facts are in no member, or nil.
-func driverReader(t reflect.Type) func(error, statement) statement {
-	switch qualifiedName(t) {
-	case "redis.Error", "rueidis.RedisError", "valkey.ValkeyError", "pgx.proxyError":
-		return withFactsOfText
-	case "pgdriver.Error":
-		return withSQLStateOfBun
-	}
+// A driver is a library whose errors have facts that no role finds.
+type driver int
+
+const (
+	driverWithTexts driver = iota + 1
+	driverBun
+	driverSQLServer
+	driverOpenSearch
+)
+
+var drivers = map[string]driver{
+	"redis.Error":                    driverWithTexts,
+	"rueidis.RedisError":             driverWithTexts,
+	"valkey.ValkeyError":             driverWithTexts,
+	"pgx.proxyError":                 driverWithTexts,
+	"pgdriver.Error":                 driverBun,
+	"mssql.Error":                    driverSQLServer,
+	"opensearchapi.PartialBulkError": driverOpenSearch,
+}
+
+// driverOf returns 0 for any other type.
+func driverOf(t reflect.Type) driver {
 	if _, isOfGoRedis := t.MethodByName("RedisError"); isOfGoRedis {
-		return withFactsOfText
+		return driverWithTexts
 	}
-	return nil
+	return drivers[qualifiedName(t)]
 }
 
-// withFactsOfText finds a sentinel, or the code with which an error of Redis begins.
-func withFactsOfText(err error, said statement) statement {
-	text := textOf(err)
+func (r *reading) readDriver(of driver, err error) {
+	switch of {
+	case driverWithTexts:
+		r.readText(textOf(err))
+	case driverBun:
+		if response, ok := err.(interface{ Field(byte) string }); ok {
+			r.sqlstate = sqlstateOf(reflect.ValueOf(response.Field('C')))
+			r.severity = cmp.Or(response.Field('V'), response.Field('S'))
+		}
+	case driverSQLServer:
+		r.readBatchErrors(fieldOf(reflect.ValueOf(err), "All"))
+	case driverOpenSearch:
+		r.readBulkItems(fieldOf(reflect.ValueOf(err), "FailedItems"))
+	}
+}
+
+// readText finds a sentinel, or the code with which an error of Redis begins.
+func (r *reading) readText(text string) {
 	if known := sentinelFacts(text); known != nil {
-		said.types = known.types
+		r.types = known.types
 	} else if word, _, _ := strings.Cut(text, " "); strings.Trim(word, capitals) == "" {
-		said.codes.add(word)
+		r.codes.add(word)
 	}
-	return said
 }
 
-func withSQLStateOfBun(err error, said statement) statement {
-	if response, ok := err.(interface{ Field(byte) string }); ok {
-		said.sqlstate = sqlstateOf(reflect.ValueOf(response.Field('C')))
+// readBatchErrors collects all errors of a batch of SQL Server. The driver's error has the number
+// of the last one, and the texts of all.
+func (r *reading) readBatchErrors(all reflect.Value) {
+	for _, element := range elementsOf(all) {
+		// A message is no error up to the class 10, such as "The statement has been terminated".
+		if numberOf(fieldOf(element, "Class")) > 10 {
+			if err, ok := element.Interface().(error); ok {
+				r.innerErrors = append(r.innerErrors, err)
+			}
+		}
 	}
-	return said
+}
+
+// readBulkItems takes each status once, because a bulk request can have thousands of items.
+func (r *reading) readBulkItems(items reflect.Value) {
+	for _, item := range elementsOf(items) {
+		var said statement
+		if status := int(numberOf(fieldOf(item, "Status"))); isStatus(status) {
+			said.status = status
+		}
+		if !slices.Contains(r.items, said) {
+			r.items = append(r.items, said)
+		}
+	}
 }
 
 // sqlstateOf takes a text, or the array of MySQL's driver. It returns "" for an invalid value.
@@ -106,7 +155,7 @@ func (r *reading) readWriteErrors(value reflect.Value) {
 			continue
 		}
 		if err, ok := element.Interface().(error); ok {
-			seen[numberOf(code)], r.writeErrors = true, append(r.writeErrors, err)
+			seen[numberOf(code)], r.innerErrors = true, append(r.innerErrors, err)
 		}
 	}
 }
@@ -147,4 +196,12 @@ func codeField(owner reflect.Value) reflect.Value {
 		}
 	}
 	return reflect.Value{}
+}
+
+// fieldOf returns an invalid value if the owner is no struct with such a field.
+func fieldOf(owner reflect.Value, name string) reflect.Value {
+	if owner = content(owner); owner.Kind() != reflect.Struct {
+		return reflect.Value{}
+	}
+	return content(owner.FieldByName(name))
 }

@@ -32,6 +32,7 @@ type chainFacts struct {
 	codes            codeList
 	sqlstate         string
 	types            typeList
+	fatal            bool
 	timeout, network bool
 	retry            retryTime
 }
@@ -89,7 +90,7 @@ func (s *statement) isAnswer() bool { return s.hasStatus() || s.sqlstate != "" }
 // the dependency. But SDKs spread one answer over several errors, with the same status or none.
 func (s *statement) around(inner statement) statement {
 	inner.timeout, inner.network = inner.timeout || s.timeout, inner.network || s.network
-	inner.number = cmp.Or(inner.number, s.number)
+	inner.number, inner.fatal = cmp.Or(inner.number, s.number), inner.fatal || s.fatal
 	if !inner.hasStatus() {
 		inner.types = inner.types.with(s.types)
 	}
@@ -122,6 +123,7 @@ func (s *statement) reported(hidesCodes bool) chainFacts {
 
 // factsOf returns nil if the class, which the client has derived, is enough for the cluster.
 // With report.load, facts that repeat the class still carry the duration of the call.
+// It leaves the refusals of its search in found.
 func factsOf(err error, found *findings, class string, hidesCodes bool, reportsLoad bool) *Facts {
 	if class == ClassTimeout || found.frozen != nil {
 		return nil
@@ -131,7 +133,8 @@ func factsOf(err error, found *findings, class string, hidesCodes bool, reportsL
 	}
 	var f Facts
 	if response := found.ofTransport; response == nil {
-		f = searchFacts(err, found.grpcClass, hidesCodes)
+		result := searchFacts(err, found.grpcClass, hidesCodes)
+		f, found.refusals, found.isSearched = result.Facts, result.refusals, true
 	} else if isStatus(response.StatusCode) {
 		f.status, f.retry = response.StatusCode, retryOfHeader(response.Header)
 	}
@@ -141,22 +144,27 @@ func factsOf(err error, found *findings, class string, hidesCodes bool, reportsL
 	return &Facts{f.chainFacts, f.members}
 }
 
+type searchResult struct {
+	Facts
+	refusals refusals
+}
+
 // searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that
 // text.
-func searchFacts(err error, grpcClass string, hidesCodes bool) Facts {
+func searchFacts(err error, grpcClass string, hidesCodes bool) searchResult {
 	var s factSearch
 	chains := s.visit(err)
 	if !s.hasGroup {
 		if said := &chains[0]; !said.isAnswer() && grpcClass != "" {
 			said.codes, said.isRPC = codeList{grpcClass}, true
 		}
-		return Facts{chainFacts: chains[0].reported(hidesCodes)}
+		return searchResult{Facts{chainFacts: chains[0].reported(hidesCodes)}, s.refusals}
 	}
 	members := distinctMembers(chains, s.isExhausted(), hidesCodes)
 	if len(members) == 1 {
-		return Facts{chainFacts: members[0]}
+		return searchResult{Facts{chainFacts: members[0]}, s.refusals}
 	}
-	return Facts{members: members}
+	return searchResult{Facts{members: members}, s.refusals}
 }
 
 // distinctMembers ends with an empty member, which means a failure, if any member is missing.

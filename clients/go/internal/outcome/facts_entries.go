@@ -65,7 +65,8 @@ func (f *Facts) encode() base.ErrorFacts {
 func (f chainFacts) encode() base.ErrorFacts {
 	encoded := base.ErrorFacts{
 		Status: f.status, Codes: slices.DeleteFunc(f.codes[:], func(code string) bool { return code == "" }),
-		SQLState: f.sqlstate, Types: f.types.names(), Number: f.number, Timeout: f.timeout, Network: f.network,
+		SQLState: f.sqlstate, Types: f.types.names(), Number: f.number,
+		Fatal: f.fatal, Timeout: f.timeout, Network: f.network,
 	}
 	if ms := f.retry.after.Milliseconds(); f.retry.isStated {
 		encoded.RetryAfterMs = &ms

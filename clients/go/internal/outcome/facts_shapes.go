@@ -16,6 +16,8 @@ type role int
 const (
 	roleStatus role = iota + 1
 	roleSQLState
+	roleSeverity
+	roleLocalSeverity // PostgreSQL can translate it.
 	roleNumber
 	roleWriteErrors
 	roleCancellationReasons
@@ -36,6 +38,8 @@ var roles = func() map[string]role {
 	for role, names := range map[role]string{
 		roleStatus:              "statuscode httpstatuscode httpstatus httpcode responsestatuscode",
 		roleSQLState:            "sqlstate",
+		roleSeverity:            "severityunlocalized",
+		roleLocalSeverity:       "severity",
 		roleNumber:              "number extendedcode",
 		roleWriteErrors:         "writeerror writeerrors writeconcernerror writeconcernerrors",
 		roleCancellationReasons: "cancellationreasons",
@@ -67,11 +71,15 @@ type shape struct {
 	// The Code of the type is an HTTP status. Otherwise it can be of SMTP, a database or a process.
 	isAboutHTTP bool
 	isGRPC      bool
-	// The type has a field Severity, so its Code can be a SQLSTATE.
-	hasSeverity bool
-	types       typeList
-	// readDriver is nil unless the type has facts outside its members.
-	readDriver func(error, statement) statement
+	// The Code can be a SQLSTATE: the type has a Severity, or the Details and Hint of PostgREST.
+	hasStateAsCode bool
+	// The type can have a SQLSTATE, or the number of a known database.
+	isOfDatabase bool
+	types        typeList
+	// numbers is nil unless the type is that of a known database with numbers.
+	numbers *wrongNumbers
+	// driver is 0 unless the type has facts outside its members.
+	driver driver
 }
 
 // A member is a field, or else a method without arguments.
@@ -111,7 +119,10 @@ func shapeOf(t reflect.Type) *shape {
 	}
 	if t.Implements(errorType) {
 		s.addGetters(t)
-		s.types, s.readDriver = typesOf(t), driverReader(t)
+		s.types, s.driver = typesOf(t), driverOf(t)
+		s.numbers = wrongNumbersOf(s.types)
+		s.isOfDatabase = s.hasStateAsCode || s.numbers != nil ||
+			slices.ContainsFunc(s.members, func(m member) bool { return m.role == roleSQLState })
 	}
 	slices.SortStableFunc(s.members, func(a, b member) int { return cmp.Compare(a.role, b.role) })
 	shapes.Store(t, s)
@@ -156,11 +167,13 @@ func (s *shape) addGetters(t reflect.Type) {
 
 func (s *shape) addFields(t reflect.Type) {
 	s.isAboutHTTP = strings.Contains(strings.ToLower(plainTypeName(t)), "http")
+	var hasDetails, hasHint bool
 	for _, field := range reflect.VisibleFields(t) {
 		name, kind := plainName(field.Name), field.Type.Kind()
 		isStatusText := name == "status" && kind == reflect.String
 		s.isAboutHTTP = s.isAboutHTTP || isStatusText || slices.Contains([]string{"body", "header", "headers"}, name)
-		s.hasSeverity = s.hasSeverity || name == "severity"
+		hasDetails, hasHint = hasDetails || name == "details", hasHint || name == "hint"
+		s.hasStateAsCode = s.hasStateAsCode || name == "severity" || (hasDetails && hasHint)
 		if field.Anonymous && roles[name] == roleWriteErrors {
 			continue // The field is an embedded base, whose fields are visible.
 		}

@@ -40,16 +40,22 @@ type reading struct {
 	state string
 	// The errors that the error has in fields or getters.
 	cause       error
-	writeErrors []error
+	innerErrors []error
+	// The failed items of a bulk request, which are no errors.
+	items []statement
+	// The first of the error's fields for PostgreSQL's severity that has a value.
+	severity string
 }
 
 func (r *reading) readError(err error) {
 	value := reflect.ValueOf(err)
 	shape := shapeOf(value.Type())
 	r.types = shape.types
-	if r.readMembers(value, shape, 0); shape.readDriver != nil {
-		r.statement = shape.readDriver(err, r.statement)
+	if r.readMembers(value, shape, 0); shape.driver != 0 {
+		r.readDriver(shape.driver, err)
 	}
+	// The errors of a program can have a severity too, but no SQLSTATE.
+	r.fatal = r.sqlstate != "" && (r.severity == "FATAL" || r.severity == "PANIC")
 	r.codes.add(r.state)
 	if r.retry = cmp.Or(r.retry, r.retryOfField); r.status != 0 {
 		r.typeName = plainTypeName(value.Type())
@@ -65,11 +71,12 @@ func (r *reading) readError(err error) {
 
 func (r *reading) readMembers(owner reflect.Value, shape *shape, depth int) {
 	for _, member := range shape.members {
-		if member.field == nil && shape.isStored(&member, owner) {
+		isNeeded := !r.search.isForReason || shape.isOfDatabase || member.role == roleCause || member.role == roleWriteErrors
+		if !isNeeded || (member.field == nil && shape.isStored(&member, owner)) {
 			continue
 		}
 		role, value := member.role, member.of(owner)
-		if role == roleCode && shape.hasSeverity && value.IsValid() && sqlstateOf(value) != "" {
+		if role == roleCode && shape.hasStateAsCode && value.IsValid() && sqlstateOf(value) != "" {
 			role = roleSQLState
 		}
 		r.read(role, value, shape.isAboutHTTP, depth)
@@ -97,6 +104,10 @@ func (r *reading) read(role role, member reflect.Value, isAboutHTTP bool, depth 
 		}
 	case role == roleSQLState:
 		r.sqlstate = cmp.Or(r.sqlstate, sqlstateOf(value))
+	case role == roleSeverity || role == roleLocalSeverity:
+		if value.Kind() == reflect.String {
+			r.severity = cmp.Or(r.severity, value.String())
+		}
 	case role == roleNumber:
 		r.setNumber(value, depth)
 	case role == roleWriteErrors:

@@ -18,6 +18,7 @@ import (
 // An errorTree is an error of facts.json. In Go, an error that is being handled leaves no trace.
 type errorTree struct {
 	Kind, Code, SQLState string
+	Severity             string
 	Status               int
 	RetryAfterMs         int `json:"retry_after_ms"`
 	Cause                *errorTree
@@ -27,7 +28,7 @@ type errorTree struct {
 type vectorError struct {
 	StatusCode, RetryAfterMs int
 	Code                     any
-	SQLState                 string
+	SQLState, Severity       string
 	Cause                    error
 }
 
@@ -50,7 +51,8 @@ func (e *errorTree) build() error {
 	case "plain":
 		return fmt.Errorf("plain: %w", cause)
 	case "http", "sql":
-		return &vectorError{StatusCode: e.Status, RetryAfterMs: e.RetryAfterMs, Code: e.Code, SQLState: e.SQLState, Cause: cause}
+		return &vectorError{StatusCode: e.Status, RetryAfterMs: e.RetryAfterMs, Code: e.Code,
+			SQLState: e.SQLState, Severity: e.Severity, Cause: cause}
 	case "grpc":
 		return &vectorError{Code: rpcCode(slices.Index(rpcCodes, e.Code)), Cause: cause}
 	case "timeout":

@@ -53,6 +53,9 @@ type findings struct {
 	hasBody bool
 	// The response that a Transport counts as a failure.
 	ofTransport *http.Response
+	// The search for the facts has run, and has found these refusals.
+	isSearched bool
+	refusals   refusals
 
 	inspected int
 }

@@ -1,0 +1,70 @@
+package outcome
+
+import (
+	"net"
+	"reflect"
+	"strconv"
+)
+
+// A database quotes the values that it refuses, and wrappers and groups copy its text. This file
+// keeps those texts out of reasons: "Reasons" in docs/internals/protocol.md.
+
+// quotingTypes are the wrong requests of ORMs that have no code, and whose texts can have a value.
+var quotingTypes = map[string]bool{"ent.ConstraintError": true, "ent.ValidationError": true}
+
+// refusals are the errors of a tree with which a database has refused a request as wrong.
+type refusals struct {
+	count int
+	// The type and the code of the first one, the innermost first.
+	text string
+	// The first real failure of a database or the network. Its text has no text of a refusal.
+	failure error
+}
+
+// textWithoutValues returns "" if the error's own text can stay.
+func (f *findings) textWithoutValues(err error) string {
+	if !f.isSearched && reflect.TypeOf(withoutWrappers(err)) != plainType {
+		s := factSearch{isForReason: true}
+		s.visit(err)
+		f.refusals = s.refusals
+	}
+	failure := f.refusals.failure
+	if message, hasDocument := messageBeforeDocument(failure); hasDocument {
+		return message
+	} else if failure != nil && f.refusals.count > 0 {
+		return textOf(failure)
+	}
+	return f.refusals.text
+}
+
+// note takes what an error itself says, after the search has visited its causes.
+func (r *refusals) note(err error, said *statement, wrapsRefusal bool) {
+	numbers := shapeOf(reflect.TypeOf(err)).numbers
+	_, isOfNetwork := err.(*net.OpError)
+	switch {
+	case numbers.has(said.number):
+		r.add(err, ": error "+strconv.Itoa(said.number))
+	case isWrongState(said.sqlstate) && !said.fatal:
+		r.add(err, ": SQLSTATE "+said.sqlstate)
+	case quotingTypes[qualifiedName(reflect.TypeOf(err))]:
+		r.add(err, "")
+	case r.failure == nil && !wrapsRefusal && (numbers != nil || said.sqlstate != "" || isOfNetwork):
+		r.failure = err
+	}
+}
+
+func (r *refusals) add(err error, code string) {
+	if r.count++; r.text == "" {
+		r.text = qualifiedName(reflect.TypeOf(err)) + code
+	}
+}
+
+// messageBeforeDocument is for a write error of MongoDB, whose driver appends Details to the text.
+func messageBeforeDocument(err error) (message string, hasDocument bool) {
+	if err == nil || shapeOf(reflect.TypeOf(err)).numbers != mongoNumbers {
+		return "", false
+	}
+	value := reflect.ValueOf(err)
+	details, index := fieldOf(value, "Details"), fieldOf(value, "Index")
+	return fieldOf(value, "Message").String(), index.IsValid() && details.Kind() == reflect.Slice && details.Len() > 0
+}
