@@ -109,6 +109,29 @@ defmodule Brama.FactsTest do
            }
   end
 
+  test "an atom or a text beside an error is no member" do
+    missing = %{status: 404, headers: []}
+
+    for error <- [
+          [:lookup, missing],
+          [missing, "user 7", ~c"user", 7, nil],
+          [step: :lookup, id: 7, timeout: 5_000, http: missing]
+        ],
+        do: assert(facts({:failed, error}) == %{status: 404})
+
+    for {other, expected} <- [
+          {{:error, :down}, %{}},
+          {{:db, {:error, "down"}}, %{}},
+          {{:exit, :boom}, %{}},
+          {:error, %{}},
+          {%RuntimeError{}, %{}},
+          {:econnrefused, %{network: true}},
+          {{:db, :timeout}, %{timeout: true}},
+          {{:http, 503}, %{status: 503}}
+        ],
+        do: assert(facts({:failed, [other, missing]}) == %{members: [expected, %{status: 404}]})
+  end
+
   test "facts have a duration only while the view asks for the load", %{id: id} do
     for adaptive <- [true, false], id = "#{id}-#{adaptive}" do
       Brama.register(id, adaptive: adaptive)
@@ -197,6 +220,7 @@ defmodule Brama.FactsTest do
   test "no term breaks the search, or makes it long" do
     for _ <- 1..3_000, term = any_term(4) do
       JSON.encode!(Brama.Outcome.Facts.of(term, nil))
+      Brama.Outcome.Refusal.without_values(term)
       HTTP.error_handler({:ok, %{status: 403, headers: term}})
     end
 
@@ -306,7 +330,7 @@ defmodule Brama.FactsTest do
         exception(GRPC.RPCError, status: %{"NOT_FOUND" => 5, "UNAVAILABLE" => 14}[tree["code"]])
 
       "sql" ->
-        %{postgres: %{pg_code: tree["sqlstate"]}}
+        %{postgres: %{pg_code: tree["sqlstate"], severity: tree["severity"]}}
 
       "timeout" ->
         %{reason: :timeout}

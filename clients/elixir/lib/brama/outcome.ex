@@ -28,7 +28,8 @@ defmodule Brama.Outcome do
   # consecutive. `was_slow` marks the end of a slow call.
   #
   # `reason` is the term for this VM. The fleet gets the text of `chosen`, or else that of `reason`.
-  # The term is `hidden` from rejected callers if the program has chosen the reason.
+  # The term is `hidden` from rejected callers if the program has chosen the reason, or if it is
+  # the message with which a database has refused a value.
   #
   # `names`, `rejected_by` and `pool_timeout` come from `Brama.Outcome.Failure`, and `facts` from
   # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so a report has them only together

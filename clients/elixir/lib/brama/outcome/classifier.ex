@@ -5,7 +5,7 @@ defmodule Brama.Outcome.Classifier do
 
   alias Brama.{Log, Outcome}
   alias Brama.Base.{CallOptions, Settings, Text}
-  alias Brama.Outcome.{Facts, Failure}
+  alias Brama.Outcome.{Facts, Failure, Refusal}
 
   @max_metadata_bytes 2_048
   @max_retry_after 30 * 86_400_000
@@ -84,12 +84,14 @@ defmodule Brama.Outcome.Classifier do
 
       type = if Settings.get().reasons == :type, do: Text.type(error, class)
       chosen = choose(options, :reason, error) || type
+      response = if chosen == nil, do: Failure.without_body(error)
+      refusal = if chosen == nil and response == nil, do: Refusal.without_values(error)
 
       outcome = %Outcome{
         kind: :failures,
         reason: reason,
-        chosen: chosen || Failure.without_body(error),
-        hidden: chosen != nil,
+        chosen: chosen || response || refusal,
+        hidden: chosen != nil or (refusal != nil and is_binary(reason)),
         class: class,
         class_facts: if(class == "timeout", do: %{timeout: true})
       }

@@ -15,7 +15,7 @@ defmodule Brama.Outcome.Facts do
           optional(:sqlstate) => String.t(),
           optional(:number) => pos_integer(),
           optional(:members) => [t()],
-          optional(:timeout | :network) => true,
+          optional(:fatal | :timeout | :network) => true,
           optional(:retry_after_ms) => non_neg_integer()
         }
 
@@ -85,6 +85,7 @@ defmodule Brama.Outcome.Facts do
       codes: Settings.get().reasons != :type && codes(parts, not typed? && errors),
       types: typed? && types(chain),
       number: typed? && Enum.find_value(chain, &Databases.number/1),
+      fatal: Enum.any?(chain, &Databases.fatal?/1),
       timeout: :timeout in troubles,
       network: :network in troubles,
       retry_after_ms: retry_after(parts)

@@ -16,6 +16,8 @@ defmodule Brama.Outcome.Facts.Chains do
   @sample 8
   # A keyword list with one of these keys describes one error.
   @fields ~w(status status_code http_status response reason cause)a
+  # A pair with one of these tags is a failed result, and no entry of a keyword list.
+  @error_tags ~w(error exit EXIT throw badrpc)a
 
   @doc "The chains, and whether the search has reached its limit."
   @spec of(term()) :: {[chain()], boolean()}
@@ -73,5 +75,13 @@ defmodule Brama.Outcome.Facts.Chains do
   defp failed?({:exit, reason}, _chains) when reason in [:shutdown, :killed], do: false
   defp failed?({:exit, {:shutdown, _}}, _chains), do: false
   defp failed?(_group, [_, _ | _]), do: true
-  defp failed?(term, _chains), do: term != :ok and Failure.rejected_by(term) == nil
+  defp failed?(term, chains), do: not label?(term, chains) and Failure.rejected_by(term) == nil
+
+  # An atom or a text describes the error beside it, as in `[:lookup, response]`.
+  defp label?(term, chains),
+    do: plain?(term) and not contains?(chains, &(Shape.error?(&1) or Shape.trouble(&1) != nil))
+
+  defp plain?({key, value}) when is_atom(key) and key not in @error_tags, do: plain?(value)
+  defp plain?([byte | _]) when is_integer(byte), do: true
+  defp plain?(term), do: (is_atom(term) and term != :error) or is_binary(term) or is_number(term)
 end

@@ -4,6 +4,8 @@ defmodule Brama.Outcome.Facts.Databases do
   # be anything.
 
   @max_number 2 ** 31 - 1
+  # epgsql has atoms.
+  @fatal ["FATAL", "PANIC", :fatal, :panic]
 
   @doc "Gives the errors of drivers the fields that the search reads. Other terms stay as they are."
   @spec normalize(term()) :: term()
@@ -18,6 +20,14 @@ defmodule Brama.Outcome.Facts.Databases do
 
   def normalize(%{__struct__: Exqlite.Error, message: message} = error),
     do: Map.put(error, :code, code(message))
+
+  # Supabase's client keeps the fields of PostgREST under other names.
+  def normalize(%{__struct__: Supabase.Error, metadata: %{database_error_code: code}} = error)
+      when is_binary(code),
+      do: Map.merge(error, %{code: code, details: nil, hint: nil})
+
+  def normalize(%{__struct__: Mongo.BulkWriteResult, errors: [%{"code" => _} | _] = errors}),
+    do: normalize(%{__struct__: Mongo.WriteError, __exception__: true, write_errors: errors})
 
   # The write errors of MongoDB are a group. The guard fails for an improper list.
   def normalize(%{write_errors: errors} = error) when length(errors) > 0 do
@@ -53,7 +63,15 @@ defmodule Brama.Outcome.Facts.Databases do
   def sqlstate(%{sqlstate: code}), do: valid(code)
   def sqlstate(%{sql_state: code}), do: valid(code)
   def sqlstate(%{severity: _, code: code}), do: valid(code)
+  def sqlstate(%{details: _, hint: _, code: code}), do: valid(code)
+  def sqlstate(%{"details" => _, "hint" => _, "code" => code}), do: valid(code)
   def sqlstate(_term), do: nil
+
+  @doc "Whether PostgreSQL has ended the session. A program's own severity has no SQLSTATE."
+  @spec fatal?(term()) :: boolean()
+  def fatal?(%{postgres: %{severity: severity}}), do: severity in @fatal
+  def fatal?(%{severity: severity} = error), do: severity in @fatal and sqlstate(error) != nil
+  def fatal?(_term), do: false
 
   defp valid(<<_::binary-5>> = code) do
     if Enum.all?(:binary.bin_to_list(code), &(&1 in ?0..?9 or &1 in ?A..?Z)),
