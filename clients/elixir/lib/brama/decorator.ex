@@ -86,8 +86,12 @@ defmodule Brama.Decorator do
       [{_, [inherited | _]} | _] = clauses
       Module.delete_definition(module, function)
 
-      for {env, [_, _, _, body]} = clause <- clauses, body != nil do
-        definition = redefine(kind, elem(function, 0), clause, inherited)
+      for {env, [options, args, guards, body]} <- clauses, body != nil do
+        body = Keyword.update!(body, :do, &keep_overridden(&1, defined))
+
+        definition =
+          redefine(kind, elem(function, 0), {env, [options, args, guards, body]}, inherited)
+
         Code.eval_quoted(definition, [], %{env | function: nil})
       end
     end
@@ -104,6 +108,21 @@ defmodule Brama.Decorator do
        do: last_clauses(earlier, if(body, do: count - 1, else: count), [clause | found])
 
   defp last_clauses(_earlier, _count, found), do: found
+
+  # Before Elixir 1.18, the deletion of a function also removes the hidden one that its `super`
+  # calls, unless the new clauses refer to that.
+  defp keep_overridden(code, defined) do
+    for {_meta, _args, _guards, expanded} <- defined,
+        {:super, meta, args} when is_list(args) <- Macro.prewalker(expanded),
+        {:defp, name} <- [meta[:super]],
+        reduce: code do
+      code ->
+        quote do
+          _ = &(unquote(Macro.var(name, nil)) / unquote(length(args)))
+          unquote(code)
+        end
+    end
+  end
 
   defp redefine(kind, name, {%{line: line}, [options, args, guards, body]}, inherited) do
     args = Enum.map(args, &with({:\\, _, [pattern, _default]} <- &1, do: pattern))
