@@ -17,13 +17,14 @@ from .cases import Case, Selector, all_cases, covering
 from .differences import Change, changes
 from .kinds import Kind, parse_kinds, unexplained
 from .program import Broken, Refused, started
-from .summary import summarize
+from .summary import review_kinds, summarize
 from .trial import Observation
 from .waves import run_cases
 
 # How often each pass runs the cases that still differ without an explanation. Each pass has new
 # processes, because one process can always decide a race in the same way.
 _PASSES = (1, 1, 2, 4, 4, 4)
+_ADVICE = f"Mend or explain each difference, and remove unused explanations: see {PROGRAMS}/README.md"
 
 
 def kinds_since(commit: str) -> list[Kind]:
@@ -40,7 +41,7 @@ async def compare(
 ) -> bool:
     began = monotonic()
     async with started(paths[0]) as program:
-        possible = all_cases(language, program.ways)
+        possible = all_cases(language, program.ways, program.errors)
     selected = list(filter(options.only.matches, possible))
     if not selected:
         raise ValueError(f"--only matches no case of {language}")
@@ -65,7 +66,9 @@ async def compare(
         for name, side in (("old", old), ("new", new)):
             for observed in side[case]:
                 print(f"  {name} |", " | ".join(map(": ".join, observed.items())))
-    return summarize(possible, found, kinds)
+    # Another commit can lack a correction, and `--only` can leave out the cases that show it.
+    are_used = review_kinds(possible, found, kinds) or bool(options.new or options.only.patterns)
+    return summarize(possible, found, kinds) and are_used
 
 
 def main() -> bool:
@@ -97,6 +100,6 @@ def main() -> bool:
 
 if __name__ == "__main__":
     try:
-        sys.exit(0 if main() else f"Mend each difference, or explain it: see {PROGRAMS}/README.md")
+        sys.exit(0 if main() else _ADVICE)
     except (Broken, Refused, ValueError, CalledProcessError) as error:
         sys.exit(f"error: {error}")

@@ -15,12 +15,16 @@ Combination = tuple[tuple[str, str], ...]
 VALUES = {
     "timeout": ("no", "yes"),
     "fallback": ("no", "yes"),
-    "work": ("returns", "fails", "hangs", "later", "cleanup", "getters"),
+    "work": ("returns", "fails", "hangs", "later", "cleanup", "getters", "progress"),
     "caller": ("waits", "leaves-early", "leaves-late", "limit", "nested", "group", "many"),
     "state": ("closed", "open", "half_open"),
     "policy": ("built-in", "adaptive"),
     "client": ("standalone", "node"),
 }
+# The `error` of the cases that VALUES gives. All others have the work `raises`.
+NO_ERROR = "none"
+# The callers on which the rules for time limits depend.
+_LATE_CALLERS = ("waits", "leaves-late", "limit")
 _CANDIDATES = 12
 
 
@@ -34,10 +38,21 @@ class Case(NamedTuple):
     state: str
     policy: str
     client: str
+    error: str = NO_ERROR
 
     @property
-    def hangs(self) -> bool:
-        return self.work in ("hangs", "cleanup")
+    def is_timed(self) -> bool:
+        return self.error == NO_ERROR
+
+    @property
+    def can_be_disturbed(self) -> bool:
+        """A client ignores a timeout after its own stall."""
+        return self.is_timed or "timeout" in self.error
+
+    @property
+    def lasts(self) -> bool:
+        """Whether the work ends only after its callers."""
+        return self.work in ("hangs", "cleanup", "progress")
 
     @property
     def has_siblings(self) -> bool:
@@ -57,25 +72,43 @@ class Selector:
 
     def __init__(self, text: str) -> None:
         terms = (term.partition("=") for term in text.split())
-        self._patterns = {name: values.split(",") for name, _, values in terms}
-        if unknown := self._patterns.keys() - set(Case._fields):
+        self.patterns = {name: values.split(",") for name, _, values in terms}
+        if unknown := self.patterns.keys() - set(Case._fields):
             raise ValueError(f"{min(unknown)} is no dimension")
 
     def matches(self, case: Case) -> bool:
         return all(
             any(fnmatchcase(getattr(case, name), pattern) for pattern in patterns)
-            for name, patterns in self._patterns.items()
+            for name, patterns in self.patterns.items()
         )
 
 
-def all_cases(language: str, ways: Ways) -> list[Case]:
-    cases = (Case(language, *values) for values in product(sorted(ways), *VALUES.values()))
+def all_cases(language: str, ways: Ways, errors: Sequence[str]) -> list[Case]:
+    cases = [Case(language, *values) for values in product(sorted(ways), *VALUES.values())]
+    cases += [
+        Case(language, way, "no", "no", "raises", "waits", "closed", *values)
+        for way, *values in product(sorted(ways), VALUES["policy"], VALUES["client"], sorted(errors))
+    ]
     return [case for case in cases if case.needs().isdisjoint(ways[case.way])]
 
 
 def _combinations(case: Case) -> Iterator[Combination]:
     """The combinations that this case tests."""
-    way, timeout, fallback, work, caller, state, policy, client = values = [*case._asdict().items()][1:]
+    _, *values, error = case._asdict().items()
+    way, timeout, fallback, work, caller, state, policy, client = values
+    if not case.is_timed:
+        yield error, policy, client
+        # Only a node gets facts.
+        if case.client == "node":
+            yield error, way
+        return
+    if case.work == "progress":
+        # It differs from hanging work only for a caller that stays until a time limit.
+        if case.state != "open" and case.caller in _LATE_CALLERS:
+            yield work, timeout, caller, state, policy, client
+            if case.state == "closed":
+                yield way, timeout, work, caller
+        return
     if case.state == "open":
         # No work runs, so the case cannot stand for one with another state.
         others = (way, timeout, fallback, work, caller, policy, client)
@@ -83,7 +116,7 @@ def _combinations(case: Case) -> Iterator[Combination]:
         return
     yield from combinations(values, 3)
     # The rules for time limits and for siblings each depend on more than three dimensions.
-    if case.hangs and case.caller in ("waits", "leaves-late", "limit"):
+    if case.lasts and case.caller in _LATE_CALLERS:
         yield way, timeout, work, caller
     if case.state == "half_open" and (case.caller, case.work) in (("many", "hangs"), ("group", "returns")):
         yield way, caller, work, state, client

@@ -30,8 +30,8 @@ class Refused(Exception):
 
 
 class Program:
-    def __init__(self, commands: asyncio.StreamWriter, ways: Ways) -> None:
-        self.ways = ways
+    def __init__(self, commands: asyncio.StreamWriter, ways: Ways, errors: list[str]) -> None:
+        self.ways, self.errors = ways, errors
         # They get the events of the circuit or the call with this name.
         self.listeners: dict[str, Callable[[Json], None]] = {}
         # When a ping last showed that the program or the runner had stood still.
@@ -94,7 +94,8 @@ async def started(path: Path) -> AsyncIterator[Program]:
         try:
             if not (line := await asyncio.wait_for(process.stdout.readline(), _PATIENCE)):
                 raise Broken("the program does not start")
-            program = Program(process.stdin, json.loads(line)["ways"])
+            offer = json.loads(line)
+            program = Program(process.stdin, offer["ways"], offer["errors"])
             tasks = [asyncio.create_task(program.read(process.stdout)), asyncio.create_task(program.watch())]
             yield program
         except Broken as error:

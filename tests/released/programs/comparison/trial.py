@@ -10,7 +10,8 @@ from time import monotonic
 from conformance.expect import Json
 
 from .cases import Case
-from .program import Program, Refused
+from .program import Broken, Program, Refused
+from .reports import judgement_of
 
 # The value of each aspect, such as `got` or `state`.
 Observation = dict[str, str]
@@ -29,6 +30,8 @@ _WAITS = {
 _PAUSE = 1.2
 # No event says that a client has nothing more to count.
 _SETTLE = 0.15
+# The seconds between two messages for work that makes progress.
+_MESSAGE_INTERVAL = 0.1
 # A probe and 8 overdue siblings leave some of the many callers waiting.
 _CALLERS = {"group": 3, "many": 12}
 
@@ -88,17 +91,21 @@ class Trial:
             # The second round shows what the client has concluded from the first probe.
             await asyncio.sleep(_PAUSE)
             await self._round("next ", limited=caller == "many" and "limit" not in self._lacks)
-        self.disturbed |= self.program.late_at > began
+        self.disturbed |= self.case.can_be_disturbed and self.program.late_at > began
 
-    def finish(self, totals: Mapping[str, int]) -> None:
-        """Completes the observation. `totals` are those of the node."""
+    def finish(self, status: Json, facts: Observation) -> None:
+        """Completes the observation. `status` is the node's, and empty for a standalone client."""
         for name in (self.circuit, *self._calls):
             self.program.listeners.pop(name, None)
-        self.observed |= {"counted": self._amounts(self._counted), "reported": self._amounts(totals)}
+        self.observed["counted"] = self._amounts(self._counted)
+        self.observed["reported"] = self._amounts(status.get("totals", {}))
+        self.observed |= judgement_of(status) | facts
 
     async def _round(self, prefix: str, limited: bool, impatient: bool = False) -> None:
         calls = self._call(_CALLERS.get(self.case.caller, 1), limited)
         start = calls[0].start
+        if self.case.work == "progress":
+            self._feed(calls, start + _HANG)
 
         async def end_by(seconds: float) -> bool:
             return await self._until(lambda: all(call.got for call in calls), start + seconds)
@@ -110,7 +117,7 @@ class Trial:
             await end_by(_IMPATIENT)
         elif self.case.caller == "group" and any(call.got == "rejected" for call in calls):
             await end_by(_IMPATIENT)
-        if not self.case.hangs:
+        if not self.case.lasts:
             self._tell("release", calls)
         elif impatient and "cancel" not in self._lacks and not await end_by(_IMPATIENT):
             # In a busy process, some other call comes just before each cancellation.
@@ -120,7 +127,7 @@ class Trial:
         if self.case.caller == "leaves-late" and not await end_by(_LIMIT):
             self._tell("cancel", calls)
         await end_by(_HANG)
-        if self.case.hangs:
+        if self.case.lasts:
             # A cancellation can reach the work after the caller has its result.
             await asyncio.sleep(_SETTLE)
             self._tell("release", list(self._calls.values()))
@@ -133,10 +140,19 @@ class Trial:
             await asyncio.sleep(_SETTLE)
         self.observed |= {
             f"{prefix}got": self._amounts(Counter(call.got or "nothing" for call in calls)),
-            f"{prefix}waited": self._amounts(Counter(call.waited for call in calls if call.waited)),
             f"{prefix}ran": self._ran(calls),
             f"{prefix}state": await self._state(),
         }
+        if self.case.is_timed:
+            waits = Counter(call.waited for call in calls if call.waited)
+            self.observed[f"{prefix}waited"] = self._amounts(waits)
+
+    def _feed(self, calls: Sequence[_Call], deadline: float) -> None:
+        """Sends messages to the calls until they have ended."""
+        if monotonic() < deadline and (running := [call for call in calls if not call.got]):
+            with suppress(Broken):  # The next command of the round raises that too.
+                self._tell("feed", running)
+                asyncio.get_running_loop().call_later(_MESSAGE_INTERVAL, self._feed, running, deadline)
 
     def _amounts(self, counts: Mapping[str, int]) -> str:
         names = sorted(name for name, count in counts.items() if count)
@@ -160,6 +176,7 @@ class Trial:
             calls,
             circuit=self.circuit,
             work="returns" if self.case.work == "hangs" else self.case.work,
+            error=self.case.error,
             limit_ms=_LIMIT * 1000 if limited else None,
             nested=self.case.caller == "nested",
             group=self.case.caller == "group",

@@ -3,15 +3,17 @@
 import asyncio
 import random
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import count
 from time import monotonic
 
 from conformance.cluster import Cluster
 from conformance.expect import Json
+from conformance.proxy import Proxy
 
 from .cases import VALUES, Case
 from .program import Broken, Program, Refused
+from .reports import facts_by_circuit
 from .trial import Trial
 
 _WAVE = 1600
@@ -31,14 +33,18 @@ class _Batch:
     def __init__(self, program: Program, node: Cluster, cases: Sequence[Case]) -> None:
         self._program, self._node, self._client = program, node, next(_clients)
         self._has_node = cases[0].client == "node"
+        self._owner = ExitStack()
+        # The proxy records the facts. Its threads would delay the clocks of timed cases.
+        has_proxy = self._has_node and not cases[0].is_timed
+        self._proxy = Proxy(self._owner, node.ports) if has_proxy else None
         self.trials = [
             Trial(program, case, self._client, f"{self._client}-{case.state}-{number}")
             for number, case in enumerate(cases)
         ]
 
     async def prepare(self) -> None:
-        endpoint = self._node.environment["BRAMA_ENDPOINTS"] if self._has_node else None
-        await self._program.ask("connect", client=self._client, endpoint=endpoint)
+        endpoint = self._proxy.endpoints if self._proxy else self._node.environment["BRAMA_ENDPOINTS"]
+        await self._program.ask("connect", client=self._client, endpoint=endpoint if self._has_node else None)
         for trial in self.trials:
             await trial.declare()
             if not self._has_node and (expiry := _EXPIRIES_MS.get(trial.case.state)):
@@ -51,16 +57,17 @@ class _Batch:
 
     async def close(self) -> None:
         # The totals show it if outcomes are lost.
-        with suppress(Refused):
+        with self._owner, suppress(Refused):
             await self._program.ask("close", client=self._client)
-        totals = {}
+        facts = facts_by_circuit(self._proxy.requests if self._proxy else [])
+        statuses = {}
         if self._has_node:
             path = f"/v1/circuits?page_size={_BATCH}&selector.identifier={self._client}-*"
             circuits = (await self._request("GET", path))["circuits"]
-            totals = {circuit["name"]["identifier"]: circuit["totals"] for circuit in circuits}
+            statuses = {circuit["name"]["identifier"]: circuit for circuit in circuits}
             await self._change("*", {"unregister": {"force": True}})
         for trial in self.trials:
-            trial.finish(totals.get(trial.circuit, {}))
+            trial.finish(statuses.get(trial.circuit, {}), facts.get(trial.circuit, {}))
 
     async def _change(self, pattern: str, command: Json) -> None:
         selector = {"identifier": f"{self._client}-{pattern}"}
@@ -99,9 +106,10 @@ async def _run_wave(node: Cluster, runs: Sequence[tuple[Program, Case]]) -> list
     turn = asyncio.Lock()
 
     async def start(trial: Trial) -> None:
-        async with turn:
-            was_late = monotonic() < trial.program.late_at + 2
-            await asyncio.sleep(_SPACING[trial.case.client] * (3 if was_late else 1))
+        if trial.case.is_timed:
+            async with turn:
+                was_late = monotonic() < trial.program.late_at + 2
+                await asyncio.sleep(_SPACING[trial.case.client] * (3 if was_late else 1))
         await trial.run()
 
     await asyncio.gather(*map(start, trials))
@@ -112,10 +120,14 @@ async def _run_wave(node: Cluster, runs: Sequence[tuple[Program, Case]]) -> list
 
 async def run_cases(node: Cluster, programs: Sequence[Program], cases: Sequence[Case]) -> list[Trial]:
     """One finished trial for each case and program. A disturbed one is repeated once."""
-    runs = [(program, case) for case in cases for program in programs]
+    waves = []
+    # Cases without clocks begin all at once, which would disturb the others.
+    for is_timed in (True, False):
+        runs = [(program, case) for case in cases if case.is_timed == is_timed for program in programs]
+        waves += [runs[start : start + _WAVE] for start in range(0, len(runs), _WAVE)]
     trials = []
-    for start in range(0, len(runs), _WAVE):
-        first = await _run_wave(node, runs[start : start + _WAVE])
+    for wave in waves:
+        first = await _run_wave(node, wave)
         disturbed = [trial for trial in first if trial.disturbed]
         repeated = sorted(disturbed, key=lambda trial: trial.case.state != "half_open")[:_REPEATED]
         trials += [trial for trial in first if trial not in repeated]

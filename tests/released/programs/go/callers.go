@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	brama "brama.example/brama.git/clients/go"
 )
@@ -16,6 +17,8 @@ type caller struct {
 	command         *command
 	gate            <-chan struct{}
 	release, cancel func()
+	messages        chan struct{}
+	raised          atomic.Pointer[error]
 }
 
 func startCallers(g *guard, c *command) map[string]*caller {
@@ -25,7 +28,8 @@ func startCallers(g *guard, c *command) map[string]*caller {
 	for _, name := range c.Calls {
 		ctx, cancel := context.WithCancel(group)
 		gate := make(chan struct{})
-		next := &caller{name, g, c, gate, sync.OnceFunc(func() { close(gate) }), cancel}
+		next := &caller{name: name, guard: g, command: c, gate: gate, messages: make(chan struct{}, 1)}
+		next.release, next.cancel = sync.OnceFunc(func() { close(gate) }), cancel
 		callers[name] = next
 		running.Add(1)
 		go func() {
@@ -42,6 +46,14 @@ func startCallers(g *guard, c *command) map[string]*caller {
 	return callers
 }
 
+// feed drops the message if the work has not read the last one.
+func (c *caller) feed() {
+	select {
+	case c.messages <- struct{}{}:
+	default:
+	}
+}
+
 func (c *caller) call(ctx context.Context) error {
 	if limit := c.command.Limit.duration(); limit > 0 {
 		var cancel context.CancelFunc
@@ -53,7 +65,9 @@ func (c *caller) call(ctx context.Context) error {
 		guarded = c.guard.around(guarded)
 	}
 	got, err := guarded.consume(ctx)
-	if err != nil {
+	if raised := c.raised.Load(); raised != nil && errors.Is(err, *raised) {
+		got = "error"
+	} else if err != nil {
 		got = describe(ctx, err)
 	}
 	emit(event{"event": "ended", "call": c.name, "got": got})

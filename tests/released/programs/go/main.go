@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,6 +27,7 @@ func (m millis) duration() time.Duration { return time.Duration(m * millis(time.
 type command struct {
 	ID                                       int
 	Do, Client, Endpoint, Circuit, Way, Work string
+	Error                                    string
 	Calls                                    []string
 	Adaptive, Fallback, Nested, Group        bool
 
@@ -66,7 +68,7 @@ func main() {
 	for name, way := range ways {
 		lacks[name] = way.lacks
 	}
-	emit(event{"event": "ways", "ways": lacks})
+	emit(event{"event": "ways", "ways": lacks, "errors": append(slices.Collect(maps.Keys(shapes)), returnedResponse)})
 	p := program{map[string]client{}, map[string]*guard{}, map[string]*caller{}}
 	for input := json.NewDecoder(os.Stdin); ; {
 		var c command
@@ -83,12 +85,10 @@ func (p *program) obey(c *command) {
 	switch c.Do {
 	case "call":
 		maps.Copy(p.callers, startCallers(p.guards[c.Circuit], c))
-	case "release", "cancel":
+	case "release", "feed", "cancel":
 		for _, name := range c.Calls {
-			if caller := p.callers[name]; caller != nil && c.Do == "release" {
-				caller.release()
-			} else if caller != nil {
-				caller.cancel()
+			if caller := p.callers[name]; caller != nil {
+				map[string]func(){"release": caller.release, "feed": caller.feed, "cancel": caller.cancel}[c.Do]()
 			}
 		}
 	default:

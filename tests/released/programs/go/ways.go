@@ -23,13 +23,15 @@ type guard struct {
 type way struct {
 	run   func(*guard, context.Context, work) (io.Reader, error)
 	lacks []string
+	// The call lasts until its value has been read.
+	guardsStream bool
 }
 
 var ways = map[string]way{
-	"execute":   {(*guard).execute, []string{}},
-	"do":        {(*guard).do, []string{"fallback", "later"}},
-	"allow":     {(*guard).allow, []string{"fallback"}},
-	"transport": {(*guard).transport, []string{"fallback"}},
+	"execute":   {(*guard).execute, []string{}, false},
+	"do":        {(*guard).do, []string{"fallback", "later"}, false},
+	"allow":     {(*guard).allow, []string{"fallback"}, true},
+	"transport": {(*guard).transport, []string{"fallback"}, true},
 }
 
 func (g *guard) around(inner work) work {
@@ -95,5 +97,5 @@ func (w work) consume(ctx context.Context) (string, error) {
 		return "", err
 	}
 	text, err := io.ReadAll(value)
-	return string(text), err
+	return strings.TrimLeft(string(text), message), err
 }

@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// A message of work that makes progress. The value comes after all of them.
+const message = "."
+
 func (c *caller) work(ctx context.Context) (io.Reader, error) {
 	emit(event{"event": "began", "call": c.name})
 	value := strings.NewReader("value")
@@ -17,7 +20,21 @@ func (c *caller) work(ctx context.Context) (io.Reader, error) {
 	case "getters":
 		return nil, c.await(ctx, &GetterError{c})
 	case "later":
-		return stream(func() error { return c.await(ctx, WorkError{}) }), nil
+		return stream(func([]byte) (int, error) { return 0, c.await(ctx, WorkError{}) }), nil
+	case "progress":
+		messages := stream(func(buffer []byte) (int, error) { return c.receive(ctx, buffer) })
+		if c.guard.way.guardsStream {
+			return io.MultiReader(messages, value), nil
+		}
+		_, err := io.ReadAll(messages)
+		return value, err
+	case "raises":
+		if c.command.Error == returnedResponse {
+			return &GetterResponse{value, c}, c.await(ctx, nil)
+		}
+		err := shapes[c.command.Error]()
+		c.raised.Store(&err)
+		return nil, c.await(ctx, err)
 	case "cleanup":
 		defer func() { <-c.gate }()
 		return value, nil
@@ -38,12 +55,23 @@ func (c *caller) await(ctx context.Context, result error) error {
 	return cmp.Or(err, result)
 }
 
+// receive reads the next message. The last one has come when the gate opens.
+func (c *caller) receive(ctx context.Context, buffer []byte) (int, error) {
+	select {
+	case <-c.messages:
+		return copy(buffer, message), nil
+	case <-c.gate:
+	case <-ctx.Done():
+	}
+	return 0, c.await(ctx, io.EOF)
+}
+
 func (c *caller) effect(name string) { emit(event{"event": "effect", "call": c.name, "name": name}) }
 
-// A stream ends with the error of its function.
-type stream func() error
+// A stream is read by its function.
+type stream func([]byte) (int, error)
 
-func (s stream) Read([]byte) (int, error) { return 0, s() }
+func (s stream) Read(buffer []byte) (int, error) { return s(buffer) }
 
 // A WorkError is the program's own failure.
 type WorkError struct{}

@@ -25,7 +25,7 @@ final class Caller {
     this.name = name;
     this.guard = guard;
     this.command = command;
-    work = new Work(name, command.work());
+    work = new Work(name, command.work(), command.error());
   }
 
   /** An error of the call cancels the group. */
@@ -35,6 +35,10 @@ final class Caller {
 
   void release() {
     work.release();
+  }
+
+  void feed() {
+    work.feed();
   }
 
   void cancel() {
@@ -72,7 +76,9 @@ final class Caller {
   }
 
   private String describe(Throwable error) {
-    if (error instanceof ExecutionException || error instanceof CompletionException) {
+    if (work.hasRaised(error)) {
+      return "error";
+    } else if (error instanceof ExecutionException || error instanceof CompletionException) {
       return describe(error.getCause());
     } else if (error instanceof Work.WorkError || error instanceof Work.GetterError) {
       return "error";

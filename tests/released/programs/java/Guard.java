@@ -28,13 +28,13 @@ final class Guard {
           "call", List.of("fallback"),
           "acquire", List.of("fallback", "later"),
           "admit-now", List.of("fallback", "later"),
-          "async-call", List.of("fallback", "later"),
-          "async-admit", List.of("fallback", "later"),
+          "async-call", List.of("fallback", "later", "progress"),
+          "async-admit", List.of("fallback", "later", "progress"),
           "resilience4j-callable", List.of("fallback", "timeout"),
           "resilience4j-checked", List.of("fallback", "timeout"),
-          "resilience4j-async-stage", List.of("fallback", "timeout", "later"),
-          "resilience4j-async-operator", List.of("fallback", "timeout", "later"),
-          "resilience4j-async-admission", List.of("fallback", "timeout", "later"));
+          "resilience4j-async-stage", List.of("fallback", "timeout", "later", "progress"),
+          "resilience4j-async-operator", List.of("fallback", "timeout", "later", "progress"),
+          "resilience4j-async-admission", List.of("fallback", "timeout", "later", "progress"));
 
   final BramaClient client;
   private final String way;

@@ -41,12 +41,13 @@ public final class Program {
       long expiryMs,
       List<String> calls,
       String work,
+      String error,
       Long limitMs,
       boolean nested,
       boolean group) {}
 
   public static void main(String[] arguments) {
-    print(Map.of("event", "ways", "ways", Guard.WAYS));
+    print(Map.of("event", "ways", "ways", Guard.WAYS, "errors", Shapes.names()));
     var program = new Program();
     new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8))
         .lines()
@@ -67,6 +68,7 @@ public final class Program {
         all.forEach(caller -> caller.start(command.group() ? all : List.of()));
       }
       case "release" -> command.calls().forEach(name -> pool.execute(callers.get(name)::release));
+      case "feed" -> command.calls().forEach(name -> callers.get(name).feed());
       case "cancel" -> command.calls().forEach(name -> pool.execute(callers.get(name)::cancel));
       default -> pool.execute(() -> answer(command));
     }

@@ -3,9 +3,13 @@
 import asyncio
 import json
 import threading
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from queue import SimpleQueue
 from typing import Any
+
+from error_shapes import SHAPES
 
 # It starts a thread only if none is idle, and no work waits for one.
 THREADS = ThreadPoolExecutor(10_000)
@@ -18,13 +22,17 @@ def emit(event: str, **fields: object) -> None:
         print(line, flush=True)
 
 
+def _effect(call: str, name: str) -> None:
+    emit("effect", call=call, name=name)
+
+
 class WorkError(ConnectionError):
     pass
 
 
 def _getter(name: str, value: object = None) -> property:
     def get(error: "GetterError") -> object:
-        emit("effect", call=error.call, name=name)
+        _effect(error.call, name)
         return value
 
     return property(get)
@@ -43,13 +51,42 @@ class GetterError(Exception):
 class Work:
     """Each step has a form for tasks, and one for threads."""
 
-    def __init__(self, call: str, kind: str) -> None:
-        self._call, self._kind = call, kind
+    def __init__(self, call: str, kind: str, shape: str = "") -> None:
+        self._call, self._kind, self._shape = call, kind, shape
         self._gate, self._blocking_gate = asyncio.Event(), threading.Event()
+        # An empty message is the last one.
+        self._messages: asyncio.Queue[str] = asyncio.Queue()
+        self._blocking_messages: SimpleQueue[str] = SimpleQueue()
+        self.raised: Exception | None = None
 
     def release(self) -> None:
         self._gate.set()
         self._blocking_gate.set()
+        self.feed("")
+
+    def feed(self, message: str = "message") -> None:
+        self._messages.put_nowait(message)
+        self._blocking_messages.put(message)
+
+    async def rows(self) -> AsyncIterator[Any]:
+        """The work as a generator, which passes each message on."""
+        if self._kind == "progress":
+            emit("began", call=self._call)
+            while message := await self._wait(self._messages.get):
+                yield message
+            yield "value"
+        else:
+            yield await self.body()
+        await self.clean_up()
+
+    def rows_blocking(self) -> Iterator[Any]:
+        if self._kind == "progress":
+            emit("began", call=self._call)
+            yield from iter(self._blocking_messages.get, "")
+            yield "value"
+        else:
+            yield self.body_blocking()
+        self.clean_up_blocking()
 
     async def run(self) -> Any:
         result = await self.body()
@@ -81,19 +118,32 @@ class Work:
         if self._kind == "cleanup":
             self._finish_blocking()
 
-    async def _finish(self) -> str:
-        try:
-            await self._gate.wait()
-        except asyncio.CancelledError:
-            emit("effect", call=self._call, name="cancelled")
-            raise
+    async def _finish(self) -> object:
+        while self._kind == "progress" and await self._wait(self._messages.get):
+            pass
+        await self._wait(self._gate.wait)
         return self._result()
 
-    def _finish_blocking(self) -> str:
+    async def _wait(self, wait: Callable[[], Awaitable[object]]) -> object:
+        try:
+            return await wait()
+        except asyncio.CancelledError:
+            _effect(self._call, "cancelled")
+            raise
+
+    def _finish_blocking(self) -> object:
+        while self._kind == "progress" and self._blocking_messages.get():
+            pass
         self._blocking_gate.wait()
         return self._result()
 
-    def _result(self) -> str:
+    def _result(self) -> object:
+        if self._kind == "raises":
+            try:
+                return SHAPES[self._shape](partial(_effect, self._call))
+            except Exception as error:
+                self.raised = error
+                raise
         if self._kind == "getters":
             raise GetterError(self._call)
         if self._kind in ("fails", "later"):

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
+from error_shapes import SHAPES
 from guarded_work import THREADS, GetterError, Nested, Work, WorkError, consume, emit
 from ways import WAYS, Caller
 
@@ -110,10 +111,10 @@ class Interpreter:
         declared = self._circuits[command["circuit"]]
         group: list[asyncio.Task[object]] = []
         for name in command["calls"]:
-            work = Work(name, command["work"])
+            work = Work(name, command["work"], command["error"])
             outer = Nested(partial(declared.caller, work)) if command["nested"] else work
             task = asyncio.create_task(call_within(seconds(command["limit_ms"]), declared, outer))
-            task.add_done_callback(partial(on_end, name, group))
+            task.add_done_callback(partial(on_end, name, work, group))
             self._calls[name] = work, task
             declared.calls.append(name)
             if command["group"]:
@@ -122,6 +123,10 @@ class Interpreter:
     def release(self, command: Command) -> None:
         for work, _ in filter(None, map(self._calls.get, command["calls"])):
             work.release()
+
+    def feed(self, command: Command) -> None:
+        for work, _ in filter(None, map(self._calls.get, command["calls"])):
+            work.feed()
 
     def cancel(self, command: Command) -> None:
         for _, task in filter(None, map(self._calls.get, command["calls"])):
@@ -155,12 +160,12 @@ async def call_within(limit: float | None, declared: Declared, work: Work) -> ob
     return await asyncio.wait_for(call(), limit)
 
 
-def on_end(call: str, group: list[asyncio.Task[object]], task: asyncio.Task[object]) -> None:
+def on_end(call: str, work: Work, group: list[asyncio.Task[object]], task: asyncio.Task[object]) -> None:
     if task.cancelled():
         got = "cancelled"
     elif error := task.exception():
         names = (name for kind, name in ERRORS.items() if isinstance(error, kind))
-        got = next(names, f"other:{type(error).__name__}")
+        got = "error" if error is work.raised else next(names, f"other:{type(error).__name__}")
         while group:  # `TaskGroup` does the same, but Python 3.10 lacks it.
             group.pop().cancel()
     else:
@@ -179,7 +184,7 @@ async def main() -> None:
         for line in sys.stdin:
             interpreter.obey(json.loads(line))
 
-    emit("ways", ways={name: way.lacks for name, way in WAYS.items()})
+    emit("ways", ways={name: way.lacks for name, way in WAYS.items()}, errors=list(SHAPES))
     await asyncio.to_thread(read)
     os._exit(0)  # A usual exit would wait for the threads that hang.
 

@@ -134,12 +134,8 @@ def async_context_manager(_: Circuit, decorate: Decorator) -> Caller:
 
 @way("fallback", "later")
 def async_generator(circuit: Circuit, _: Decorator) -> Caller:
-    async def rows(work: Work) -> AsyncIterator[Any]:
-        yield await work.body()
-        await work.clean_up()
-
     async def call(work: Work) -> Any:
-        (row,) = [row async for row in circuit.call(rows, work)]
+        *_, row = [row async for row in circuit.call(work.rows)]
         return row
 
     return call
@@ -175,12 +171,8 @@ def blocking_context_manager(circuit: Circuit, _: Decorator) -> Caller:
 
 @way("fallback", "later", blocks=True)
 def blocking_generator(circuit: Circuit, _: Decorator) -> Caller:
-    def rows(work: Work) -> Iterator[Any]:
-        yield work.body_blocking()
-        work.clean_up_blocking()
-
     def call(work: Work) -> Any:
-        (row,) = circuit.call(rows, work)
+        *_, row = circuit.call(work.rows_blocking)
         return row
 
     return call

@@ -9,6 +9,7 @@ import {
   RejectedError,
   TimeoutError,
 } from "../../../../clients/typescript/src/index.js";
+import { SHAPES } from "./shapes.mjs";
 import { consume, type Guard, WAYS, type Work } from "./ways.mjs";
 import { Job, type Kind, print, UnreadableBody, WorkError } from "./work.mjs";
 
@@ -27,6 +28,7 @@ interface Command {
   expiry_ms: number;
   calls: string[];
   work: Kind;
+  error: string;
   limit_ms: number | null;
   nested: boolean;
   group: boolean;
@@ -71,14 +73,14 @@ async function close(name: string): Promise<void> {
 
 function start(command: Command): void {
   const { guard, calls } = find(circuits, command.circuit);
-  const started = command.calls.map((call) => new Job(call));
+  const started = command.calls.map((call) => new Job(call, command.error));
   for (const job of started) {
     jobs.set(job.call, job);
     calls.push(job.call);
     run(job, guard, command).then(
       (value) => print("ended", { call: job.call, got: typeof value === "string" ? value : nameOf(value) }),
       (error: unknown) => {
-        print("ended", { call: job.call, got: nameOf(error) });
+        print("ended", { call: job.call, got: error === job.raised ? "error" : nameOf(error) });
         if (command.group) for (const { controller } of started) controller.abort();
       },
     );
@@ -91,7 +93,7 @@ async function run(job: Job, guard: Guard, { work, nested, limit_ms: limit }: Co
     const timer = AbortSignal.timeout(limit);
     timer.addEventListener("abort", () => job.controller.abort(timer.reason));
   }
-  const inner: Work = (signal) => job.work(work, signal);
+  const inner: Work = (signal, yields) => job.work(work, signal, yields);
   return consume(await guard(nested ? (signal) => guard(inner, signal) : inner, job.controller.signal));
 }
 
@@ -130,6 +132,9 @@ async function obey(command: Command): Promise<object> {
     case "release":
       for (const call of command.calls) jobs.get(call)?.release();
       break;
+    case "feed":
+      for (const call of command.calls) jobs.get(call)?.feed?.();
+      break;
     case "cancel":
       for (const call of command.calls) jobs.get(call)?.controller.abort();
       break;
@@ -149,7 +154,10 @@ process.on("unhandledRejection", (error) => {
   if (!(error instanceof UnreadableBody)) throw error;
   error.job.effect("unhandled");
 });
-print("ways", { ways: Object.fromEntries(Object.entries(WAYS).map(([name, { lacks }]) => [name, lacks])) });
+print("ways", {
+  ways: Object.fromEntries(Object.entries(WAYS).map(([name, { lacks }]) => [name, lacks])),
+  errors: Object.keys(SHAPES),
+});
 createInterface({ input: process.stdin })
   .on("line", (line) => void answer(JSON.parse(line) as Command))
   .on("close", () => process.exit());

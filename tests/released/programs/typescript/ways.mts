@@ -2,7 +2,8 @@
 
 import { type Circuit, CircuitBreaker, guardFetch } from "../../../../clients/typescript/src/index.js";
 
-export type Work = (signal: AbortSignal) => unknown;
+/** With `yields`, work that makes progress returns its messages as a stream. */
+export type Work = (signal: AbortSignal, yields?: boolean) => unknown;
 /** Makes one guarded call. `signal` is that of the caller. */
 export type Guard = (work: Work, signal: AbortSignal) => Promise<unknown>;
 
@@ -81,10 +82,14 @@ export const WAYS: Record<string, Way> = {
 
 /** Reads a stream to its end, and gives its last item. Any other result stays as it is. */
 export async function consume(result: unknown): Promise<unknown> {
-  if (!(Symbol.asyncIterator in Object(result))) return result;
+  if (!isStream(result)) return result;
   let last: unknown;
-  for await (const item of result as AsyncIterable<unknown>) last = item;
+  for await (const item of result) last = item;
   return last;
+}
+
+function isStream(value: unknown): value is AsyncIterable<unknown> {
+  return Symbol.asyncIterator in Object(value);
 }
 
 function settings(
@@ -110,7 +115,9 @@ function perform(work: Work, signal: AbortSignal): unknown {
 
 function generate(work: Work, signal: AbortSignal): unknown {
   return (async function* () {
-    yield await consume(await work(signal));
+    const result = await work(signal, true);
+    if (isStream(result)) yield* result;
+    else yield result;
   })();
 }
 

@@ -1,6 +1,9 @@
 /** The kinds of work, and the events that they print. */
 
-export type Kind = "returns" | "fails" | "later" | "cleanup" | "getters";
+import { SHAPES } from "./shapes.mjs";
+import { consume } from "./ways.mjs";
+
+export type Kind = "returns" | "fails" | "later" | "cleanup" | "getters" | "progress" | "raises";
 
 export function print(event: string, fields: object): void {
   process.stdout.write(`${JSON.stringify({ event, ...fields })}\n`);
@@ -45,8 +48,14 @@ export class Job {
   readonly controller = new AbortController();
   private readonly gate: Promise<void>;
   release!: () => void;
+  /** Gives the work a message, if it waits for one. */
+  feed?: () => void;
+  raised?: unknown;
 
-  constructor(readonly call: string) {
+  constructor(
+    readonly call: string,
+    private readonly shape: string,
+  ) {
     this.gate = new Promise((resolve) => (this.release = resolve));
   }
 
@@ -54,14 +63,30 @@ export class Job {
     print("effect", { call: this.call, name });
   }
 
-  async work(kind: Kind, signal: AbortSignal): Promise<unknown> {
+  async work(kind: Kind, signal: AbortSignal, yields = false): Promise<unknown> {
     print("began", { call: this.call });
+    if (kind === "progress") return yields ? this.messages(signal) : consume(this.messages(signal));
     if (kind === "later") return { [Symbol.asyncIterator]: () => ({ next: () => this.fail(signal) }) };
     if (kind === "fails") return this.fail(signal);
     // No signal interrupts a clean-up.
     await (kind === "cleanup" ? this.gate : this.wait(signal));
     if (kind === "getters") throw new GetterError(this);
-    return "value";
+    return kind === "raises" ? this.raise() : "value";
+  }
+
+  private raise(): unknown {
+    const made = SHAPES[this.shape]?.((name) => this.effect(name));
+    if (!(made instanceof Error)) return made;
+    this.raised = made;
+    throw made;
+  }
+
+  private async *messages(signal: AbortSignal): AsyncGenerator<string> {
+    const end = this.wait(signal).then(() => false);
+    while (await Promise.race([end, new Promise((resolve) => (this.feed = () => resolve(true)))])) {
+      yield "message";
+    }
+    yield "value";
   }
 
   private async fail(signal: AbortSignal): Promise<never> {
