@@ -91,6 +91,7 @@ async def in_task_group(work: Work) -> None:
 
 
 async def in_anyio_group(work: Work) -> None:
+    group: Any
     async with anyio.create_task_group() as group:
         group.start_soon(hang)
         group.start_soon(work)

@@ -281,6 +281,16 @@ async def a_block_is_cancelled_after_the_timeout() -> None:
 
 
 @program
+async def a_block_with_progress_is_cancelled() -> None:
+    with leaping_time() as leap:
+        async with circuit(timeout=600).call(Transaction):
+            for _ in range(10):
+                asyncio.get_running_loop().call_soon(leap, 200)
+                await asyncio.sleep(199)
+            raise asyncio.CancelledError
+
+
+@program
 async def the_block_of_a_generator_outlasts_the_timeout() -> object:
     transaction = Transaction()
 
@@ -708,6 +718,16 @@ def the_reason_of_a_status_with_a_copied_body() -> object:
 def the_reason_of_an_error_with_a_response() -> object:
     response = requests.get(f"{world.url}/500")
     return reason_after(lambda: throw(requests.HTTPError(response.text, response=response)))
+
+
+@program
+def the_reason_of_a_duplicate_key() -> object:
+    return reason_after(lambda: throw(pymysql.IntegrityError(1062, "PRIVATE")))
+
+
+@program
+def the_reason_of_a_full_database() -> object:
+    return reason_after(lambda: throw(pymysql.OperationalError(1040, "Too many connections")))
 
 
 async def run(version: str) -> None:

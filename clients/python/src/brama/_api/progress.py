@@ -41,7 +41,8 @@ class Progress:
                 self._timer = loop.call_later(timeout / _LOOKS_PER_TIMEOUT, self._watch_asyncio, task)
         elif trio_token():
             trio = sys.modules["trio"]
-            self._timer, task = trio.CancelScope(), trio.lowlevel.current_task()
+            self._timer = trio.CancelScope()
+            task = trio.lowlevel.current_task()
             wait_of = partial(_trio_wait, task.child_nurseries)
             trio.lowlevel.spawn_system_task(self._watch_trio, task, wait_of, self._timer)
 
