@@ -23,8 +23,8 @@ function error(fields: object, base = new Error("boom")): Error {
   return Object.assign(base, fields);
 }
 
-function ofPostgres(code: string): Error {
-  return error({ code, severity: "ERROR" }, new DatabaseError("boom", 0, "error"));
+function ofPostgres(code: string, severity = "ERROR"): Error {
+  return error({ code, severity }, new DatabaseError("boom", 0, "error"));
 }
 
 function bulkWrite(codes: number[]): Error {
@@ -52,6 +52,7 @@ test("drivers and ORMs have a SQLSTATE, a number, a code or a type", () => {
       { sqlstate: "HY000", codes: ["ER_QUERY_TIMEOUT"], timeout: true },
     ],
     [error({ code: "ERR_SQLITE_ERROR", errcode: 2067 }), { number: 2067, codes: ["ERR_SQLITE_ERROR"] }],
+    [error({ code: "EREQUEST", number: 2627, state: 1 }), { number: 2627, codes: ["EREQUEST"] }],
     [error({ code: "P2002" }), { codes: ["P2002"] }],
     [error({ code: "P2010", meta: { code: "22P02" } }), { sqlstate: "22P02", codes: ["P2010"] }],
     [error({ errors: { age: error({ name: "CastError" }) } }), { types: ["CastError"] }],
@@ -62,6 +63,61 @@ test("drivers and ORMs have a SQLSTATE, a number, a code or a type", () => {
     [error({ code: "23505" }), {}],
   ];
   for (const [thrown, facts] of cases) assert.deepEqual(findFacts(thrown), facts);
+});
+
+test("only the severity of a database's error is fatal", () => {
+  const facts = { sqlstate: "22023", types: ["DatabaseError"] };
+  const [ended, refused] = [ofPostgres("22023", "FATAL"), ofPostgres("22023")];
+  const cases: [Error, Facts][] = [
+    [ofPostgres("22023", "PANIC"), { ...facts, fatal: true }],
+    [error({ driverError: ended }), { ...facts, fatal: true }],
+    [new AggregateError([refused, ended]), { members: [facts, { ...facts, fatal: true }] }],
+    [error({ severity: "FATAL", cause: refused }), facts],
+  ];
+  for (const [thrown, expected] of cases) assert.deepEqual(findFacts(thrown), expected);
+});
+
+test("PostgREST's code is a SQLSTATE beside details and a hint, also in a plain object", () => {
+  const body = (code: string): object => ({ code, details: null, hint: null, message: "boom" });
+  const name = "PostgrestError";
+  assert.deepEqual(findFacts(body("23505")), { sqlstate: "23505" });
+  assert.deepEqual(findFacts(error({ ...body("53300"), name })), { sqlstate: "53300", types: [name] });
+  assert.deepEqual(findFacts(body("PGRST116")), { codes: ["PGRST116"] });
+  assert.deepEqual(findFacts({ code: "23505", details: "a provider's own code" }), {});
+});
+
+test("Prisma's adapters have the SQLSTATE or the number of the driver", () => {
+  const cases: [string, { kind: string; [field: string]: unknown }, Facts][] = [
+    ["P2039", { kind: "postgres", originalCode: "23514", severity: "ERROR" }, { sqlstate: "23514" }],
+    [
+      "P2010",
+      { kind: "postgres", originalCode: "22023", severity: "FATAL" },
+      { sqlstate: "22023", fatal: true },
+    ],
+    ["P2002", { kind: "UniqueConstraintViolation", originalCode: "23505" }, { sqlstate: "23505" }],
+    ["P2010", { kind: "UniqueConstraintViolation", originalCode: "1062" }, { number: 1062 }],
+    ["P2039", { kind: "mysql", originalCode: "1267", state: "HY000" }, { number: 1267, sqlstate: "HY000" }],
+    ["P2039", { kind: "mysql", originalCode: "22001" }, { number: 22001 }],
+    ["P2039", { kind: "sqlite", originalCode: "275", extendedCode: 275 }, { number: 275 }],
+    [
+      "P2039",
+      { kind: "mssql", originalCode: "EREQUEST", code: 245 },
+      { number: 245, codes: ["P2039", "EREQUEST"] },
+    ],
+    ["P1001", { kind: "DatabaseNotReachable" }, {}],
+  ];
+  for (const [code, cause, facts] of cases) {
+    const driverAdapterError = error({ name: "DriverAdapterError", cause });
+    const types = [`DriverAdapterError.${cause.kind}`];
+    assert.deepEqual(findFacts(error({ code, meta: { driverAdapterError } })), {
+      codes: [code],
+      types,
+      ...facts,
+    });
+  }
+  // A commit throws the adapter's error itself.
+  const cause = { kind: "UniqueConstraintViolation", originalCode: "23505" };
+  assert.equal(findFacts(error({ name: "DriverAdapterError", cause })).sqlstate, "23505");
 });
 
 test("the reasons of DynamoDB's transaction precede its code", () => {

@@ -7,6 +7,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { Reporting, View } from "../src/admission/view.js";
 import type { Facts, Item } from "../src/base/wire.js";
 import { type Circuit, Client, type ClientOptions, RejectedError } from "../src/index.js";
+import { findFacts } from "../src/outcome/facts.js";
 import { describeError } from "../src/outcome/failure.js";
 import { HOST, reservePort } from "./support.js";
 
@@ -168,6 +169,29 @@ test("a group that the search cannot finish is no wrong request", () => {
     new AggregateError(Array.from({ length }, () => error({ status: 404 })));
   assert.deepEqual(factsOf(group(100)), { status: 404 });
   assert.deepEqual(factsOf(group(1000)), { members: [{ status: 404 }, {}] });
+});
+
+test("an error that only records the call site is no second failure", () => {
+  class CallSite extends Error {}
+  class PoolClosed extends Error {}
+  const wrapped = (fields: object): Facts => findFacts(error({ cause: error({ status: 404 }), ...fields }));
+  for (const fields of [
+    { callSite: new Error("lookup") },
+    { at: new Error() },
+    { at: new Error("called from here") },
+    { at: new CallSite("lookup") },
+  ])
+    assert.deepEqual(wrapped(fields), { status: 404 });
+  const failures: [object, Facts][] = [
+    [{ rollbackError: new Error("Connection terminated unexpectedly") }, {}],
+    [{ originalError: new RangeError("Maximum call stack size exceeded") }, {}],
+    [{ at: new PoolClosed() }, { types: ["PoolClosed"] }],
+    [{ origin: error({ code: "ECONNRESET" }, "") }, { network: true }],
+    [{ origin: new Error("Request timed out") }, { timeout: true }],
+    [{ origin: new Error("", { cause: error({ status: 503 }) }) }, { status: 503 }],
+  ];
+  for (const [fields, facts] of failures)
+    assert.deepEqual(wrapped(fields), { members: [{ status: 404 }, facts] });
 });
 
 test("the caller can still read the body of an error", async () => {

@@ -30,3 +30,17 @@ test("a failed response or a lazy query causes one warning for its type, unless 
   assert.deepEqual(types, ["Response", "Object", "SelectQueryBuilder"]);
   assert.equal((await circuit.status()).successes, 10);
 });
+
+test("a returned error of Supabase with a status from 500 causes the warning", async () => {
+  const warnings: string[] = [];
+  const logger = { debug: String, info: String, warn: (text: string) => warnings.push(text) };
+  const circuit = new Client({ standalone: true, logger }).circuit("rows");
+  const error = { code: "PGRST001", details: null, hint: null, message: "Database client error" };
+  await circuit.call(() => ({ error: null, data: [], status: 200 }));
+  await circuit.call(() => ({ error, data: null, status: 409 }));
+  await circuit.call(() => ({ error: null, status: 503 }));
+  assert.equal(warnings.length, 0);
+  await circuit.call(() => ({ error, data: null, status: 503 }));
+  assert.match(warnings.join(), /a response with a status from 500/);
+  assert.equal((await circuit.status()).successes, 4);
+});

@@ -139,6 +139,7 @@ export interface Facts {
   sqlstate?: string;
   types?: string[];
   number?: number;
+  fatal?: boolean;
   members?: Facts[];
   timeout?: boolean;
   network?: boolean;

@@ -4,10 +4,14 @@ import { attempt, BramaError, RejectedError, TimeoutError } from "../base/errors
 import { field, isError, isObject, stored } from "../base/fields.js";
 import { writeErrorsOf } from "./databases.js";
 import { isGroup, type Link, readLink } from "./link.js";
+import { typesOf } from "./type-names.js";
 
 const MAX_ERRORS = 256;
 const MAX_DEPTH = 16;
 const MAX_FIELDS = 64;
+/** How the name of a field or a type, or a message, says that an error only records a place. */
+const PLACE_NAME = /stack|trace|site|caller|called|created|location|origin(?!al)/i;
+const PLACE_TEXT = /^$|call[ -]?site|^stack|stack ?trace|\bcalled (?:at|by|from)\b|\bhere$/i;
 
 /** An error with the errors around it. The innermost comes first. */
 export type Chain = readonly Link[];
@@ -45,21 +49,42 @@ function readNode(error: unknown): Node | undefined {
     return { link, inner: [] };
   }
   const cause = [field(error, "cause")].filter(isObject);
-  const others = [...(isError(error) ? errorsIn(error) : []), ...membersOf(error)];
+  const fields = isError(error) ? errorsIn(error) : [];
+  const hasTwo = cause.length + fields.length > 1;
+  const failures = fields.filter(([name, each]) => !(hasTwo && isCallSite(name, each)));
+  const others = [...failures.map(([, each]) => each), ...membersOf(error)];
   return { link: readLink(error), inner: [...new Set([...cause, ...others])] };
 }
 
+/**
+ * Whether the error in the field `name` only records where a call began. Any other plain error can
+ * be a second failure, such as pg's "Connection terminated" after a rollback.
+ */
+function isCallSite(name: string, error: object): boolean {
+  if (!Object.getOwnPropertyNames(error).every((each) => /^(?:name|message|stack)$/.test(each))) return false;
+  const [type] = typesOf(error);
+  const message = stored(error, "message");
+  const saysPlace = type
+    ? PLACE_NAME.test(type)
+    : stored(error, "name") === "Error" &&
+      (PLACE_NAME.test(name) || (typeof message === "string" && PLACE_TEXT.test(message)));
+  if (!saysPlace) return false;
+  const { status, saysTimeout, isOfNetwork } = readLink(error);
+  return !status && !saysTimeout && !isOfNetwork;
+}
+
 /** Libraries keep a cause under many names, such as `detail`, `original` or `driverError`. */
-function errorsIn(owner: object): unknown[] {
+function errorsIn(owner: object): [string, object][] {
   const names = Object.keys(owner).slice(0, MAX_FIELDS);
-  return names.map((name) => stored(owner, name)).filter(isError);
+  const fields = names.map((name): [string, unknown] => [name, stored(owner, name)]);
+  return fields.filter((each): each is [string, object] => isError(each[1]));
 }
 
 function membersOf(error: object): unknown[] {
   const errors = stored(error, "errors");
   if (Array.isArray(errors)) return isGroup(error) ? errors.slice(0, MAX_ERRORS) : [];
   // Mongoose has its errors by their paths, and node-redis among the replies of a transaction.
-  if (isObject(errors)) return errorsIn(errors);
+  if (isObject(errors)) return errorsIn(errors).map(([, each]) => each);
   const replies = stored(error, "replies");
   return Array.isArray(replies) ? replies.filter(isError) : writeErrorsOf(error);
 }

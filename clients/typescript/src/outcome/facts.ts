@@ -11,7 +11,11 @@ const MAX_MEMBERS = 8;
 
 /** Finds the facts of anything that can be thrown. The result has no empty field. */
 export function findFacts(thrown: unknown, withCodes = true): Facts {
-  const chains = chainsOf(thrown);
+  return factsIn(chainsOf(thrown), withCodes);
+}
+
+/** Like `findFacts`, for the chains of an error. */
+export function factsIn(chains: readonly Chain[], withCodes: boolean): Facts {
   if (chains.length === 1) return factsOf(chains[0] ?? [], withCodes);
   const distinct = new Map<string, Facts>();
   for (const chain of chains) {
@@ -27,11 +31,10 @@ export function findFacts(thrown: unknown, withCodes = true): Facts {
 
 /** A key that is equal for facts that differ only in the length of a time. */
 export function keyOf(facts: Facts): string {
-  const { status, codes, sqlstate, types, number, timeout, network, retry_after_ms: time, members } = facts;
+  const { status, codes, sqlstate, types, number, fatal, timeout, network, members } = facts;
   if (members) return members.map(keyOf).join("|");
-  return [status, codes?.join(), sqlstate, types?.join(), number, timeout, network, time === undefined].join(
-    " ",
-  );
+  const hasTime = facts.retry_after_ms !== undefined;
+  return [status, codes?.join(), sqlstate, types?.join(), number, fatal, timeout, network, hasTime].join(" ");
 }
 
 function factsOf(chain: Chain, withCodes: boolean): Facts {
@@ -54,6 +57,7 @@ function factsOf(chain: Chain, withCodes: boolean): Facts {
     // A number says nothing unless something names its driver.
     if (number && (sqlstate ?? facts.types ?? facts.codes)) facts.number = number;
   }
+  if (chain.some((link) => link.isFatal)) facts.fatal = true;
   if (chain.some((link) => link.isTimeout) || causes.some((link) => link.saysTimeout)) facts.timeout = true;
   if (chain.some((link) => link.isOfNetwork)) facts.network = true;
   const time = first(sources, (link) => link.retryAfter);

@@ -14,9 +14,13 @@ import {
   type Thrown,
   typeOf,
 } from "./blame.js";
-import { findFacts } from "./facts.js";
+import { type Chain, chainsOf } from "./chains.js";
+import { factsIn } from "./facts.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";
 import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
+import { withoutStatement } from "./statements.js";
+import { typesOf } from "./type-names.js";
+import { wrongRequestIn } from "./wrong-requests.js";
 
 export { parseRetryAfter };
 
@@ -86,7 +90,12 @@ const LARGE_TEXT = 16_384;
 
 /** Describes anything that can be thrown. The function itself never throws. */
 export function describeError(error: unknown, choices: Choices = {}): Failure {
-  const found = examine(error);
+  // The reason and the facts share one search, so that it runs each getter once.
+  let chains: Chain[] | undefined;
+  const search = (owner: unknown): Chain[] =>
+    owner === error ? (chains ??= chainsOf(error)) : chainsOf(owner);
+  const needsText = choices.reason === undefined && !choices.typeOnly;
+  const found = examine(error, () => (needsText ? wrongRequestIn(search(error)) : undefined));
   const derived = choices.errorClass ?? (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
   // A rule that ignores the derived class wins over one for the type.
   const names =
@@ -95,15 +104,19 @@ export function describeError(error: unknown, choices: Choices = {}): Failure {
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
   const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
   const wait = retryAfter > 0 ? boundRetryAfter(retryAfter) : undefined;
-  const facts = factsOf(choices, errorClass);
+  const facts = factsOf(choices, errorClass, search);
   return new Failure(choices.reason ?? text, errorClass, wait, derived === TIMEOUT, facts);
 }
 
-function factsOf(choices: Choices, errorClass: string): Facts | undefined {
+function factsOf(
+  choices: Choices,
+  errorClass: string,
+  search: (error: unknown) => Chain[],
+): Facts | undefined {
   const { evidence, isTimeout, retryAfter = 0, typeOnly, isTimed } = choices;
   if (errorClass === TIMEOUT) return isTimed ? { timeout: true } : undefined;
   if (evidence === undefined) return undefined;
-  const facts = isTimeout ? { timeout: true } : findFacts(evidence, !typeOnly);
+  const facts = isTimeout ? { timeout: true } : factsIn(search(evidence), !typeOnly);
   if (retryAfter > 0)
     for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
   const [only, ...others] = Object.keys(facts);
@@ -121,17 +134,23 @@ function className(text: string): string {
   return /^[ -~]{0,64}$/.test(text) ? text : cut(text, MAX_CLASS).replace(NO_TEXT, " ");
 }
 
-function examine(error: unknown): Choices & { text: string; type?: string | undefined; names?: string[] } {
+/** `findWrongRequest` gives what replaces the message, if a database has refused the request. */
+function examine(
+  error: unknown,
+  findWrongRequest: () => string | undefined,
+): Choices & { text: string; type?: string | undefined; names?: string[] } {
   if (typeof error === "string") return { text: error };
   try {
     const chain = chainOf(error);
     const [thrown = {}, cause] = chain;
     const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
-    // The message of fetch is only "fetch failed". Many SDKs put the response's body into theirs.
+    // Many SDKs put the response's body into their messages, and databases quote values.
+    const answer = status && canHaveBody(chain) ? `HTTP status ${status}` : findWrongRequest();
+    // The message of fetch is only "fetch failed". pg calls its errors `error`.
     const texts =
-      status && canHaveBody(chain)
-        ? [type, `HTTP status ${status}`]
-        : [thrown.name, messageOf(error).trimStart(), cause && messageOf(get(thrown, "cause"))];
+      answer === undefined
+        ? [thrown.name, messageOf(error).trimStart(), cause && messageOf(get(thrown, "cause"))]
+        : [!status && type === "error" ? (typesOf(thrown)[0] ?? type) : type, answer];
     // Unlike `join`, a template copies no text.
     let text = "";
     for (const [index, part] of texts.entries()) {
@@ -141,7 +160,7 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
     const header = (name: "retry-after" | "date"): unknown =>
       handled(headers?.get?.(name) ?? headers?.[name]);
     return {
-      text,
+      text: withoutStatement(text, chain),
       type,
       names: namesOf(thrown, cause, type).filter(isText),
       errorClass: [
@@ -154,7 +173,7 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
     };
   } catch {
     // A getter has thrown.
-    return { text: messageOf(error) };
+    return { text: findWrongRequest() ?? messageOf(error) };
   }
 }
 

@@ -6,7 +6,7 @@
 import { attempt } from "../base/errors.js";
 import { asObject, field, handled, isError, isObject, isText, seek, stored } from "../base/fields.js";
 import { GRPC_CODES, isAbort, isNetworkCode, isStatus, isTimeout, typeOf } from "./blame.js";
-import { cancellationCodesOf, numberOf, redisCodeOf, sqlstateOf } from "./databases.js";
+import { cancellationCodesOf, redisCodeOf, replyOf } from "./databases.js";
 import { parseRetryAfter } from "./retry-after.js";
 import { typesOf } from "./type-names.js";
 
@@ -50,6 +50,8 @@ export interface Link {
   readonly rpc?: string | undefined;
   readonly sqlstate?: string | undefined;
   readonly number?: number | undefined;
+  /** The database has ended the session. */
+  readonly isFatal?: boolean;
   readonly types?: readonly string[];
   readonly codes?: readonly string[];
   /** The last code of an answer: `rpc`, or the name of its type. */
@@ -76,8 +78,8 @@ export function readLink(error: object): Link {
   const headers = seek(owners, rpc ? ["metadata"] : HEADERS, asObject);
   // Databases, FTP and AMQP have codes like statuses, but no headers.
   const status = seek(owners, STATUSES, asStatus) ?? (headers && asStatus(code));
-  const sqlstate = sqlstateOf(error, code);
-  const types = typesOf(error);
+  const { sqlstate, number, isFatal, adapter } = replyOf(error, code);
+  const types = typesOf(error, adapter?.type);
   const parts = partsOf(error, responses);
   const copy = {
     name: typeOf({ name, constructor: error.constructor } as object),
@@ -91,12 +93,14 @@ export function readLink(error: object): Link {
   // In a stream, an error of AWS has its code only as its name, and no status.
   const label = rpc ?? ((status ?? stored(error, "$fault")) ? asCode(copy.name) : undefined);
   const codes = [...cancellationCodesOf(error), redisCodeOf(error, types, message), code, ...codesIn(parts)];
+  if (adapter) codes.push(adapter.code);
   if (code === undefined) codes.push(seek([error], OTHER_CODES, asCode));
   return {
     status,
     rpc,
     sqlstate,
-    number: (status ?? rpc) ? undefined : numberOf(error),
+    number: (status ?? rpc) ? undefined : number,
+    isFatal,
     types,
     codes: codes.filter(isCode).filter((each) => each !== sqlstate),
     label,

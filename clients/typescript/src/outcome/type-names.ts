@@ -9,8 +9,9 @@ const BUILT_IN =
 
 const classNames = new WeakMap<object, string[]>();
 
-/** The error's stored name, its class, and the bases of that. */
-export function typesOf(error: object): readonly string[] {
+/** The type that the error stands for, its stored name, its class, and the bases of that. */
+export function typesOf(error: object, inner?: string): readonly string[] {
+  if (isSpecific(inner)) return [inner, ...typesOf(error)];
   const [name, classes] = [stored(error, "name"), classesOf(error)];
   return isSpecific(name) && !classes.includes(name) ? [name, ...classes] : classes;
 }

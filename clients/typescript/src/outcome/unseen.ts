@@ -1,6 +1,6 @@
 /** Warns of results that count as successes, although their work has failed or can still fail. */
 
-import { handled } from "../base/fields.js";
+import { handled, stored } from "../base/fields.js";
 import type { Log } from "../base/log.js";
 import * as wire from "../base/wire.js";
 import { isStatus } from "./blame.js";
@@ -37,8 +37,9 @@ export class UnseenWork {
       if (type === Object.prototype || type === null) {
         if (Symbol.asyncIterator in result ? isStream(result) : "stream" in result && holdsStream(result)) {
           this.warn("stream", "Object", circuit);
-        } else if ("headers" in result && !hasRule && hasFailed(result))
+        } else if (!hasRule && ("headers" in result ? hasFailed(result) : holdsError(result))) {
           this.warn("response", "Object", circuit);
+        }
       } else if (
         (this.isResponse.get(type) ?? this.learn(type, result, circuit)) &&
         !hasRule &&
@@ -80,6 +81,11 @@ function hasFailed(response: object): boolean {
   const fields: { status?: unknown; statusCode?: unknown } = response;
   const status = handled(fields.status ?? fields.statusCode);
   return isStatus(status) && status >= 500;
+}
+
+/** Supabase answers with `{ error, status }`. */
+function holdsError(result: object): boolean {
+  return "error" in result && !!stored(result, "error") && hasFailed({ status: stored(result, "status") });
 }
 
 /** A builder of Kysely, TypeORM or MikroORM, or a cursor of Mongoose. A thenable one is awaited. */

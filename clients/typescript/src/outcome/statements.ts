@@ -1,0 +1,23 @@
+/** Knex puts the statement with its values before the message of each error of a driver. */
+
+import { first, isText, stored } from "../base/fields.js";
+
+const SEPARATOR = " - ";
+const STATEMENT =
+  /^\s*(?:(?:insert|replace)\s(?:\w+ ){0,2}into|update\s.*?\sset|(?:select|delete|with)\b.*?\sfrom)\s/is;
+
+/** Removes the statement of one of these errors from a text that can have their messages. */
+export function withoutStatement(text: string, errors: readonly object[]): string {
+  const statement = first(errors, statementOf);
+  return statement ? text.replaceAll(statement, "") : text;
+}
+
+function statementOf(error: object): string | undefined {
+  const message = stored(error, "message");
+  if (!isText(message) || !isText(stored(error, "code"))) return undefined;
+  // The drivers for MySQL also store the server's own message.
+  const own = stored(error, "sqlMessage");
+  if (isText(own) && message.endsWith(SEPARATOR + own)) return message.slice(0, -own.length).trimStart();
+  const end = STATEMENT.test(message) ? message.lastIndexOf(SEPARATOR) : -1;
+  return end < 0 ? undefined : message.slice(0, end + SEPARATOR.length).trimStart();
+}
