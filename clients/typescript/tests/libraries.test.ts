@@ -82,7 +82,6 @@ describe("HTTP", () => {
     await areIgnored(
       (circuit) => circuit.call(() => http.get(url, { signal: leaving() })),
       (circuit) => circuit.call(() => nodeFetch(url, { signal: leaving() as NodeFetchSignal })),
-      (circuit) => circuit.call(() => fetch(url, { signal: leaving(left) })),
       (circuit) => {
         const hideCause = (): never => assert.fail("no answer");
         const signal = leaving();
@@ -92,6 +91,9 @@ describe("HTTP", () => {
       (circuit) => circuit.callWithSignal((signal) => request({ signal }), { signal: leaving(left) }),
       ({ client, name }) => new CircuitBreaker(request, { client, name }).fire({ signal: leaving(left) }),
     );
+    // From Node.js 24, only the signal shows that the program's own reason is an abort.
+    if (parseInt(process.versions.node) < 24)
+      await areIgnored((circuit) => circuit.call(() => fetch(url, { signal: leaving(left) })));
   });
 
   test("timeouts have their class", async () => {
@@ -119,10 +121,12 @@ describe("HTTP", () => {
 
   test("statuses are classes", async () => {
     const url = `${await origin}/503`;
+    // The global dispatcher can be that of Node.js, which has lost `throwOnError`.
+    const dispatcher = new undici.Agent();
     await failsAs(
       "503",
       (circuit) => circuit.call(() => http.get(url)),
-      (circuit) => circuit.call(() => undici.request(url, { throwOnError: true })),
+      (circuit) => circuit.call(() => undici.request(url, { dispatcher, throwOnError: true })),
       (circuit) => guardFetch(circuit, { fetch: undici.fetch })(url),
     );
   });
@@ -147,6 +151,9 @@ describe("HTTP", () => {
       (circuit) => guardFetch(circuit)(url, { headers }),
       (circuit) => guardFetch(circuit)(url, { body: "a" }),
       (circuit) => guardFetch(circuit)(url, { method: "no method" }),
+      (circuit) => circuit.call(() => fetch(url, { method: "TRACE" })),
+      (circuit) => circuit.call(() => fetch(url.replace("//", "//ann:secret@"))),
+      (circuit) => circuit.call(() => fetch(url, { method: "POST", body: iterator() })),
       (circuit) => guardFetch(circuit)(url, upload(iterator())),
       (circuit) => guardFetch(circuit)(url, upload(Readable.from(broken()))),
       (circuit) => guardFetch(circuit)(url, upload(Readable.toWeb(Readable.from(broken())))),

@@ -4,6 +4,7 @@ import { admit, type Decision } from "../admission/decide.js";
 import type { Gate } from "../admission/gate.js";
 import type { Ticket } from "../admission/ticket.js";
 import { RejectedError, type TimeoutError } from "../base/errors.js";
+import { either } from "../base/signals.js";
 import { type Circumstances, isCausedBy, type Stated } from "../outcome/classifier.js";
 import type { Finisher, Verdict } from "./finisher.js";
 import type { Running, Timeouts } from "./timeouts.js";
@@ -125,10 +126,6 @@ function invoke<Result>(
   } finally {
     gate.recorder.excuseBlocking(ticket);
   }
-}
-
-function either(own: AbortSignal, other: AbortSignal | false | undefined): AbortSignal {
-  return other ? AbortSignal.any([own, other]) : own;
 }
 
 function isAsyncGenerator(result: object): result is AsyncGenerator {

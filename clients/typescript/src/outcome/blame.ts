@@ -56,6 +56,13 @@ const MISTAKE_TEXT = new RegExp(
   [
     ...["^Headers\\.\\w+: ", "^Cannot convert argument to a ByteString"],
     ...["^Request with GET/HEAD method cannot have body", "^Only absolute URLs are supported"],
+    // From Node.js 24, the stack does not show that these come from `fetch`.
+    ...[
+      "^'.*' (?:is not a valid HTTP method|HTTP method is unsupported)\\.",
+      "^(?:Request|Headers) constructor: ",
+    ],
+    ...["^RequestInit: ", "^Request cannot be constructed from a URL", "^Cannot construct a Request with"],
+    ...["^\\w+: .* is not an accepted type\\. ", "^Response body object should not be disturbed"],
     ...["^Only HTTP\\(S\\) protocols are supported", "^Unsupported protocol "],
     ...["^Metadata (?:key|string value) ", "^13 INTERNAL: Request message serialization failure"],
     // Bottleneck, async-mutex, generic-pool and mysql2 refuse at once with these texts.
