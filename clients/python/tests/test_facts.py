@@ -3,9 +3,10 @@
 import asyncio
 import sqlite3
 import sys
+import urllib.error
 import urllib.request
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from enum import Enum
 from functools import partial
@@ -132,14 +133,23 @@ def test_a_group_has_the_facts_of_all_its_failures() -> None:
         assert facts_after(lambda: throw(caused(ApiError(), group))) == f"{DECLINED} | 404 HTTPException"
 
 
-def test_the_errors_of_http_libraries_have_facts(url: str, recwarn: pytest.WarningsRecorder) -> None:
+def test_the_errors_of_http_libraries_have_facts(
+    url: str, owner: ExitStack, recwarn: pytest.WarningsRecorder
+) -> None:
     async def with_aiohttp() -> None:
         async with aiohttp.ClientSession(raise_for_status=True) as session:
             await session.get(f"{url}/429")
 
+    def with_urllib() -> None:
+        try:
+            urllib.request.urlopen(f"{url}/429")
+        except urllib.error.HTTPError as error:
+            owner.callback(error.close)  # From Python 3.14, an error that is still open warns.
+            raise
+
     assert facts_after(requests.get(f"{url}/429").raise_for_status) == "429 HTTPError 300000"
     assert facts_after(httpx.get(f"{url}/late-clock").raise_for_status) == "503 HTTPStatusError 300000"
-    assert facts_after(lambda: urllib.request.urlopen(f"{url}/429")) == "429 HTTPError 300000"
+    assert facts_after(with_urllib) == "429 HTTPError 300000"
     assert facts_after(lambda: asyncio.run(with_aiohttp())) == "429 ClientResponseError 300000"
     assert DeprecationWarning not in [warning.category for warning in recwarn]
 
