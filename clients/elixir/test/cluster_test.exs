@@ -20,7 +20,7 @@ defmodule Brama.ClusterTest do
     assert %{"successes" => successes, "rejected" => rejected} = stored(id)["totals"]
 
     assert {successes, rejected} ==
-             {Enum.sum_by(counts, & &1.ok), Enum.sum_by(counts, & &1.error)}
+             {Enum.sum(Enum.map(counts, & &1.ok)), Enum.sum(Enum.map(counts, & &1.error))}
 
     assert Brama.call(id, fn -> :after_close end) == :after_close
   end

@@ -115,7 +115,7 @@ defmodule Brama.FactsTest do
     for error <- [
           [:lookup, missing],
           [missing, "user 7", ~c"user", 7, nil],
-          [step: :lookup, id: 7, timeout: 5_000, http: missing]
+          [step: :lookup, path: [:a, "b"], id: 7, timeout: 5_000, http: missing]
         ],
         do: assert(facts({:failed, error}) == %{status: 404})
 

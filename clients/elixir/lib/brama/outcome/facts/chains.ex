@@ -82,6 +82,6 @@ defmodule Brama.Outcome.Facts.Chains do
     do: plain?(term) and not contains?(chains, &(Shape.error?(&1) or Shape.trouble(&1) != nil))
 
   defp plain?({key, value}) when is_atom(key) and key not in @error_tags, do: plain?(value)
-  defp plain?([byte | _]) when is_integer(byte), do: true
+  defp plain?(list) when is_list(list), do: Enum.all?(Shape.first(list, @sample), &plain?/1)
   defp plain?(term), do: (is_atom(term) and term != :error) or is_binary(term) or is_number(term)
 end
