@@ -76,7 +76,8 @@ test("all examples run, and the OpenTelemetry SDK gets the metrics of the recipe
     await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
     const answer = await fetch("http://127.0.0.1:" + server.address().port);
     console.log("answer", answer.status, answer.headers.get("retry-after"));
-    server.close().closeAllConnections();`;
+    server.close();
+    server.closeAllConnections();`;
   const output = await runProgram("all.mjs", [setup, ...examples, report].join("\n"));
   assert.match(output, /pass 1\n/);
   assert.match(output, /brama.call.duration {"circuit":"measured","scope":"","outcome":"success"} 1\n/);
