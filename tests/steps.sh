@@ -42,6 +42,12 @@ rust_conformance() {
   tests/conformance/run -- "$target/debug/brama-conformance"
 }
 
+# The Rust client's tests with the newest compiler. All other steps use the oldest that it supports.
+newest_rust() {
+  have_conda rust || { skip "the newest Rust" "it needs micromamba to install it"; return; }
+  cargo test --locked --target-dir "$target/newest-rust" --package brama-client
+}
+
 step setup packages install_packages
 step setup build-tests build_tests
 step setup build-faults compile_programs brama brama-faults
@@ -86,13 +92,13 @@ ignores="$notes $(clients_but python)" node_step dashboard tests/dashboard/run
 ignores='' step waiting site tests/site/run
 ignores="$notes $(clients_but)" node_step monitoring tests/monitoring/run
 ignores="$notes $(clients_but)" node_step chart packaging/checks/run chart
-ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring released-tests
+ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring released-tests runtimes
 # The lints and the tests of a client share their folders.
 after=python-lints ignores="$notes $(clients_but python)" \
-  node_step python clients/python/check test released-tests conformance released
+  node_step python clients/python/check test released-tests conformance released runtimes
 for language in typescript go elixir; do
   after=$language-lints ignores="$pages $(clients_but $language)" \
-    node_step $language clients/$language/check test released-tests conformance
+    node_step $language clients/$language/check test released-tests conformance runtimes
 done
 ignores="$pages $(clients_but go)" node_step servers bench/servers/check test
 needs=build-services after="typescript-lints elixir-lints" ignores=$pages node_step six-languages tests/conformance/mixed/run
@@ -129,7 +135,10 @@ long_step openapi-random env EXAMPLES=15 tests/openapi/run
 long_step first-rust-client tests/released-client/run
 long_step whole-comparison tests/released/programs/run --long
 long_step spring-versions clients/java/check spring-versions
-long_step java-25 clients/java/check java-25
+for language in python typescript go elixir java; do
+  long_step $language-runtimes clients/$language/check runtimes-in-full
+done
+needs='' long_step rust-runtimes newest_rust
 needs=build-faults long_step upgrade-from-release env BUILD=debug scripts/faults upgrade --from release --seconds 1
 needs="build-node build-old-node" long_step many-procedures tests/procedures/run --rounds 3 {4..21}
 needs=build-services long_step sdk-fleets tests/sdks/run --fleets
