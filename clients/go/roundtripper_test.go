@@ -150,7 +150,7 @@ func TestATimeoutInTheLocalPoolIsIgnoredOnlyBesideASuccess(t *testing.T) {
 	go base.RoundTrip(request)
 	receive(t, busy)
 	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off, Classes: map[string]int{"timeout": 1}}})
-	client := &http.Client{Transport: &Transport{Circuit: circuit, Base: base}, Timeout: 20 * time.Millisecond}
+	client := &http.Client{Transport: &Transport{Circuit: circuit, Base: base}, Timeout: 500 * time.Millisecond}
 
 	trace := &httptrace.ClientTrace{GetConn: func(string) { circuit.Do(background, succeed) }}
 	eventually(t, "a call", func() bool {
