@@ -44,3 +44,16 @@ test("a returned error of Supabase with a status from 500 causes the warning", a
   assert.match(warnings.join(), /a response with a status from 500/);
   assert.equal((await circuit.status()).successes, 4);
 });
+
+test("the warning calls no getter of the program's response", async () => {
+  let reads = 0;
+  class Answer {
+    readonly headers = {};
+    get status(): number {
+      reads += 1;
+      return 503;
+    }
+  }
+  await new Client({ standalone: true }).circuit("pay").call(() => new Answer());
+  assert.equal(reads, 0);
+});

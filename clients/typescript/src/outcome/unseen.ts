@@ -1,6 +1,6 @@
 /** Warns of results that count as successes, although their work has failed or can still fail. */
 
-import { handled, stored } from "../base/fields.js";
+import { field, stored } from "../base/fields.js";
 import type { Log } from "../base/log.js";
 import * as wire from "../base/wire.js";
 import { isStatus } from "./blame.js";
@@ -77,15 +77,18 @@ export class UnseenWork {
   }
 }
 
+/** A getter of the program can do I/O, so only that of the standard `Response` runs. */
 function hasFailed(response: object): boolean {
-  const fields: { status?: unknown; statusCode?: unknown } = response;
-  const status = handled(fields.status ?? fields.statusCode);
+  const isOfFetch = (response as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag] === "Response";
+  const status = isOfFetch
+    ? field(response, "status")
+    : (stored(response, "status") ?? stored(response, "statusCode"));
   return isStatus(status) && status >= 500;
 }
 
 /** Supabase answers with `{ error, status }`. */
 function holdsError(result: object): boolean {
-  return "error" in result && !!stored(result, "error") && hasFailed({ status: stored(result, "status") });
+  return "error" in result && !!stored(result, "error") && hasFailed(result);
 }
 
 /** A builder of Kysely, TypeORM or MikroORM, or a cursor of Mongoose. A thenable one is awaited. */
