@@ -42,8 +42,7 @@ impl<'a> Evaluation<'a> {
         let circuit = self.circuit;
         // After a silence, the first client of a stopped fleet seems to be alone.
         let has_incident = circuit.shed.is_some() || self.table.run.has_stopped;
-        // After a silence, a suspended client can seem to be alone too. Others have worked beside it.
-        if has_incident || !circuit.suspended.is_empty() || circuit.policy.min_reporters > 1 {
+        if has_incident || circuit.policy.min_reporters > 1 {
             return None;
         }
         let client = self.single_client()?;
@@ -85,7 +84,12 @@ impl<'a> Evaluation<'a> {
         let is_alone = self
             .clients()
             .all(|(other_id, other)| other_id == id || is_gone(other));
-        is_alone.then_some(client)
+        // Between bursts, the first client to return seems to be alone too. If its run has led to a
+        // suspension, others have worked beside it, and an opening would hit them.
+        let suspended_at = client.suspension.as_ref().map(|suspension| suspension.since);
+        let is_sick = self.is_suspended(id)
+            || (client.run.as_ref()).is_some_and(|run| Some(run.began_at) <= suspended_at);
+        (is_alone && !is_sick).then_some(client)
     }
 
     /// Adds the action for the opening of a single client's circuit.

@@ -83,7 +83,7 @@ fn a_suspended_client_that_returns_first_opens_nothing_for_the_others() {
     let mut fleet = Fleet::established(3, adaptive());
     fleet.run(8000, |client| client != 1);
     assert_eq!(fleet.suspended(), [1]);
-    fleet.pass(40_000);
+    fleet.pass(50_000);
     fleet.fail([1]);
     assert!(fleet.call(2, true));
     assert_eq!(fleet.incidents(), []);
