@@ -36,9 +36,12 @@ def test_a_short_run_has_each_triple_and_lets_its_work_run() -> None:
         assert {case.way for case in cases if Selector(lacking).matches(case)} == {"execute"}
 
 
-def test_a_short_run_has_each_error_in_each_way_with_a_node() -> None:
-    chosen = [*filter(Selector("work=raises client=node").matches, covering(all_cases("go", WAYS, "abc")))]
-    assert {(case.way, case.error) for case in chosen} == set(product(WAYS, "abc"))
+def test_a_short_run_has_each_error_in_four_ways_with_a_node() -> None:
+    ways = {str(number): WAYS["allow"] for number in range(8)}
+    chosen = covering([case for case in all_cases("go", ways, "abc") if not case.is_timed])
+    chosen = [case for case in chosen if case.client == "node"]
+    assert {case.way for case in chosen} == set(ways)
+    assert [len({case.way for case in chosen if case.error == error}) for error in "abc"] == [4, 4, 4]
     assert {(case.policy, case.error) for case in chosen} == set(product(("built-in", "adaptive"), "abc"))
 
 

@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import combinations, product
+from math import ceil
 from typing import NamedTuple
 
 # What each way to guard work lacks.
@@ -25,6 +26,7 @@ VALUES = {
 NO_ERROR = "none"
 # The callers on which the rules for time limits depend.
 _LATE_CALLERS = ("waits", "leaves-late", "limit")
+_WAYS_OF_AN_ERROR = 4
 _CANDIDATES = 12
 
 
@@ -123,10 +125,18 @@ def _combinations(case: Case) -> Iterator[Combination]:
         yield way, caller, work, state, timeout, fallback
 
 
+def _with_few_ways_for_errors(cases: Sequence[Case]) -> list[Case]:
+    """The facts of an error hardly depend on the way, so the errors take the ways in turn."""
+    ways, errors = sorted({case.way for case in cases}), sorted({case.error for case in cases} - {NO_ERROR})
+    step = ceil(len(ways) / _WAYS_OF_AN_ERROR)
+    pairs = {(error, way) for number, error in enumerate(errors) for way in ways[number % step :: step]}
+    return [case for case in cases if case.is_timed or (case.error, case.way) in pairs]
+
+
 def covering(cases: Sequence[Case]) -> list[Case]:
     """Few cases that have each triple of values. The choice is greedy, and the same in each run."""
     having: dict[Combination, list[Case]] = defaultdict(list)
-    for case in cases:
+    for case in _with_few_ways_for_errors(cases):
         for combination in _combinations(case):
             having[combination].append(case)
     missing, chosen, chance = set(having), [], random.Random(0)
