@@ -1,6 +1,7 @@
 """Makes the calls that the runner of the comparison commands. See ../README.md."""
 
 import asyncio
+import gc
 import json
 import logging
 import os
@@ -175,6 +176,8 @@ def on_end(call: str, work: Work, group: list[asyncio.Task[object]], task: async
 
 async def main() -> None:
     logging.getLogger("brama").setLevel(logging.ERROR)
+    # A full collection stops the program for long enough to disturb all running cases.
+    gc.set_threshold(*gc.get_threshold()[:2], 1000)
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(ValueError):  # Each event loop has three files.
         resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
