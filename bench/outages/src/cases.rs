@@ -67,6 +67,8 @@ pub enum Kind {
     Paths,
     /// 50 to 90 % of the calls get a 404, which the callers count as a failure
     Invalid,
+    /// Calls take 40 to 90 % of their timeout, whatever the load
+    Slower,
 }
 
 impl Kind {
@@ -106,7 +108,8 @@ pub struct Fault {
     hangs: bool,
     /// Whether it also ends the calls that run when it begins.
     cuts: bool,
-    /// The share of the calls that it hits, or the capacity as a share of the load.
+    /// The share of the calls that it hits, the capacity as a share of the load, or the latency as
+    /// a share of the timeout.
     share: f64,
     /// For [`Kind::Key`]: the quota, as a share of the calls of that key.
     quota: f64,

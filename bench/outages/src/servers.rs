@@ -17,12 +17,20 @@ const QUICK: f64 = 0.002;
 const PAUSE: f64 = 0.02;
 /// The seconds of a fixed window.
 const WINDOW: f64 = 10.0;
+/// When [`Server::QueuesLater`] begins to queue, as a part of the fault, and its capacity from then
+/// on, as a part of the load.
+const QUEUE_FROM: f64 = 1.0 / 3.0;
+const QUEUE_CAPACITY: f64 = 0.5;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Server {
     /// Workers with one queue. They also serve the calls whose callers have left.
     Workers,
+    /// Workers with one queue, which a call leaves at its timeout, as with a `statement_timeout`.
+    Cancelling,
     Unlimited,
+    /// In the last two thirds of the fault, it answers only half of the load, and queues the rest.
+    QueuesLater,
     /// A bucket for the calls of one second.
     Quota,
     /// A quota for each fixed window of [`WINDOW`] seconds.
@@ -52,6 +60,8 @@ pub struct Overload {
     rate: f64,
     latency: f64,
     timeout: f64,
+    /// The timeout of the circuit, as a multiple of that at which calls fail.
+    outer_timeout: f64,
     /// Multiplies the times of the fault and of the run.
     stretch: f64,
     /// The fault multiplies the load and the time of a call, and adds to that time.
@@ -82,11 +92,15 @@ impl Overload {
     pub fn all(replicas: usize, rate: f64, latency: f64) -> Vec<Self> {
         let new = |name, server| Self {
             name, server, replicas, rate, latency,
-            timeout: 1.0, stretch: 1.0, spike: 1.0, slowdown: 1.0, added: 0.0, retries: 0, workers: 0, patient: 0,
+            timeout: 1.0, outer_timeout: 1.0, stretch: 1.0, spike: 1.0, slowdown: 1.0, added: 0.0, retries: 0, workers: 0, patient: 0,
         };
         let spike = |name, server| Self { spike: 3.0, ..new(name, server) };
         let long = |name, server| Self { rate: rate / 10.0, latency: 6.0, timeout: 30.0, stretch: 4.0, ..spike(name, server) };
         let backlog = |name| Self { slowdown: 3.0, ..new(name, Server::Workers) };
+        // A small fleet whose calls jump to this part of their timeout.
+        let far = |name, part: f64, server| Self {
+            rate: 0.3 * rate, latency: 0.33, timeout: 3.3, stretch: 2.0, added: part * 3.3 - 0.33, ..new(name, server)
+        };
         vec![
             backlog("backlog"),
             Self { replicas: 3, ..backlog("three") },
@@ -95,6 +109,7 @@ impl Overload {
             Self { retries: 1, ..spike("spike", Server::Workers) },
             long("long-spike", Server::Workers),
             Self { workers: 80, ..new("batch", Server::Workers) },
+            Self { timeout: 5.0, outer_timeout: 4.0, stretch: 4.0, spike: 4.0, ..new("statement-timeout", Server::Cancelling) },
             spike("quota", Server::Quota),
             long("long-quota", Server::Quota),
             Self { replicas: 4, rate: rate / 3.0, spike: 1.75, ..new("windows", Server::Windows) },
@@ -103,8 +118,16 @@ impl Overload {
             spike("counted", Server::Counted),
             Self { spike: 4.0, ..new("thrashing", Server::Thrashing) },
             new("lock", Server::Down(Ending::TimedOut)),
+            Self { outer_timeout: 30.0, ..new("lock-two-timeouts", Server::Down(Ending::TimedOut)) },
             new("restart", Server::Down(Ending::Refused)),
             Self { added: 0.55, ..new("far", Server::Unlimited) },
+            far("far-40", 0.4, Server::Unlimited),
+            far("far-52", 0.52, Server::Unlimited),
+            far("far-65", 0.65, Server::Unlimited),
+            far("far-80", 0.8, Server::Unlimited),
+            far("far-90", 0.9, Server::Unlimited),
+            far("far-then-queue", 0.5, Server::QueuesLater),
+            Self { added: 0.0, slowdown: 3.0, ..far("small-backlog", 0.0, Server::Workers) },
             Self { added: 1.0, patient: replicas.div_ceil(5), ..new("two-services", Server::Unlimited) },
             Self { slowdown: 4.5, ..new("slower", Server::Unlimited) },
             Self { slowdown: 4.5, spike: 0.5, ..new("slower-fewer", Server::Unlimited) },
@@ -178,6 +201,8 @@ impl<'a> Run<'a> {
                 share = match s.server {
                     Server::Down(_) => 0.0,
                     Server::Unlimited => 1.0,
+                    Server::QueuesLater if s.progress(at) < QUEUE_FROM => 1.0,
+                    Server::QueuesLater => QUEUE_CAPACITY,
                     Server::Decaying => 1.0 - s.progress(at),
                     _ => (HEADROOM / s.slowdown / s.spike).min(1.0),
                 };
@@ -207,6 +232,19 @@ impl<'a> Run<'a> {
                 self.free_at.sort_by(f64::total_cmp);
                 self.free_at[0] = self.free_at[0].max(now) + takes;
                 return Ok(self.free_at[0] - now);
+            }
+            Server::Cancelling => {
+                self.free_at.sort_by(f64::total_cmp);
+                let ends_at = self.free_at[0].max(now) + takes;
+                if ends_at < now + s.timeout {
+                    self.free_at[0] = ends_at;
+                }
+                return Ok(ends_at - now);
+            }
+            Server::QueuesLater if (QUEUE_FROM..1.0).contains(&s.progress(now)) => {
+                let wait = (self.free_at[0] - now).max(0.0);
+                self.free_at[0] = now + wait + 1.0 / (QUEUE_CAPACITY * s.rate);
+                return Ok(wait + takes);
             }
             Server::Quota if self.free_at[0] > now + 1.0 => return Err(Ending::Throttled),
             Server::Quota => self.free_at[0] = self.free_at[0].max(now) + 1.0 / quota,
@@ -290,6 +328,7 @@ impl Load for Run<'_> {
     }
 
     fn time_limit(&self, request: &Request) -> Option<f64> {
-        Some(self.scenario.timeout_of(request.replica)).filter(|limit| limit.is_finite())
+        Some(self.scenario.outer_timeout * self.scenario.timeout_of(request.replica))
+            .filter(|limit| limit.is_finite())
     }
 }

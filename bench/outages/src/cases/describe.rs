@@ -30,6 +30,7 @@ impl fmt::Display for Fault {
                 ", {percent:.0} % of the calls, quota for {:.0} % of them",
                 100.0 * self.quota
             )?,
+            Kind::Slower => write!(f, ", calls take {percent:.0} % of their timeout")?,
             Kind::Quota if self.has_503 => write!(f, ", 503 above {percent:.0} % of the load")?,
             Kind::Queue | Kind::Quota => write!(f, ", capacity for {percent:.0} % of the load")?,
             _ => {}
@@ -154,6 +155,13 @@ impl Verdict {
                     self.promised_probes
                 ),
                 None => "no total outage".to_owned(),
+            },
+            Property::Sparing => match self.outage {
+                Some([own, short, _]) => format!(
+                    "{:.0} calls and {:.1} s late, against {:.0} and {:.1} s with breakers of 3 s",
+                    own.calls, own.delay, short.calls, short.delay
+                ),
+                None => "no total outage of a fleet".to_owned(),
             },
             Property::Recovers => {
                 let (recovery, bound) = (self.recovery, self.recovery_bound);

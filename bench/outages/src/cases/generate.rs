@@ -22,6 +22,9 @@ const LASTING: f64 = 80.0;
 const SCORED_AFTER: f64 = 40.0;
 /// The number of basic kinds, which come first in [`Kind`].
 const BASIC_KINDS: usize = 11;
+/// The number of kinds that consecutive seeds take in turn. A seed keeps its case, so
+/// [`Kind::Slower`] takes every second turn of [`Kind::None`].
+const TURNS: usize = 19;
 /// The requests a second of one client, before the limit of the fleet applies.
 const RATES: Range<f64> = 0.1..20.0;
 /// The limit of the load leaves each client this many requests a second, on average.
@@ -51,7 +54,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Consecutive seeds take these kinds in turn.
+    /// The kinds of the cases.
     pub fn kinds(&self) -> &'static [Kind] {
         let all = Kind::value_variants();
         if self.basic { &all[..BASIC_KINDS] } else { all }
@@ -59,7 +62,11 @@ impl Limits {
 
     /// The kind of the case with this seed.
     pub fn kind_of(&self, seed: u64) -> Kind {
-        self.kinds()[(seed % self.kinds().len() as u64) as usize]
+        let turns = self.kinds().len().min(TURNS) as u64;
+        match self.kinds()[(seed % turns) as usize] {
+            Kind::None if !self.basic && (seed / turns) % 2 == 1 => Kind::Slower,
+            kind => kind,
+        }
     }
 }
 
@@ -136,6 +143,10 @@ impl Case {
         if variants.feature(0.3) && matches!(kind, Kind::Queue | Kind::Quota) && faults.len() == 1 {
             let crash_at = variants.uniform(fault_at + 5.0, faults[0].time.end);
             faults.push(fault(Kind::Refuse, crash_at, variants));
+        }
+        if kind == Kind::Slower && faults.len() == 1 && variants.feature(0.3) {
+            let queue_at = variants.uniform(fault_at + 10.0, fault_at + LASTING / 2.0);
+            faults.push(fault(Kind::Queue, queue_at, variants));
         }
         let retries = ((kind.has_sick_clients() && dice.chance(0.3)) || dice.feature(0.1)) && parts == 1;
         let near_fault = faults[dice.random.random_range(0..faults.len())].time.clone();
@@ -323,7 +334,7 @@ fn fault(kind: Kind, at: f64, dice: &mut Dice) -> Fault {
     let lasts = match kind {
         Kind::Blip => dice.uniform(0.1, 1.0),
         Kind::Once | Kind::Job | Kind::Shard | Kind::None => LASTING,
-        Kind::Key | Kind::ShardRetry | Kind::Invalid => LASTING,
+        Kind::Key | Kind::ShardRetry | Kind::Invalid | Kind::Slower => LASTING,
         Kind::Rollout => dice.uniform(70.0, 140.0),
         Kind::Flaky => dice.log_uniform(10.0, 150.0),
         _ if kind.has_sick_clients() && dice.chance(0.7) => LASTING,
@@ -340,6 +351,7 @@ fn fault(kind: Kind, at: f64, dice: &mut Dice) -> Fault {
             Kind::Shard | Kind::ShardRetry => dice.uniform(0.1, 0.35),
             Kind::Key => dice.uniform(0.15, 0.7),
             Kind::Paths => dice.uniform(0.3, 0.7),
+            Kind::Slower => dice.uniform(0.4, 0.9),
             Kind::Flaky | Kind::Invalid => dice.uniform(0.5, 0.9),
             Kind::Queue | Kind::Quota => dice.uniform(0.3, 0.8),
             _ => 1.0,

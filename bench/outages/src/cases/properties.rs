@@ -38,6 +38,12 @@ const ADAPTIVE_RUN: u32 = 10;
 /// The open periods of the breakers beside which an outage is judged, in seconds.
 const COMPARED_PERIODS: [f64; 2] = [3.0, 60.0];
 
+/// What an adaptive fleet may cost in an outage, beyond breakers of 3 s.
+const SPARING_EXCESS: OutageFigures = OutageFigures {
+    calls: 10.0,
+    delay: 3.0,
+};
+
 /// What an outage costs with one guard. A guard can lower either figure by raising the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct OutageFigures {
@@ -73,9 +79,12 @@ impl OutageFigures {
 pub enum Property {
     /// The guard serves about as many good requests as a breaker in each process, or more.
     NotWorse,
-    /// In a total outage, the dependency gets no more calls than with those breakers, and one
-    /// probe for each short open period.
+    /// With the built-in policy, a dead dependency gets no more calls than with those breakers, and
+    /// one probe for each short open period.
     Shared,
+    /// With the adaptive policy, a dead dependency gets at most 10 calls more than with breakers of
+    /// 3 s, and the fleet returns at most 3 s later.
+    Sparing,
     /// All calls pass again within [`Case::recovery_bound`] after the last fault.
     Recovers,
     /// A fleet that has failed for 30 s longer than its policy needs has an incident.
@@ -89,9 +98,10 @@ pub enum Property {
 
 impl Property {
     /// All properties.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::NotWorse,
         Self::Shared,
+        Self::Sparing,
         Self::Recovers,
         Self::Told,
         Self::Harmless,
@@ -104,6 +114,7 @@ impl fmt::Display for Property {
         f.pad(match self {
             Self::NotWorse => "not worse",
             Self::Shared => "shared",
+            Self::Sparing => "sparing",
             Self::Recovers => "recovers",
             Self::Told => "told",
             Self::Harmless => "harmless",
@@ -181,6 +192,8 @@ pub struct Trial<'a> {
 pub struct Verdict {
     /// The kind of the first fault.
     pub kind: Kind,
+    /// Whether the policy sets `adaptive`.
+    pub is_adaptive: bool,
     /// Whether the policy sets `max_attempts` and a fixed `expiry`.
     pub has_fixed_expiry: bool,
     /// The good requests.
@@ -279,6 +292,7 @@ impl<'a> Trial<'a> {
                 .then_some([self.guarded.good_of_healthy, self.unguarded_good[1]]),
             limiting_nodes: case.is_adaptive().then_some(self.journal.limiting_nodes),
             kind: case.kind(),
+            is_adaptive: case.is_adaptive(),
             has_fixed_expiry: case.policy.expiry.is_some(),
             good: runs.map(|run| run.good),
             possible: self.unguarded_good[0].max(self.guarded.good).max(self.local.good),
@@ -299,7 +313,12 @@ impl Verdict {
             Property::NotWorse => Some(!is_behind(self.good, self.possible, MAX_LOST_POINTS)),
             Property::Shared => self
                 .outage_calls
+                .filter(|_| !self.is_adaptive)
                 .map(|[guarded, local]| guarded <= local + self.promised_probes),
+            Property::Sparing => self.outage.filter(|_| self.is_adaptive).map(|[own, short, _]| {
+                own.calls <= short.calls + SPARING_EXCESS.calls
+                    && own.delay <= short.delay + SPARING_EXCESS.delay
+            }),
             Property::Recovers => Some(self.recovery <= self.recovery_bound),
             Property::Told => self.needs_incident.then_some(self.untold_at.is_none()),
             Property::Harmless => self

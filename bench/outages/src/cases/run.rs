@@ -132,6 +132,10 @@ impl<'a> Run<'a> {
                     busy_until = now + wait + work;
                     false
                 }
+                Kind::Slower => {
+                    took += (fault.share * timeout - latency).max(0.0);
+                    false
+                }
                 // It also serves the calls whose callers have left.
                 Kind::Queue => {
                     took += wait;

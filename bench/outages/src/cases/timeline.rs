@@ -17,7 +17,7 @@ impl fmt::Display for Trial<'_> {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let (case, verdict) = (self.case, self.verdict());
         writeln!(f, "seed     {}\n{case}\n", case.seed)?;
-        for property in Property::ALL {
+        for property in (Property::ALL.into_iter()).filter(|property| verdict.holds(*property).is_some()) {
             let is_broken = verdict.holds(property) == Some(false);
             let result = if is_broken { "BROKEN" } else { "holds" };
             writeln!(f, "{property:9} {result:6} {}", verdict.figures(property))?;

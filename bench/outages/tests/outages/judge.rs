@@ -121,7 +121,7 @@ fn has_independent_calls(case: &Case) -> bool {
     !case.is_nested && case.parts == 1
 }
 
-fn broken(tally: &Tally) -> [u32; 6] {
+fn broken(tally: &Tally) -> [u32; 7] {
     Property::ALL.map(|property| tally.broken(property))
 }
 
@@ -133,7 +133,9 @@ fn a_guard_that_knows_the_faults_has_all_properties() {
         let incidents = case.faults.iter().map(|fault| fault.time.start..f64::INFINITY);
         let trial = local(&case, Local::AllKnowing, incidents.collect());
         // It admits ignored calls, which count as calls in an outage.
-        let applies = |property: &Property| !case.ignores_always || *property != Property::Shared;
+        let applies = |property: &Property| {
+            !case.ignores_always || !matches!(property, Property::Shared | Property::Sparing)
+        };
         assert_eq!(trial.verdict().broken().find(applies), None, "{trial}");
     }
 }
@@ -141,7 +143,10 @@ fn a_guard_that_knows_the_faults_has_all_properties() {
 #[test]
 fn a_shared_breaker_without_delays_recovers_and_tells() {
     let tally = tally(size(150, 1000), |case| shared_breaker(case, case.pause()));
-    assert!(matches!(broken(&tally), [(1..), _, 0, 0, (1..), 0]), "{tally:?}");
+    assert!(
+        matches!(broken(&tally), [(1..), _, _, 0, 0, (1..), 0]),
+        "{tally:?}"
+    );
     assert!(tally.applies(Property::Told) > 20, "{tally:?}");
 }
 
@@ -156,12 +161,11 @@ fn breakers_in_the_processes_recover_but_never_tell() {
 }
 
 #[test]
-fn a_guard_that_admits_all_calls_is_not_shared() {
-    let tally = tally(60, |case| local(case, Local::None, Vec::new()));
-    assert!(
-        tally.broken(Property::Shared) > tally.applies(Property::Shared) / 2,
-        "{tally:?}"
-    );
+fn a_guard_that_admits_all_calls_is_neither_shared_nor_sparing() {
+    let tally = tally(120, |case| local(case, Local::None, Vec::new()));
+    for property in [Property::Shared, Property::Sparing] {
+        assert!(tally.broken(property) > tally.applies(property) / 2, "{tally:?}");
+    }
 }
 
 #[test]
@@ -173,6 +177,11 @@ fn a_guard_that_pauses_for_too_long_does_not_recover() {
         assert_eq!(
             verdict.holds(Property::Recovers),
             Some(false),
+            "{case}\n{verdict:?}"
+        );
+        assert_ne!(
+            verdict.holds(Property::Sparing),
+            Some(true),
             "{case}\n{verdict:?}"
         );
     }
