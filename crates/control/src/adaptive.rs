@@ -9,9 +9,10 @@
 //! | stopped | limited | `recovery` | a call has an answer |
 //! | stopped | free | `recovery` | the same, if rejections cancel the admitted calls |
 //! | stopped | free | `recovery` | the same, if the window of a rate limit has ended |
-//! | free, limited | limited | the sign | there is a new sign of too much load |
+//! | free, limited | limited | the sign | there is a sign of too much load, and no limit for one |
 //! | free, limited | stopped | `nothing_succeeds` | no new call succeeds (`stop.rs`) |
 //! | limited | free | `unused` | the rate is well above the demand |
+//! | limited | free | `no_queue` | calls do not wait as predicted (`prediction.rs`) |
 //! | limited | free | `costs_successes`, `no_evidence` | the limit fails the check (`check.rs`) |
 //!
 //! Each sign of too much load moves the rate by a formula of its own:
@@ -35,6 +36,7 @@ mod limit;
 mod numbers;
 mod outage;
 mod phase;
+mod prediction;
 mod proposal;
 mod queue;
 mod ramp;

@@ -1,10 +1,89 @@
-//! The controller makes the decisions about a fleet: who is sick, whether to open, who probes.
+//! The controller makes the decisions about a fleet: who is sick, whether to open, who probes, and
+//! how many calls an adaptive circuit admits.
 //!
 //! It is a pure function of applied reports, the replicated state and the time. Every node feeds
 //! one, and the leader proposes the [decisions](brama_core::controller::decision) of its own. Its
 //! memory is not replicated and can be lost, so any release can change these rules and their
-//! [numbers](Tuning).
-//! Each decision names its [`Rule`] and the figures behind it, for the log of the leader.
+//! [numbers](Tuning). Each decision names its [`Rule`] and its figures, for the log of the leader.
+//!
+//! # The problem
+//! Ten replicas send 40 calls a second to a dependency, with a timeout of 1 s. Then calls begin to
+//! fail or to take longer. The right response depends on a cause that no caller can see:
+//!
+//! | the dependency | the best response | a wrong response costs |
+//! | --- | --- | --- |
+//! | is down | stop, and keep looking for its return | calls that hang, or a late return |
+//! | can answer only 20 calls a second | send 20 | everything: in a growing queue, all time out |
+//! | is only slower, or fails for some keys | change nothing | each rejected call |
+//! | is out of reach of one replica | stop that replica | the calls of the other nine |
+//!
+//! # Why a limiter in each process fails
+//! AIMD and gradient limiters move the limit of a process by that process's own calls.
+//!
+//! - **It has too few calls.** At 4 calls a second, 30 samples take 8 s. The queue above is longer
+//!   than the timeout after 1 s. The fleet as a whole has those samples within a second.
+//! - **It cannot see the effect of its own limit.** The other nine replicas fill the queue, so less
+//!   load of its own seems to cure nothing. That is also what a slower dependency looks like.
+//! - **It cannot admit less than one call.** With 100 replicas, one running call in each is already
+//!   an overload, and one probe of each is 100 calls to a dead server.
+//! - **It cannot compare.** Its own broken network looks like an outage.
+//!
+//! One controller for the fleet has none of these problems, but it has another: its mistake hits
+//! all replicas, and a limit hides the evidence against itself. So it admits calls when in doubt.
+//!
+//! # The control law
+//! An adaptive circuit is *free*, *limited* or *stopped* (`adaptive.rs`).
+//!
+//! **A queue.** A full dependency answers at its capacity, however many calls wait. So the measured
+//! `answers` a second are the right rate, and the latency says whether the queue is too long. The
+//! limit aims at half of the timeout, where few calls time out and the dependency is never idle:
+//!
+//! ```text
+//! target  = timeout / 2
+//! rate   -> answers * (target / latency)^0.2
+//! running = rate * target                        (Little's formula)
+//! ```
+//!
+//! Clients get their part of `running` as a concurrency limit. That slows them at once when answers
+//! slow down, so the controller's own delay does no harm. In the example, 10 calls may run.
+//!
+//! **A quota.** A dependency that refuses calls has no queue to measure. The rate moves until a few
+//! percent are refused, which shows that the quota is used up:
+//!
+//! ```text
+//! rate = rate * exp((wanted_share - refused_share) * time / reaction)
+//! ```
+//!
+//! **An outage.** The fleet stops when a run of failures is too long for chance, and comes from
+//! more than a few clients. A *trickle* of calls then searches for the recovery. It begins with up
+//! to 20 calls a second, which can refute a wrong stop, and slows to one call in 2 s.
+//!
+//! **The check.** Whatever has begun a limit, it ends if it costs successes, if it has no recent
+//! evidence, or if the calls from before it have not waited as a queue would make them.
+//!
+//! # Where each special case belongs
+//! The laws assume exact and timely measurements. Each special case answers one of these questions
+//! for traffic that has none:
+//!
+//! | question | cases | file in `adaptive/` |
+//! | --- | --- | --- |
+//! | Which times show a queue? | overtaken and doubtful successes | `answers.rs` |
+//! | Has the latency risen? | jitter, a jump, a start among failures, a new normal | `traffic.rs` |
+//! | Is the rise a queue? | most clients wait, long timeouts, quiet clients, a guess | `queue.rs` |
+//! | Which latency is possible? | the usual one, the lowest one under the limit | `queue.rs` |
+//! | How long is the queue? | calls that have timed out stay in it, until a drain | `queue.rs` |
+//! | Are refusals a quota? | a block, a collapse, the load from before the limit | `refusals.rs` |
+//! | What do clients want? | one client's claims, fleets too large for slots | `demand.rs` |
+//! | Is the run an outage? | no healthy caller, witnesses, a deadline, suspensions | `stop.rs` |
+//! | Can a success still come? | a blip, a timeout, a drain, a quota | `stop.rs` |
+//! | Do old successes hide it? | refusals against accepted calls | `refused_run.rs` |
+//! | How does the fleet return? | the cause of the stop, the capacity | `stop.rs`, `limit.rs` |
+//! | Who searches? | quiet clients, rare callers, fan-outs, a doubtful stop | `outage.rs` |
+//! | May the limit stay? | a baseline, a fall, cancelled calls | `check.rs`, `prediction.rs` |
+//! | What if no client has times? | slow calls stand for the latency | `ramp.rs` |
+//!
+//! A case must have a test that fails without it, in this crate or in `bench/outages`. Before you
+//! add one, ask whether a measurement is wrong.
 //!
 //! # How a rule is written
 //! One *evaluation* applies the rules to one circuit (`evaluation.rs`). A rule has two parts:
@@ -18,7 +97,7 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | run | the failures of a client, or of the fleet, since its last success |
-//! | sample | a call that a client reports at once. The protocol and the manual call it *picked* |
+//! | sample | a call that a client reports at once. The protocol calls it *picked* |
 //! | stray failure | a failure of a client that also has successes |
 //! | witness | a client with a failure that counts for the current run of the fleet |
 //! | formula | the computation that moves the rate of an adaptive limit |

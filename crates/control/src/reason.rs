@@ -69,6 +69,8 @@ rules! {
     Renew = "renew",
     /// The limit is above the demand: it ends.
     Unused = "unused",
+    /// The calls have not waited as long as a queue would make them: its limit ends.
+    NoQueue = "no_queue",
     /// Fewer calls succeed than without the limit: it ends.
     CostsSuccesses = "costs_successes",
     /// No recent call speaks for the limit: it ends.

@@ -12,6 +12,7 @@ mod judge;
 mod ordinary;
 mod program;
 mod servers;
+mod special_cases;
 mod wrong_stops;
 
 /// The seeds move the end of the fault, so that no guard wins by the timing of one probe.

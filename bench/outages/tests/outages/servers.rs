@@ -93,6 +93,39 @@ fn a_dependency_that_answers_all_calls_is_not_limited() {
 }
 
 #[test]
+fn a_hang_stops_the_fleet_by_the_timeout_at_which_calls_fail() {
+    let [equal, two] = ["lock", "lock-two-timeouts"].map(|name| means(name, false, size(3, 20)).1);
+    assert!(two <= 2.0 * equal, "{two} calls against {equal}");
+}
+
+#[test]
+fn a_jump_of_the_latency_is_no_queue_in_the_worst_run() {
+    let all = Overload::all(10, 40.0, 0.1);
+    for model in all
+        .iter()
+        .filter(|model| model.name.starts_with("far-") && model.name != "far-then-queue")
+    {
+        // With these seeds, a slow call from before the jump begins the rise of the latency.
+        for seed in [32, 39, 40, 78].into_iter().chain(101..size(101, 301)) {
+            let run = model.run(false, seed);
+            assert!(run.good >= 90.0, "{}, seed {seed}: {}", model.name, run.good);
+        }
+    }
+}
+
+#[test]
+fn a_queue_that_begins_in_a_slow_phase_is_limited() {
+    let (good, wasted) = means("far-then-queue", false, size(3, 20));
+    assert!(good >= 80.0 && wasted <= 120.0, "{good}, {wasted}");
+}
+
+#[test]
+fn a_dependency_that_cancels_late_calls_stays_busy() {
+    let (good, _) = means("statement-timeout", false, size(1, 10));
+    assert!(good >= 97.0, "{good}");
+}
+
+#[test]
 fn calls_that_would_work_are_not_rejected() {
     for (name, least) in [("two-services", 96.0), ("decay", 97.0)] {
         let (good, _) = means(name, true, size(4, 10));

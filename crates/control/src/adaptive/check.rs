@@ -5,7 +5,8 @@
 //! 1. **It must not cost successes.** A full dependency serves as many calls under a limit as
 //!    without one.
 //! 2. **It needs recent evidence.** Ignored and rejected calls are none.
-//! 3. **After a limit that did not help, the next try waits**, twice as long each time
+//! 3. **A queue must exist.** The calls from before the limit show that (`prediction.rs`).
+//! 4. **After a limit that did not help, the next try waits**, twice as long each time
 //!    (`waits.rs`). The wait ends early if the fleet does no better without the limit.
 
 use brama_core::{ClusterTime, Summary};
@@ -13,6 +14,7 @@ use brama_core::{ClusterTime, Summary};
 use super::numbers::{
     CHANCE_CALLS, LAG, LONGEST_CALL_TIMEOUTS, MIN_EVIDENCE_CALLS, QUICK_SAMPLES, SETTLING_TIME,
 };
+use super::prediction::Prediction;
 use super::tally::{Cancelled, Tally, Yield};
 use super::{Fleet, seconds};
 use crate::{Reason, Rule};
@@ -80,6 +82,8 @@ pub(super) struct Trial {
     evidence_at: ClusterTime,
     /// The rejected calls since `evidence_at`.
     rejected: f64,
+    /// `None`: the limit has predicted nothing, or that is checked.
+    pub(super) prediction: Option<Prediction>,
 }
 
 /// What a trial compares the successes of its limit with.
@@ -121,6 +125,7 @@ impl Trial {
             explained_at: now,
             evidence_at: now,
             rejected: 0.0,
+            prediction: None,
         }
     }
 
@@ -143,12 +148,14 @@ impl Trial {
     pub(super) fn check(&mut self, status: LimitStatus, fleet: &Fleet) -> Option<Objection> {
         self.note_evidence(status);
         let measured = self.follow_fall(status, fleet);
+        let no_queue = self.lacks_queue(fleet);
         let loss = || match self.reference {
             Reference::Baseline(baseline) => self.loses_against(baseline, fleet),
             Reference::Fall(fall) => fall.falls_in_vain(measured?, status, fleet),
             Reference::Unknown => None,
         };
-        self.lacks_outcomes(fleet)
+        no_queue
+            .or_else(|| self.lacks_outcomes(fleet))
             .or_else(loss)
             .or_else(|| self.lacks_evidence(fleet))
     }
@@ -174,6 +181,16 @@ impl Trial {
             Reference::Fall(fall) => fall.measure(fleet),
             Reference::Baseline(_) | Reference::Unknown => None,
         }
+    }
+
+    /// Finds that the calls from before the limit refute its [`Prediction`].
+    fn lacks_queue(&mut self, fleet: &Fleet) -> Option<Objection> {
+        let prediction = self.prediction.take_if(|prediction| prediction.is_due(fleet))?;
+        // A real queue can follow at any time, so the next limit need not wait.
+        prediction.refutation(fleet).map(|reason| Objection {
+            reason,
+            ends_wait: None,
+        })
     }
 
     /// Finds that the admitted calls are [`Cancelled`], and that no success is on its way.

@@ -9,6 +9,7 @@ use super::check::LimitStatus;
 use super::numbers::{
     BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, OWN_PAUSE_TIME, QUICK_SAMPLES, STEP_VIEWS_PER_SECOND,
 };
+use super::prediction::Prediction;
 use super::queue::Queue;
 use super::refusals::Refusal;
 use super::streak::Streaks;
@@ -49,9 +50,6 @@ const LEAST_RATE: f64 = 0.001;
 /// The fewest sampled successes from which a step takes the capacity. Fewer would give a rate by
 /// chance.
 const CAPACITY_SAMPLES: f64 = 6.0;
-/// A limit for refusals gives way to one for a queue only after this many seconds without an
-/// overload, or after the time of a call.
-const HANDOVER_TIME: f64 = 1.0;
 /// The fewest failing clients that speak for a fleet. One alone can be sick.
 const SEVERAL_CLIENTS: f64 = 2.0;
 
@@ -83,6 +81,8 @@ pub(super) struct Start {
     pub(super) reason: Reason,
     /// The calls without a limit, if the formula has seen a steady state.
     pub(super) baseline: Option<Tally>,
+    /// What the running calls must show, if the sign is a queue.
+    pub(super) prediction: Option<Prediction>,
 }
 
 /// The computation that moves the rate.
@@ -159,12 +159,11 @@ impl Limit {
                 .or_else(queue)
                 .or_else(ramp);
         };
-        let is_relieved = limit.relieved_for(fleet.now) > fleet.traffic.latency.max(HANDOVER_TIME);
-        let mut start = match (limit.purpose, limit.formula) {
-            (Purpose::Recovery, _) => queue().or_else(ramp),
-            (Purpose::Overload { .. }, Formula::Refusals(_)) if is_relieved => queue(),
-            (Purpose::Overload { .. }, _) => None,
-        }?;
+        // A limit for an overload keeps its formula until it ends.
+        if !limit.is_recovering() {
+            return None;
+        }
+        let mut start = queue().or_else(ramp)?;
         start.rate = start.rate.min(limit.rate);
         Some(start)
     }
@@ -183,7 +182,7 @@ impl Limit {
     }
 
     /// The ramp with which the fleet returns from a stop.
-    pub(super) fn after_stop(capacity: Option<f64>, is_relapse: bool, fleet: &Fleet) -> Self {
+    pub(super) fn after_stop(capacity: Option<f64>, fleet: &Fleet) -> Self {
         // Long calls are reported late, so the demand seems low.
         let demand = match fleet.traffic.usual_rate() {
             // A controller that has started during the stop knows only the calls of the trickle.
@@ -195,7 +194,7 @@ impl Limit {
         } else {
             RAMP_OF_DEMAND
         };
-        let gentle = (part * demand).max(if is_relapse { 0.0 } else { LIGHT_LOAD.min(demand) });
+        let gentle = (part * demand).max(LIGHT_LOAD.min(demand));
         let rate = capacity.map_or(gentle, |capacity| BELOW_CAPACITY * capacity);
         Self::resume(rate, capacity, fleet.traffic, fleet.now)
     }
@@ -307,8 +306,7 @@ impl Limit {
         ])
     }
 
-    /// Whether the latest step drains. During a step, that is the step itself, so a formula does
-    /// not see the drain of an earlier time here.
+    /// Whether the latest step drains.
     pub(super) fn is_draining(&self) -> bool {
         self.drained_at == self.stepped_at
     }

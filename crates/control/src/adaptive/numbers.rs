@@ -10,6 +10,8 @@ pub(super) const CHANCE_CALLS: f64 = 3.0;
 /// A silence is significant if this many calls were expected in it. With calls at random times, its
 /// probability is `exp(-5)`, or 1 in 150.
 pub(super) const SILENT_CALLS: f64 = 5.0;
+/// The share of timeouts that is no chance.
+pub(super) const MANY_TIMEOUTS_SHARE: f64 = 0.15;
 /// The number of sampled calls in a quick measurement.
 pub(super) const QUICK_SAMPLES: f64 = 12.0;
 /// The number of sampled calls in a careful measurement.

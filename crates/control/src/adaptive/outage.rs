@@ -22,7 +22,7 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use self::steps::Steps;
 use super::numbers::{OWN_PAUSE_TIME, REGULAR_REPORT_TIME};
 use super::tally::{Cancelled, Tally};
-use super::{Admitted, Fleet, after, seconds};
+use super::{Admitted, Fleet, seconds};
 use crate::evaluation::Evaluation;
 use crate::tuning::OUTLIER;
 use crate::verdict::Verdict;
@@ -49,8 +49,6 @@ const ASSUMED_TRICKLE_TIMEOUT: f64 = OWN_PAUSE_TIME;
 const ASSUMED_ROTATION_TIMEOUT: f64 = 1.0;
 /// The seconds after the start of a stop in which quick calls from before it can still run.
 const OLDER_CALLS_TIME: f64 = OWN_PAUSE_TIME;
-/// A stop that begins more than this many seconds after its incident is not the first in it.
-const RELAPSE_TIME: f64 = OWN_PAUSE_TIME;
 
 /// The state of a stop.
 #[derive(Debug)]
@@ -252,11 +250,6 @@ impl Outage {
     /// Whether the search is a rotation, because rejections cancel the admitted calls.
     pub(super) fn rotates(&self) -> bool {
         matches!(self.search, Search::Rotation { .. })
-    }
-
-    /// Whether calls hang again in an incident that began before, perhaps by the returning load.
-    pub(super) fn is_relapse(&self, incident_since: ClusterTime) -> bool {
-        self.hangs() && after(incident_since, RELAPSE_TIME) < self.since
     }
 
     /// The seconds since the stop began.

@@ -94,8 +94,7 @@ impl Adaptive {
     /// The transition from a stop whose search has had an answer.
     fn recovery(&self, outage: &Outage, fleet: &Fleet) -> Transition {
         let shedding = self.applied.map(|shed| shed.shedding);
-        let is_relapse = shedding.is_some_and(|shedding| outage.is_relapse(shedding.since));
-        let mut limit = Limit::after_stop(self.capacity, is_relapse, fleet);
+        let mut limit = Limit::after_stop(self.capacity, fleet);
         // The search has grown while the answer was on its way.
         let searching = shedding.map_or(0.0, |shedding| shedding.share()) * fleet.demand.total;
         limit.rate = limit.rate.max(searching);
@@ -128,7 +127,9 @@ impl Adaptive {
         limit.step(&mut self.capacity, &Fleet { traffic, demand, now });
         self.capacity = Some(limit.rate);
         self.is_throttled = rule == Rule::Throttled && self.rate_limit.cause() != FailureCause::Other;
-        self.enter_limited(limit, rule, start.baseline);
+        let mut trial = self.trial(&limit, rule, start.baseline);
+        trial.prediction = start.prediction;
+        self.phase = Phase::Limited(limit, trial);
         start.reason
     }
 
@@ -162,8 +163,11 @@ impl Adaptive {
         }
         let objection = trial.check(limit.status(fleet), fleet)?;
         self.waits.propose(trial, objection.ends_wait, now);
-        if objection.reason.rule == Rule::NoEvidence {
-            self.traffic.forget_rise();
+        match objection.reason.rule {
+            Rule::NoEvidence => self.traffic.forget_rise(),
+            // The answers of this rise have misled, so the next success begins a new one.
+            Rule::NoQueue => self.traffic.rise = None,
+            _ => {}
         }
         Some(objection.reason)
     }
@@ -186,17 +190,20 @@ impl Adaptive {
         }
     }
 
-    /// Begins the trial of a new limit. `baseline`: the calls without a limit, if they were
-    /// measured.
     fn enter_limited(&mut self, limit: Limit, rule: Rule, baseline: Option<Tally>) {
+        let trial = self.trial(&limit, rule, baseline);
+        self.phase = Phase::Limited(limit, trial);
+    }
+
+    /// The trial of a new limit. `baseline`: the calls without a limit, if they were measured.
+    fn trial(&self, limit: &Limit, rule: Rule, baseline: Option<Tally>) -> Box<Trial> {
         let cancelled = match (&self.phase, baseline) {
             (_, Some(calls)) => Cancelled::new(calls.counted_share()),
             (Phase::Limited(_, last), None) => last.cancelled,
             _ => self.waits.cancelled(self.traffic.counted_share(), limit.since),
         };
         let baseline = baseline.map(|calls| self.waits.baseline(rule, calls, limit.since));
-        let trial = Trial::new(rule, baseline, cancelled, limit.since);
-        self.phase = Phase::Limited(limit, Box::new(trial));
+        Box::new(Trial::new(rule, baseline, cancelled, limit.since))
     }
 
     /// Begins the search of a new stop. What was measured before it says nothing about the time

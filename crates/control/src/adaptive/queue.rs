@@ -6,8 +6,10 @@
 
 use super::limit::{Formula, Limit, Pressure, Start, Step};
 use super::numbers::{
-    BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, MAX_RATE_PER_ANSWERS, MIN_EVIDENCE_CALLS, QUICK_SAMPLES, RATE_CUT,
+    BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, MANY_TIMEOUTS_SHARE, MAX_RATE_PER_ANSWERS, MIN_EVIDENCE_CALLS,
+    QUICK_SAMPLES, RATE_CUT,
 };
+use super::prediction::Prediction;
 use super::tally::Tally;
 use super::traffic::{Calls, RISE_FACTOR, Rise, Traffic};
 use super::{Admitted, Fleet, seconds};
@@ -36,8 +38,6 @@ const LATENCY_WINDOW_CALLS: f64 = 0.5;
 const ANSWERS_WINDOW_CALLS: f64 = 2.0;
 /// Two latencies count as equal if they differ by less than this factor.
 pub(super) const LATENCY_NOISE: f64 = 1.2;
-/// The share of timeouts that is no chance.
-const MANY_TIMEOUTS_SHARE: f64 = 0.15;
 /// The share of timeouts that only a queue explains.
 const QUEUE_TIMEOUTS_SHARE: f64 = 0.5;
 /// New calls time out from `running = OVERFULL_FACTOR * rate * target` on.
@@ -49,15 +49,8 @@ const RATE_MEMORY_DELAYS: f64 = 3.0;
 /// so the first factor is the right rate, and the second corrects a queue that is too long or too
 /// short.
 const GAIN: f64 = 0.2;
-/// If a risen latency has stayed below the target for `STEADY_TARGETS * target` seconds, the rate
-/// grows by the factor `target / latency`.
-const STEADY_TARGETS: f64 = 8.0;
 /// A limit has drained the queue after `SETTLED_DELAYS * (latency + LAG)` seconds.
 const SETTLED_DELAYS: f64 = 3.0;
-/// A rise is new from the time of one call until that of this many calls in a row.
-const NEW_RISE_CALLS: f64 = 3.0;
-/// A dependency falls behind if it runs this multiple of the calls that its answers explain.
-const BACKLOG_FACTOR: f64 = 2.0;
 /// Failures count as timeouts of a queue only while successes use this part of their own timeout.
 const USED_TIMEOUT_SHARE: f64 = 0.5;
 /// The hidden calls of a queue are assumed to leave it at this part of the limit's rate.
@@ -116,21 +109,8 @@ enum QueueCase {
     TimesOut,
 }
 
-/// How a step bounds the wanted rate from below.
-enum Trend {
-    /// The latency is the usual one, so the rate grows as far as the answers allow.
-    GrowsFreely,
-    /// A risen latency has long stayed below the target: see [`STEADY_TARGETS`].
-    GrowsByRoom,
-    /// The rate does not fall: the latency is near the target, or the answers are not the capacity.
-    Holds,
-    /// The latency is above the target, so the rate can fall to the answers and below.
-    FollowsAnswers,
-}
-
 /// The calls since the latency began to rise.
 struct Onset {
-    rise: Rise,
     /// The mean of the first latencies of the rise, in seconds.
     first_latency: f64,
     /// The latency that a limit would keep, in seconds.
@@ -139,8 +119,6 @@ struct Onset {
     answers: f64,
     /// The calls that run in the dependency.
     running: f64,
-    /// The share of failures among the last calls.
-    failure_rate: f64,
 }
 
 impl Fleet<'_> {
@@ -159,7 +137,7 @@ impl Fleet<'_> {
 
     /// Whether calls take longer than most clients wait, and are far from the timeouts of the
     /// others. The answers are then few because most calls time out, with or without a queue.
-    fn only_long_timeouts_succeed(&self) -> bool {
+    pub(super) fn only_long_timeouts_succeed(&self) -> bool {
         let traffic = self.traffic;
         traffic.of_timeout < USED_TIMEOUT_SHARE
             && (self.demand.timeout).is_some_and(|timeout| traffic.last_latency > timeout)
@@ -206,20 +184,17 @@ pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     // one still run.
     let running = (demand.total * last.latency.get().unwrap_or(0.0)).max(demand.running);
     let onset = Onset {
-        rise,
         first_latency: rise.first.get()?,
         target: fleet.target(budget, traffic.usual_latency()),
         answers,
         running,
-        failure_rate: last.failure_rate(),
     };
     let has_queue = onset.case(fleet).is_some();
-    let hidden = running - demand.running;
     // Without a budget, the failures can be refusals, and the dependency only slower.
     let is_guess =
         fleet.stated_budget().is_none() && demand.running < answered.rate(answered.ended()) * latency;
     (has_queue && most_clients_wait(rise, fleet, evaluation)).then(|| Start {
-        formula: Formula::Queue(Queue::new(budget, hidden)),
+        formula: Formula::Queue(Queue::new(budget)),
         rate: BELOW_CAPACITY * answers.min(demand.total),
         reason: Rule::Queue.with([
             ("latency", latency),
@@ -235,6 +210,7 @@ pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
             failures: answered.failures,
             ..Tally::default()
         }),
+        prediction: Some(Prediction::new(running / answers, now)),
     })
 }
 
@@ -245,7 +221,7 @@ impl Onset {
         let is_rising = fleet.traffic.latency > LATENCY_NOISE * self.first_latency;
         if fleet.only_long_timeouts_succeed() {
             None
-        } else if self.is_overfull(fleet) && (is_rising || self.falls_behind(fleet)) {
+        } else if self.is_overfull(fleet) && is_rising {
             Some(QueueCase::WillTimeOut)
         } else if self.most_time_out(fleet) && (is_rising || fleet.demand.timeout.is_some()) {
             Some(QueueCase::TimesOut)
@@ -259,15 +235,6 @@ impl Onset {
         let highest_latency = LATENCY_NOISE * fleet.traffic.latency;
         let fit = self.answers * (OVERFULL_FACTOR * self.target).max(highest_latency);
         fleet.stated_budget().is_some() && highest_latency > self.target && exceeds(self.running, fit)
-    }
-
-    /// Whether far more calls run than are answered, early in the rise.
-    fn falls_behind(&self, fleet: &Fleet) -> bool {
-        let latency = fleet.traffic.latency;
-        let age_in_calls = seconds(self.rise.since, fleet.now) / latency.max(self.first_latency);
-        (1.0..NEW_RISE_CALLS).contains(&age_in_calls)
-            && self.failure_rate < MANY_TIMEOUTS_SHARE
-            && exceeds(self.running, BACKLOG_FACTOR * self.answers * latency)
     }
 
     /// Whether most calls time out. If calls are only slower, just the longest of them do.
@@ -290,20 +257,17 @@ fn most_clients_wait(rise: Rise, fleet: &Fleet, evaluation: &Evaluation) -> bool
 }
 
 impl Queue {
-    fn new(budget: f64, hidden: f64) -> Self {
+    fn new(budget: f64) -> Self {
         Self {
             budget,
-            hidden,
+            hidden: 0.0,
             lowest: LowestLatency::Provisional(f64::MAX),
         }
     }
 
     /// The state for a dependency that returns from an outage.
     pub(super) fn empty(traffic: &Traffic) -> Self {
-        Self::new(
-            (GUESSED_BUDGET_LATENCIES * traffic.usual_latency()).max(MIN_GUESSED_BUDGET),
-            0.0,
-        )
+        Self::new((GUESSED_BUDGET_LATENCIES * traffic.usual_latency()).max(MIN_GUESSED_BUDGET))
     }
 
     /// The latency that this limit keeps, in seconds.
@@ -369,34 +333,23 @@ impl Queue {
         };
 
         let calls = traffic.last_since(since, time, LATENCY_SAMPLES, now);
-        // The dependency also serves the calls that have timed out.
-        let answers = calls.rate(calls.ended() - fleet.timeouts(&calls, target))
-            / (1.0 - timed_out.min(QUEUE_TIMEOUTS_SHARE));
+        let answers = calls.rate(calls.ended() - fleet.timeouts(&calls, target));
         // The answers are the capacity only while a queue waits, and its callers do too.
         let is_full = room * LATENCY_NOISE * LATENCY_NOISE < 1.0
             && timed_out < MANY_TIMEOUTS_SHARE
             && calls.samples >= LATENCY_SAMPLES;
-        let answers_lag = pressure == Pressure::Draining || seconds(since, now) < latency + LAG;
-        let trend = if room > 1.0 && traffic.rise.is_none() {
-            Trend::GrowsFreely
-        } else if room > 1.0 && limit.relieved_for(now) > STEADY_TARGETS * target {
-            Trend::GrowsByRoom
-        } else if is_above_target && (is_full || !answers_lag) {
-            Trend::FollowsAnswers
+        let least = if is_above_target {
+            0.0
+        } else if room > 1.0 && traffic.rise.is_none() {
+            // The latency is the usual one, so the rate grows as far as the answers allow.
+            limit.rate.max(MAX_RATE_PER_ANSWERS * answers)
         } else {
-            Trend::Holds
-        };
-        let max_growth = MAX_RATE_PER_ANSWERS * answers / limit.rate;
-        let least_factor = match trend {
-            Trend::GrowsFreely => max_growth.max(1.0),
-            Trend::GrowsByRoom => room.min(max_growth).max(1.0),
-            Trend::Holds => 1.0,
-            Trend::FollowsAnswers => 0.0,
+            limit.rate
         };
 
         // wanted = answers * (target / latency)^GAIN
         // rate   = rate + (wanted - rate) * time / memory
-        let wanted = (answers * room.powf(GAIN)).max(least_factor * limit.rate);
+        let wanted = (answers * room.powf(GAIN)).max(least);
         let delay = latency.max(traffic.usual_latency()) + LAG;
         let memory = if is_full {
             delay
@@ -404,11 +357,7 @@ impl Queue {
             delay * RATE_MEMORY_DELAYS
         };
         // A rate that has filled the queue until calls time out is too high.
-        let cut = if most_time_out && !limit.is_draining() {
-            RATE_CUT
-        } else {
-            1.0
-        };
+        let cut = if most_time_out { RATE_CUT } else { 1.0 };
         let rate = cut * limit.rate + (wanted - limit.rate) * (time / memory).min(1.0);
         Step { rate, pressure }
     }
@@ -427,10 +376,7 @@ impl Queue {
     fn must_drain(self, limit: &Limit, fleet: &Fleet) -> bool {
         let fit = limit.rate * self.target(fleet);
         let queued = fleet.demand.running + HIDDEN_WEIGHT * self.hidden;
-        match limit.is_draining() {
-            true => queued > fit,
-            false => exceeds(queued, OVERFULL_FACTOR * fit),
-        }
+        exceeds(queued, OVERFULL_FACTOR * fit)
     }
 
     /// What a limit with this formula admits at `rate`.

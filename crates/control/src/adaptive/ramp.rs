@@ -61,6 +61,7 @@ pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, evaluation: &Evaluat
             rate: OF_ANSWERS * answers,
             reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
             baseline: None,
+            prediction: None,
         })
 }
 

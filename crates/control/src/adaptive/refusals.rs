@@ -118,13 +118,8 @@ pub(super) fn begin(
     let (rule, rate) = match case {
         RefusalCase::Collapse => (Rule::Collapse, demand.total),
         RefusalCase::Blocked => {
-            let accepted_before = |at| {
-                let before = traffic.last(BEFORE_BLOCK_TIME, QUICK_SAMPLES, at);
-                before.rate(before.successes)
-            };
-            // The last success can be the first of a new window, and then follows the block.
-            let rate = accepted_before(traffic.succeeded_at).max(accepted_before(streak.since));
-            (Rule::Throttled, rate)
+            let before = traffic.last(BEFORE_BLOCK_TIME, QUICK_SAMPLES, traffic.succeeded_at);
+            (Rule::Throttled, before.rate(before.successes))
         }
         RefusalCase::OverQuota => {
             // Clients turn the rate into tokens by the share of ignored calls that is usual so far.
@@ -141,6 +136,7 @@ pub(super) fn begin(
             ("demand", demand.total),
         ]),
         baseline: needs_baseline.then_some(*calls),
+        prediction: None,
     })
 }
 

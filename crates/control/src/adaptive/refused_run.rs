@@ -7,7 +7,6 @@ use super::numbers::CHANCE_CALLS;
 use super::tally::Tally;
 use super::{Fleet, seconds};
 use crate::evaluation::Evaluation;
-use crate::table::client::Client;
 
 /// The fewest refusals that stop a fleet. It is more than a run needs, because successes still
 /// arrive.
@@ -16,10 +15,6 @@ const MIN_OUTAGE_REFUSALS: f64 = 40.0;
 const MIN_REFUSED_TIME: f64 = 1.0;
 /// A wrong stop lasts as long as a call. So failures must go on for this part of the latency.
 pub(super) const BLIP_OF_LATENCY: f64 = 0.25;
-/// Fewer refusals than this are stray errors, if none follows within [`STRAY_GAP_TIME`].
-const STRAY_REFUSALS: f64 = 10.0;
-/// The seconds without a refusal after which a few stray errors are forgotten.
-const STRAY_GAP_TIME: f64 = 1.0;
 /// The dependency accepts nothing while `accepted <= ACCEPTED_PER_REFUSAL * refusals`. A call that
 /// is about to be refused runs too.
 const ACCEPTED_PER_REFUSAL: f64 = 0.02;
@@ -41,8 +36,7 @@ impl RefusedRun {
     /// Counts a report with the calls of one client between `from` and `at`.
     pub(super) fn count(&mut self, new: &Tally, details: &AdaptiveCalls, from: ClusterTime, at: ClusterTime) {
         let refusals = new.failures - new.throttled - details.timeouts as f64;
-        let are_stray = self.refusals < STRAY_REFUSALS && seconds(self.refused_at, at) > STRAY_GAP_TIME;
-        if self.refusals == 0.0 || are_stray || self.accepted >= self.accepted_by_chance() {
+        if self.refusals == 0.0 || self.accepted >= self.accepted_by_chance() {
             *self = Self {
                 since: at,
                 refused_at: at,
@@ -66,8 +60,8 @@ impl RefusedRun {
     /// Whether the refusals are neither a blip, nor chance, nor those of a few clients.
     pub(super) fn is_outage(&self, fleet: &Fleet, evaluation: &Evaluation) -> bool {
         let traffic = fleet.traffic;
-        // Only clients that state times count their running calls. A rise can be a queue.
-        if traffic.latency == 0.0 || traffic.rise.is_some() {
+        // Only clients that state times count their running calls.
+        if traffic.latency == 0.0 {
             return false;
         }
         let longest_blip = MIN_REFUSED_TIME.max(BLIP_OF_LATENCY * traffic.latency);
@@ -81,11 +75,6 @@ impl RefusedRun {
     fn hits_whole_fleet(&self, evaluation: &Evaluation) -> bool {
         let failing = (evaluation.present()).filter(|(_, client)| client.failed_at >= self.since);
         let least = evaluation.circuit.policy.min_reporters.max(1).into();
-        // A busy client without a failure shows that the others are only sick.
-        let calls = |client: &Client| client.rate() * self.since.ms_until(client.reported_at) as f64;
-        let works =
-            |client: &Client| client.failed_at < self.since && calls(client) >= self.accepted_by_chance();
         failing.count() as f64 >= (REFUSED_CLIENTS_SHARE * evaluation.present().count() as f64).max(least)
-            && !evaluation.present().any(|(_, client)| works(client))
     }
 }

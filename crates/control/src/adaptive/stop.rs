@@ -32,8 +32,6 @@ const QUOTA_WAIT_TIME: f64 = OWN_PAUSE_TIME;
 /// A client has a long timeout from this multiple of the fleet's median timeout on. A stop waits as
 /// long for its success.
 const LONG_TIMEOUT_FACTOR: f64 = 2.0;
-/// After stray errors, a stop waits for a success for this multiple of the latency.
-const STRAY_WAIT_LATENCIES: f64 = 2.0;
 /// After stray errors, a stop waits for a success for this many seconds if no client states times.
 const UNTIMED_STRAY_WAIT_TIME: f64 = OWN_PAUSE_TIME;
 /// A queue grows while `ended < QUEUED_SHARE * admitted`.
@@ -186,14 +184,8 @@ impl<'a> FailingRun<'a> {
 
     /// Whether the run has enough failures, of `min_reporters` clients.
     fn is_long(&self) -> bool {
-        let run = &self.evaluation.table.run;
-        // Without times, a run of samples can be a queue that is just as long as the timeout.
-        let length = match self.fleet.traffic.latency > 0.0 {
-            true => run.length(),
-            false => run.failures,
-        };
         let min_reporters = self.evaluation.circuit.policy.min_reporters as usize;
-        length >= MIN_RUN && self.failing_clients().max(1) >= min_reporters
+        self.evaluation.table.run.length() >= MIN_RUN && self.failing_clients().max(1) >= min_reporters
     }
 
     /// Whether a call has failed after the time for a success.
@@ -228,6 +220,8 @@ fn time_for_a_success(
     let failed = traffic.last_since(began_at, 0.0, MIN_RUN as f64, now);
     let times_out = failed.timeouts > 0.0;
     let timeout = demand.timeout.unwrap_or(traffic.latency);
+    // A library can have a shorter timeout than the circuit.
+    let hang_time = traffic.timed_out_after.map_or(timeout, |ran| ran.min(timeout));
     let long_timeout = LONG_TIMEOUT_FACTOR * timeout;
     let has_long_timeout =
         |(_, client): (u128, &Client)| client.load.timeout_ms as f64 / 1000.0 > long_timeout;
@@ -240,13 +234,11 @@ fn time_for_a_success(
         _ if failed.throttled > failed.failures * QUOTA_SHARE => QUOTA_WAIT_TIME,
         // A client with a longer timeout can still succeed.
         _ if times_out && evaluation.healthy().any(has_long_timeout) => long_timeout,
-        // The calls that hang have taken all slots of the limit.
-        _ if times_out && limit.is_some() => timeout,
-        // Quick errors of a few calls arrive before the slow successes of all others.
-        _ if are_stray && traffic.latency == 0.0 => UNTIMED_STRAY_WAIT_TIME,
-        _ if are_stray => STRAY_WAIT_LATENCIES * traffic.latency,
+        // Quick errors of a few calls arrive before the slow successes of all others. Clients that
+        // state no times do not say how long those take.
+        _ if are_stray && !times_out && traffic.latency == 0.0 => UNTIMED_STRAY_WAIT_TIME,
         // A call that began before the last success shows nothing new by its timeout.
-        _ if times_out => timeout - traffic.latency - seconds(traffic.succeeded_at, began_at),
+        _ if times_out => hang_time - traffic.latency - seconds(traffic.succeeded_at, began_at),
         // A blip can end all calls that run, and the successes of later ones take their time.
         _ => traffic.latency.min(SHORTEST_BLIP),
     }
@@ -266,17 +258,8 @@ pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> StopCause {
     let failed = traffic.last(0.0, MIN_RUN as f64, now);
     let times_out = failed.timeouts > 0.0;
     let has_queued = match limit.and_then(Limit::overload_formula) {
-        _ if demand
-            .timeout
-            .is_some_and(|timeout| are_refused(&failed, timeout, fleet)) =>
-        {
-            false
-        }
-        // Far below the last answers, a queue would have drained.
-        Some(Formula::Queue(_)) if OUTLIER * admitted < answers => false,
-        Some(Formula::Queue(_)) => return StopCause::Overload { capacity: admitted },
         Some(Formula::Refusals(_)) => false,
-        Some(Formula::Ramp) => true,
+        Some(Formula::Queue(_) | Formula::Ramp) => true,
         None if traffic.latency > 0.0 && traffic.rise.is_none() => false,
         None => times_out || last.rate(last.ended()) < QUEUED_SHARE * admitted,
     };

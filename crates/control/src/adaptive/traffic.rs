@@ -108,6 +108,8 @@ pub(super) struct Traffic {
     /// The moving average of the successes that no others have overtaken. Only this latency shows a
     /// queue.
     typical: f64,
+    /// The time of the last success that has counted for `typical`.
+    typical_at: ClusterTime,
     /// The moving average of `took / timeout` over the successes. An unknown timeout gives 1.
     pub(super) of_timeout: f64,
     pub(super) rise: Option<Rise>,
@@ -116,6 +118,8 @@ pub(super) struct Traffic {
     /// The seconds from the last sampled success to the next failure. A queue answers until it is
     /// too long, and a dependency that hangs is silent for a timeout.
     pub(super) silence: Option<f64>,
+    /// The seconds for which the last call ran that has timed out. `None`: its client does not say.
+    pub(super) timed_out_after: Option<f64>,
     /// The calls from the times in which all pass, with exponential decay.
     pub(super) usual: Calls,
     /// The calls a second in `usual`, without the times in which most calls fail.
@@ -235,6 +239,10 @@ impl Traffic {
         if calls.is_late || calls.is_suspended {
             return false;
         }
+        if details.timeouts > 0 {
+            let after_ms = details.timed_out_after_ms;
+            self.timed_out_after = (after_ms > 0).then(|| f64::from(after_ms) / 1000.0);
+        }
         let mut new = Calls::of(calls, details, clients);
         if new.samples == 0.0 && new.slow.count == 0.0 {
             return false;
@@ -305,8 +313,10 @@ impl Traffic {
 
     /// Counts a typical success.
     fn count_rise(&mut self, took: f64, is_free: bool, at: ClusterTime) {
-        // A queue raises the latency step by step. A delay raises it at once, after a silence.
-        let was_silent = seconds(self.succeeded_at, at) * self.usual_rate() > SILENT_CALLS;
+        // A queue raises the latency step by step. A delay raises it at once, after a silence. The
+        // first delayed calls can seem overtaken, so only a typical success ends that silence.
+        let silent_since = std::mem::replace(&mut self.typical_at, at);
+        let was_silent = seconds(silent_since, at) * self.usual_rate() > SILENT_CALLS;
         self.rise
             .take_if(|_| took > JUMP_FACTOR * self.typical && was_silent);
         self.typical = smoothed(self.typical, took);

@@ -238,6 +238,17 @@ impl Fleet {
         }
     }
 
+    /// A failure of a caller of the plain API.
+    pub(crate) fn fail_without_session(&mut self) {
+        self.apply(Command::Report(ReportBatch {
+            session: None,
+            items: vec![ReportItem::new(self.name.clone(), Summary::of(Outcome::Failure))],
+            is_deciding: false,
+            client: None,
+        }));
+        self.lead();
+    }
+
     /// A failure of a client that reports it although it is not picked.
     pub(crate) fn fail_unsampled(&mut self, client: u128) {
         let details = ReportDetails {

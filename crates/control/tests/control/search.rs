@@ -232,3 +232,61 @@ fn the_usual_failures_of_a_fleet_that_has_left_are_no_outage() {
     fleet.pass(60_000);
     assert_eq!((fleet.status().generation, fleet.status().incident), (1, None));
 }
+
+#[test]
+fn a_stop_that_silence_has_ended_resumes_only_with_a_new_failure() {
+    let mut fleet = stopped(6, "503");
+    fleet.run(3000, |_| false);
+    fleet.pass(40_000);
+    for _ in 0..70 {
+        fleet.report(1, None, Summary::of(Outcome::Ignored));
+        fleet.pass(1000);
+    }
+    assert_eq!(fleet.status().limit, None);
+    fleet.fail([1]);
+    assert!(fleet.status().limit.is_some(), "{:?}", fleet.reasons);
+}
+
+#[test]
+fn a_suspended_client_that_is_left_alone_pages_before_its_run_is_long() {
+    let mut fleet = Fleet::established(2, Policy::new().adaptive(true));
+    fleet.run(3000, |client| client != 1);
+    assert_eq!(fleet.suspended(), [1]);
+    for _ in 0..7 {
+        fleet.pass(5000);
+        fleet.call(1, false);
+    }
+    assert!(is_stopped(&fleet), "{:?}", fleet.reasons);
+}
+
+/// Clients before 0.9.0 do not say how long their successes take.
+#[test]
+fn a_few_quick_errors_under_a_limit_do_not_stop_clients_without_times() {
+    let mut fleet = Fleet::new(6, Policy::new().adaptive(true));
+    fleet.class = Some("429");
+    for call in 0..1500 {
+        fleet.pass(10);
+        fleet.call(1 + call % 6, true);
+        let gap = if fleet.status().shedding.is_none() { 5 } else { 23 };
+        if call >= 1000 && call % gap == 0 {
+            fleet.call(1 + call % 6, false);
+        }
+    }
+    assert!(fleet.status().shedding.is_some() && !is_stopped(&fleet));
+    fleet.class = Some("503");
+    for call in 0..18 {
+        fleet.pass(100);
+        fleet.call(1 + call % 6, false);
+    }
+    assert!(!is_stopped(&fleet), "{:?}", fleet.reasons);
+}
+
+#[test]
+fn failures_of_the_plain_api_stop_a_fleet_whose_clients_show_nothing() {
+    let mut fleet = Fleet::established(3, Policy::new().adaptive(true));
+    for _ in 0..120 {
+        reject(&mut fleet, &[1, 2, 3]);
+        fleet.fail_without_session();
+    }
+    assert!(is_stopped(&fleet), "{:?}", fleet.reasons);
+}
