@@ -114,6 +114,19 @@ fn a_jump_of_the_latency_is_no_queue_in_the_worst_run() {
 }
 
 #[test]
+fn a_limit_ends_if_calls_wait_only_three_fifths_of_its_prediction() {
+    let all = Overload::all(10, 40.0, 0.1);
+    for (name, seed) in [("far", 20_214), ("far", 20_920), ("far-80", 20_419)] {
+        let run = all
+            .iter()
+            .find(|model| model.name == name)
+            .unwrap()
+            .run(false, seed);
+        assert!(run.good >= 90.0, "{name}, seed {seed}: {}", run.good);
+    }
+}
+
+#[test]
 fn a_queue_that_begins_in_a_slow_phase_is_limited() {
     let (good, wasted) = means("far-then-queue", false, size(3, 20));
     assert!(good >= 80.0 && wasted <= 120.0, "{good}, {wasted}");

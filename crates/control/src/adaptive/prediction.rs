@@ -12,8 +12,9 @@ use super::numbers::{LAG, MANY_TIMEOUTS_SHARE, MIN_EVIDENCE_CALLS};
 use super::{Fleet, seconds};
 use crate::{Reason, Rule};
 
-/// There was no queue if the latency stays below this part of the predicted one.
-const UNREACHED_PART: f64 = 0.6;
+/// There was no queue if the latency stays below this part of the predicted one. A higher part
+/// would also end limits for real queues, whose answers are measured as badly.
+const UNREACHED_PART: f64 = 2.0 / 3.0;
 
 /// The latency that the calls from before a limit must reach.
 #[derive(Clone, Copy, Debug)]
