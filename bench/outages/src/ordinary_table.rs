@@ -81,7 +81,8 @@ fn run_servers(chosen: &[Overload], arguments: &Arguments) {
     table
         .load_preset(ASCII_MARKDOWN)
         .set_header(["scenario", "Brama adaptive", "its worst run"]);
-    for model in if chosen.is_empty() { &models() } else { chosen } {
+    let all = models();
+    for model in if chosen.is_empty() { &all } else { chosen } {
         let runs = arguments.runs(|seed| {
             let served = model.run(arguments.slow, seed);
             (served.good, served.wasted)
