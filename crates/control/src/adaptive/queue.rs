@@ -190,11 +190,12 @@ pub(super) fn begin(fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
         running,
     };
     let has_queue = onset.case(fleet).is_some();
+    let hidden = running - demand.running;
     // Without a budget, the failures can be refusals, and the dependency only slower.
     let is_guess =
         fleet.stated_budget().is_none() && demand.running < answered.rate(answered.ended()) * latency;
     (has_queue && most_clients_wait(rise, fleet, evaluation)).then(|| Start {
-        formula: Formula::Queue(Queue::new(budget)),
+        formula: Formula::Queue(Queue::new(budget, hidden)),
         rate: BELOW_CAPACITY * answers.min(demand.total),
         reason: Rule::Queue.with([
             ("latency", latency),
@@ -257,17 +258,20 @@ fn most_clients_wait(rise: Rise, fleet: &Fleet, evaluation: &Evaluation) -> bool
 }
 
 impl Queue {
-    fn new(budget: f64) -> Self {
+    fn new(budget: f64, hidden: f64) -> Self {
         Self {
             budget,
-            hidden: 0.0,
+            hidden,
             lowest: LowestLatency::Provisional(f64::MAX),
         }
     }
 
     /// The state for a dependency that returns from an outage.
     pub(super) fn empty(traffic: &Traffic) -> Self {
-        Self::new((GUESSED_BUDGET_LATENCIES * traffic.usual_latency()).max(MIN_GUESSED_BUDGET))
+        Self::new(
+            (GUESSED_BUDGET_LATENCIES * traffic.usual_latency()).max(MIN_GUESSED_BUDGET),
+            0.0,
+        )
     }
 
     /// The latency that this limit keeps, in seconds.
@@ -333,12 +337,16 @@ impl Queue {
         };
 
         let calls = traffic.last_since(since, time, LATENCY_SAMPLES, now);
-        let answers = calls.rate(calls.ended() - fleet.timeouts(&calls, target));
+        // The dependency also serves the calls that have timed out.
+        let answers = calls.rate(calls.ended() - fleet.timeouts(&calls, target))
+            / (1.0 - timed_out.min(QUEUE_TIMEOUTS_SHARE));
         // The answers are the capacity only while a queue waits, and its callers do too.
         let is_full = room * LATENCY_NOISE * LATENCY_NOISE < 1.0
             && timed_out < MANY_TIMEOUTS_SHARE
             && calls.samples >= LATENCY_SAMPLES;
-        let least = if is_above_target {
+        // During a drain and soon after it, the answers are those of a lower rate.
+        let answers_lag = pressure == Pressure::Draining || seconds(since, now) < latency + LAG;
+        let least = if is_above_target && (is_full || !answers_lag) {
             0.0
         } else if room > 1.0 && traffic.rise.is_none() {
             // The latency is the usual one, so the rate grows as far as the answers allow.
