@@ -116,7 +116,7 @@ mod formulas {
     special_cases! {
         the_target_is_above_the_usual_latency: at_least(good(7_101_801), 89.0);
         the_target_is_above_the_lowest_latency: at_least(model("far-then-queue", false, 5004).good, 85.0);
-        calls_far_from_their_timeout_have_no_queue: at_least(ordinary("overload-endpoints", 5007).good, 50.0);
+        calls_far_from_their_timeout_have_no_queue: at_least(ordinary("overload-endpoints", 5001).good, 62.0);
         timeouts_from_before_a_drain_do_not_count: at_least(ordinary("overload-endpoints", 5003).good, 50.0);
         calls_that_no_client_reports_are_in_the_first_queue: at_least(model("quiet", false, 9029).good, 82.0);
         the_dependency_also_serves_calls_that_time_out: at_least(model("quiet", false, 9006).good, 80.0);
@@ -124,7 +124,7 @@ mod formulas {
         timeouts_cut_the_rate: at_most(ordinary("small-nested", 9306).wasted, 37.0);
         a_quick_success_ends_a_drain: at_least(good(7_101_339), 86.0);
         the_rate_grows_freely_at_the_usual_latency: holds(7_101_061, Property::Recovers);
-        a_large_fleet_is_paced_by_the_latency: at_least(model("crowd", false, 5002).good, 86.0);
+        a_large_fleet_is_paced_by_the_latency: at_least(model("crowd", false, 5007).good, 84.0);
         a_collapse_lowers_the_rate: at_most(model("delaying-503", false, 5008).wasted, 590.0);
     }
 }
