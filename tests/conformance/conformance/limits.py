@@ -24,20 +24,20 @@ _VARINT, _DOUBLE, _BYTES = 0, 1, 2
 
 
 def replies(reader: BufferedReader, limit: Json) -> Iterator[bytes]:
-    """The bytes of one connection without TLS."""
-    return (_http if reader.peek(1)[:1] == b"H" else _grpc)(reader, _DEFAULTS | limit)
+    """The bytes of one connection without TLS. A change of `limit` applies to the next view."""
+    return (_http if reader.peek(1)[:1] == b"H" else _grpc)(reader, limit)
 
 
 def _http(reader: BufferedReader, limit: Json) -> Iterator[bytes]:
     while status := reader.readline():
         headers, body = parse_headers(reader), b""
         if size := int(headers.get("Content-Length", 0)):
-            body = _limited_json(reader.read(size), limit)
+            body = _limited_json(reader.read(size), _DEFAULTS | limit)
             headers.replace_header("Content-Length", str(len(body)))
         yield status + "".join(f"{k}: {v}\r\n" for k, v in headers.items()).encode() + b"\r\n" + body
         while "Transfer-Encoding" in headers and (length := reader.readline()):
             lines = reader.read(int(length, 16) + 2)[:-2].split(b"\n")
-            chunk = b"\n".join(_limited_json(line, limit) for line in lines)
+            chunk = b"\n".join(_limited_json(line, _DEFAULTS | limit) for line in lines)
             yield b"%x\r\n%b\r\n" % (len(chunk), chunk)
             if not chunk:
                 break
@@ -68,7 +68,7 @@ def _grpc(reader: BufferedReader, limit: Json) -> Iterator[bytes]:
         while head[3] == 0 and len(rest) >= (end := 5 + int.from_bytes(rest[1:5], "big")):
             message, rest = rest[5:end], rest[end:]
             with suppress(LookupError):  # It is no SyncResponse.
-                message = _limited_protobuf(message, limit)
+                message = _limited_protobuf(message, _DEFAULTS | limit)
             frame += struct.pack(">BI", 0, len(message)) + message
         yield len(frame + rest).to_bytes(3, "big") + head[3:] + frame + rest
 

@@ -5,7 +5,7 @@ import re
 import signal
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,17 @@ _SETTINGS = {"acquire_timeout_ms": 20_000, "unreachable_after_ms": 60_000}
 _REASONS = Path(__file__).parent.parent / "reasons.json"
 # Of 1,010 circuits, these take a connected client past the 1,000 that one stream can have.
 _USED_ONLINE = 20
+_OF_A_CIRCUIT = (
+    "register",
+    "calls",
+    "fan_out",
+    "fork",
+    "begin",
+    "status",
+    "subscribe",
+    "ready_in",
+    "wait_ready",
+)
 _OUTCOMES = ("success", "failure", "ignored", "rejected")
 _TOTALS = {"success": "successes", "failure": "failures", "ignored": "ignored", "cancelled": "ignored"}
 
@@ -41,6 +52,7 @@ class Run:
         self._made = Counter(successes=0, failures=0, ignored=0, rejected=0)
         self._token_file = cluster.folder / f"{self._id}.token"
         self._tokens: list[str] = []
+        self._max_attempts = 1000
         # Those of the current step.
         self._client, self._name = "a", {"identifier": self._id}
 
@@ -96,7 +108,7 @@ class Run:
             until(answer, no_error | expected, patience)
 
     def _ask(self, op: str, **fields: object) -> Json:
-        if op in ("register", "calls", "fan_out", "fork", "begin", "status", "subscribe"):
+        if op in _OF_A_CIRCUIT:
             fields.setdefault("name", self._name)
         answer = self.drivers[self._client].ask(op, **fields)
         if op in ("calls", "fork") and "admitted" in answer:
@@ -130,7 +142,7 @@ class Run:
             targets = [port if port in self._cluster.isolated else reserve(self._owner) for port in targets]
         link = Proxy(self._owner, targets, one_port=environment == "one_name")
         self._proxies[self._client] = link
-        link.limit = limit
+        link.limit = None if limit is None else dict(limit)
         if first:
             link.begin_with(targets.index(self._cluster.isolated[0]) if first == "cut_off" else 0)
         link.set("freeze" if first == "silent" else proxy)
@@ -247,6 +259,14 @@ class Run:
     def do_proxy(self, mode: Mode, delay_ms: int = 0) -> None:
         self._proxies[self._client].set(mode, delay_ms)
 
+    def do_limit(self, **fields: object) -> None:
+        limit = self._proxies[self._client].limit
+        assert limit is not None, "the client was started without a limit"
+        limit.update(fields)
+        # The view gets another `hold_after`, and keeps its generation.
+        self._max_attempts += 1
+        self.do_node("policy", "PATCH", {"policy": {"max_attempts": self._max_attempts}})
+
     def do_refuse(self, status: int, **problem: object) -> None:
         self._proxies[self._client].refusals.append({"status": status, **problem})
 
@@ -274,7 +294,13 @@ class Run:
                 self.do_node(f"/v1/circuits/{self._id}/{command}")
             proxy.set("pass")
 
-        timer = Timer(after_ms / 1000, open_and_close)
+        self._run_after(after_ms, open_and_close)
+
+    def do_later(self, after_ms: int, path: str, body: Json | None = None) -> None:
+        self._run_after(after_ms, partial(self.do_node, f"/v1/circuits/{self._id}/{path}", body=body))
+
+    def _run_after(self, ms: int, action: Callable[[], object]) -> None:
+        timer = Timer(ms / 1000, action)
         self._owner.callback(timer.cancel)
         timer.start()
 
