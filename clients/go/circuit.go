@@ -2,6 +2,7 @@ package brama
 
 import (
 	"cmp"
+	"context"
 	"strings"
 	"time"
 	"unicode"
@@ -125,8 +126,26 @@ func (c *Circuit) Name() string { return c.gate.Name().Identifier }
 func (c *Circuit) Scope() string { return c.gate.Name().Scope }
 
 // State is the state by which this process decides now. It needs no request. It is closed until
-// the cluster has answered, and while an adaptive circuit has stopped its fleet.
+// the cluster has answered, and while an adaptive circuit has stopped its fleet. So a consumer
+// of a queue pauses by [Circuit.WaitReady] instead.
 func (c *Circuit) State() State { return State(c.gate.CurrentState()) }
+
+// ReadyIn is the time until this process should try its next call, or 0 if it should do so now.
+// It does not wait, makes no request, and counts as no call. The next call can still be rejected.
+//
+// It is positive while the circuit is open or forced open, or while this client is suspended. In a
+// half-open circuit, and while an adaptive one has stopped its fleet, it is positive for 0.5 to 5 s
+// after a rejection. A limit or a ramp leaves it at 0. It is 5 s if the pause has no known end.
+func (c *Circuit) ReadyIn() time.Duration { return c.gate.ReadyIn() }
+
+// WaitReady waits until [Circuit.ReadyIn] is 0, and then returns nil. That needs no call, so a
+// consumer of a queue can wait here before each message, and its next call can be the probe.
+//
+// The error is that of ctx, also if ctx has ended before, or else [ErrClosed] if [Client.Close] has
+// ended the wait. A closed client does not wait. [Config.Timeout] does not limit the wait.
+func (c *Circuit) WaitReady(ctx context.Context) error {
+	return c.gate.WaitReady(ctx, c.client.runtime.Life())
+}
 
 func isName(text string) bool {
 	return text != "" && len(text) <= 255 && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)

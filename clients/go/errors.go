@@ -22,7 +22,7 @@ var (
 	ErrTooManyRequests = errors.New("brama: the circuit admits only some calls")
 	// ErrConfig matches the errors about an invalid setting, name or policy.
 	ErrConfig = base.ErrConfig
-	// ErrClosed matches the errors of requests that [Client.Close] has prevented or ended.
+	// ErrClosed matches the errors of requests and waits that [Client.Close] has prevented or ended.
 	ErrClosed = base.ErrClosed
 	// ErrDropped says that the client has given up outcomes. Its log has the cause.
 	ErrDropped = base.ErrDropped

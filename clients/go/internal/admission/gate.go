@@ -66,6 +66,7 @@ type Gate struct {
 	load         load
 	backlog      backlog
 	advice       advice
+	backoff      backoff // After a rejection by the view. The breaker has its own.
 	runs         []run
 	// With report.Rates: the calls of this generation, and when their rate causes the next report.
 	recent       window

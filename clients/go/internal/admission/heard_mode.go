@@ -70,6 +70,15 @@ func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {
 	return until
 }
 
+// wouldAwaitView reports whether awaitView would make a new call wait. It changes nothing.
+func (g *Gate) wouldAwaitView(now base.Instant) bool {
+	if g.env.Cluster.IsUnreachable() || (g.heard.isFinal && now < g.view.modeUntil) {
+		return false
+	}
+	asks := g.view.missing() && (now < g.offlineAt || g.awaitsMode(now))
+	return now < min(g.staleUntil, g.offlineAt) || (asks && (g.needsRegistration(now) || now < g.awaitViewUntil))
+}
+
 // awaitsMode reports whether the circuit is new, and a node without a quorum can tell its mode.
 // Its first calls then wait even while the client is offline.
 func (g *Gate) awaitsMode(now base.Instant) bool {

@@ -25,6 +25,8 @@ type offlineBreaker struct {
 	window  window
 	// A view, a hold or a suspension has opened the breaker, and it has not closed since.
 	inherited bool
+	// backoff ends when the breaker opens, closes or is replaced.
+	backoff backoff
 }
 
 func (b *offlineBreaker) open(reason string, until base.Instant) {
@@ -58,7 +60,7 @@ func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Insta
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == base.UnreachableReject:
 		// A call that cannot wait for the first view is rejected before the state is known.
-		return g.rejectIn(base.StateOpen, causeOffline, "the cluster does not decide about this circuit now", RetryHint{pause: time.Second})
+		return g.rejectIn(base.StateOpen, causeOffline, "the cluster does not decide about this circuit now", RetryHint{pause: offlineRetry})
 	case choice == base.UnreachableAllow || b.state == base.StateClosed:
 		return g.current, 0
 	case b.state == base.StateOpen:

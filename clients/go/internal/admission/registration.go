@@ -72,9 +72,14 @@ func (g *Gate) OnRegistered() {
 	})
 }
 
+// needsRegistration reports whether the next call of a missing circuit registers it.
+func (g *Gate) needsRegistration(now base.Instant) bool {
+	return !g.unregistered && g.awaitViewUntil == 0 && now >= g.registerAt
+}
+
 // awaitRegistration registers a missing circuit. It returns until when calls wait for its view.
 func (g *Gate) awaitRegistration(now base.Instant) base.Instant {
-	if !g.unregistered && g.awaitViewUntil == 0 && now >= g.registerAt {
+	if g.needsRegistration(now) {
 		g.awaitViewUntil = now.Add(g.env.Settings.AcquireTimeout)
 		g.env.Requester.Register(g)
 	}

@@ -109,6 +109,7 @@ func (g *Gate) awaitRampEnd(now base.Instant) {
 // countRejection counts the call that reject has refused, and returns its error.
 func (g *Gate) countRejection(now base.Instant) error {
 	g.rejections.Add(1)
+	g.backOff(now)
 	if cause := g.rejection.Cause; cause != causeForced && cause != causeRamp && cause != causeShedding {
 		g.own.add(1, false, &g.view.offline, now)
 	}

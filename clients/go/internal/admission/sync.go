@@ -153,6 +153,9 @@ func (g *Gate) replaceView(v view, now base.Instant) {
 	if v.admit == base.AdmitAsk && (isNew || g.view.admit != base.AdmitAsk) {
 		g.askAt = now.Add(base.Jitter(g.env.Cluster.CrowdDelay(), 0, 1))
 	}
+	if isNew || v.modeUntil != 0 || v.admit != g.view.admit || v.rejection.Down != g.view.rejection.Down {
+		g.backoff = backoff{}
+	}
 	g.renewTerms(isNew, v.rejection.Down)
 	if g.view = v; !v.missing() {
 		g.seen = v.revision

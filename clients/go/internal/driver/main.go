@@ -132,6 +132,15 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 		return d.begin(ctx, circuit, c.Call)
 	case "end":
 		d.end(c)
+	case "ready_in":
+		result["ready_in_ms"] = (circuit.ReadyIn() + time.Millisecond - 1).Milliseconds()
+	case "wait_ready":
+		ctx, cancel := context.WithTimeout(ctx, c.Timeout.duration())
+		defer cancel()
+		if err = circuit.WaitReady(ctx); errors.Is(err, context.DeadlineExceeded) {
+			return answer{"ready": false}, nil
+		}
+		result["ready"] = true
 	case "flush":
 		err = d.client.Flush(ctx)
 	case "status":
