@@ -45,15 +45,22 @@ class FactList:
         return facts in _SILENT or (failure.error_class, facts.key()) in self._entries or self._fits(facts)
 
     def add(self, failure: Failure, count: int) -> None:
-        if (facts := failure.facts) in _SILENT or not count:
-            return
-        if earlier := self._entries.pop(key := (failure.error_class, facts.key()), None):
+        if count and failure.facts not in _SILENT:
+            self._add(failure.error_class, failure.facts, count, failure.duration)
+
+    def extend(self, other: "FactList") -> None:
+        """Adds the entries of another list, as far as they fit."""
+        for entry in other._entries.values():
+            self._add(*entry)
+
+    def _add(self, error_class: str, facts: Facts, count: int, duration: float) -> None:
+        if earlier := self._entries.pop(key := (error_class, facts.key()), None):
             count += earlier.failures
         elif self._fits(facts):
             self._free_bytes -= facts.size()
         else:
             return
-        self._entries[key] = _Entry(failure.error_class, facts, count, failure.duration)
+        self._entries[key] = _Entry(error_class, facts, count, duration)
 
     def to_json(self, with_load: bool) -> list[Json]:
         entries = self._entries.values()

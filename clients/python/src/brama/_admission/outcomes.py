@@ -42,8 +42,7 @@ class Tally:
             counts["trailing_failures"] += count
             counts["longest_failures"] = max(counts["longest_failures"], counts["trailing_failures"])
             counts["leading_failures"] += 0 if counts["successes"] else count
-            if error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
-                self.classes[error_class] += count
+            self._count_class(error_class, count)
         if (code := _RUN_CODES.get(kind)) is not None:
             self.calls += count
             self._extend_order(code, count)
@@ -62,12 +61,22 @@ class Tally:
         counts["failures"] += failures
         counts["successes"] += size - failures
         self.calls += size
-        if failures and error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
-            self.classes[error_class] += failures
+        self._count_class(error_class, failures)
         self.lacks_order |= not with_order or len(self.order) > _MAX_RUNS
         if not self.lacks_order:
             for run in islice(_RUN.finditer(calls), _MAX_RUNS + 1):
                 self._extend_order(calls[run.start()], run.end() - run.start())
+
+    def add_totals(self, other: "Tally") -> None:
+        """Adds the counts and the classes of other calls, but not their order."""
+        for kind in KINDS:
+            self.add(kind, other.counts[kind])
+        for error_class, count in other.classes.items():
+            self._count_class(error_class, count)
+
+    def _count_class(self, error_class: str, count: int) -> None:
+        if count and error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
+            self.classes[error_class] += count
 
     def _extend_order(self, code: int, count: int) -> None:
         if self.order and self.order[-1] % 4 == code:
@@ -163,9 +172,10 @@ class Outcomes:
             self.period = Item()
         for item in [item for item in self.items if item.began < before and not item.permit]:
             self.items.remove(item)
-            for kind in KINDS:
-                self.old.summary.add(kind, item.summary.counts[kind])
-                self.old.results.add(kind, item.results.counts[kind])
+            # The totals tell wrong requests from other failures by their classes and facts.
+            self.old.summary.add_totals(item.summary)
+            self.old.results.add_totals(item.results)
+            self.old.facts.extend(item.facts)
             self.old.has_slow |= item.has_slow
             self.old.failure = item.failure or self.old.failure
 
