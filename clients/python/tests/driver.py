@@ -1,6 +1,7 @@
 """The driver of this client. tests/conformance/README.md specifies its commands."""
 
 import json
+import math
 import os
 import sys
 import time
@@ -133,6 +134,12 @@ class Driver:
             ms = rejected.retry_after and rejected.retry_after * 1000
             return {"admitted": False, "reason": rejected.reason, "retry_after_ms": ms}
         return {"admitted": True}
+
+    def ready_in(self, name: Json) -> Json:
+        return {"ready_in_ms": math.ceil(self._circuit(name).ready_in() * 1000)}
+
+    def wait_ready(self, name: Json, timeout_ms: int) -> Json:
+        return {"ready": self._circuit(name).wait_ready(timeout_ms / 1000)}
 
     def health(self) -> Json:
         return asdict(self._client.health())

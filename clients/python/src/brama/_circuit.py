@@ -11,7 +11,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 
 from ._admission.decide import awaits_view
 from ._admission.gate import Gate
-from ._api import commands
+from ._api import commands, ready
 from ._api.attempt import Attempt, caller_of, waiting
 from ._api.decorator import decorate, run
 from ._api.later import run_async
@@ -144,6 +144,25 @@ class Circuit:
                         gate.check(now)
                         return gate.state.name_at(now)
                 (runtime.inline.work if runtime.inline else wakeup.wait)(seconds)
+
+    def ready_in(self) -> float:
+        """The seconds until this process should try its next call, or 0 for now. Always finite.
+
+        It never blocks, makes no request, and reserves nothing, so that call can still be rejected.
+        A limit and a ramp are no pause. A circuit is ready before its first call.
+        """
+        return ready.ready_in(self._gate())
+
+    def wait_ready(self, timeout: float) -> bool:
+        """Waits until `ready_in` is 0, for at most `timeout` seconds. Returns whether it is.
+
+        Closing the client ends the wait. Raises `ConfigError` if `timeout` is no number.
+        """
+        return ready.wait(self._gate(), timeout)
+
+    async def wait_ready_async(self, timeout: float) -> bool:
+        """Like `wait_ready`, for asyncio and trio. It never blocks the event loop."""
+        return await ready.wait_async(self._gate(), timeout)
 
     def register(self, timeout: float | None = None) -> None:
         """Registers the circuit now, also after somebody has unregistered it.

@@ -105,7 +105,7 @@ def _decide_offline(
     shared, state = gate.shared, gate.state
     if max(state.unanswered_at, gate.permits.ask_at) <= now < state.offline_at:
         shared.work_queue.acquire(gate.key)  # The call does not wait for the answer.
-    if (choice := gate.offline_choice()) == "reject":
+    if (choice := state.offline_choice()) == "reject":
         raise _reject(gate, "open", "the cluster does not decide about this circuit now", 1, now)
     if choice == "allow" or breaker.state_at(now) == "closed":
         return state.ticket
@@ -157,6 +157,7 @@ def _shed(gate: Gate, now: float) -> Rejected:
 def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
     """`cause` is that of a rejection by the view, unless it is the state."""
     gate.recorder.count_rejection(now)
+    gate.readiness.on_rejection(wait, gate.watched, now)
     if cause not in ("forced", "ramp", "shedding"):
         gate.state.own_breaker.add(1, False, gate.state.view.offline, now)
     if gate.state.breaker and not gate.shared.standalone:

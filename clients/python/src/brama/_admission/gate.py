@@ -14,6 +14,7 @@ from .._outcome.verdict import Failure, Kind
 from .backlog import Backlog
 from .offline_breaker import OfflineBreaker
 from .permits import Permits
+from .readiness import Readiness
 from .recorder import Recorder
 from .registration import Registration
 from .rejection_log import Rejections
@@ -44,6 +45,7 @@ class Gate:
         self.waiters: set[Callable[[], None]] = set()
         self.rejections = Rejections(str(self))
         self.backlog = Backlog()
+        self.readiness = Readiness(shared, self.state, self.registration)
 
     def __str__(self) -> str:
         return " / ".join(self.name.values())
@@ -54,11 +56,6 @@ class Gate:
     def is_probing(self) -> bool:
         with self.shared.lock:
             return (self.state.breaker or self.state).probes.is_probing()
-
-    def offline_choice(self) -> str:
-        """What decides offline: "local" (the offline breaker), "allow" or "reject"."""
-        alone = self.state.suspended or self.shared.alone
-        return "local" if alone else self.shared.settings.on_unreachable
 
     # The end of a call
 
@@ -156,7 +153,7 @@ class Gate:
     def _note_end_of_rejections(self, breaker: OfflineBreaker | None, now: float) -> None:
         view = self.state.view
         if breaker:
-            choice = self.offline_choice()
+            choice = self.state.offline_choice()
             admits_all = choice == "allow" or (choice == "local" and breaker.state == "closed")
         else:
             is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
@@ -170,6 +167,7 @@ class Gate:
         self.refresh(self.shared.now())
         for wake in tuple(self.waiters):
             wake()
+        self.readiness.on_change()
 
     # News from the session
 

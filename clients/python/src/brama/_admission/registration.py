@@ -53,9 +53,12 @@ class Registration:
             wanted["register"] = self.message()
         return wanted
 
+    def can_register(self, now: float) -> bool:
+        return not self.unregistered and self.asked_at is None and now >= self._retry_at
+
     def register(self, now: float) -> None:
         """Asks for a circuit that is missing, unless that is useless."""
-        if not self.unregistered and self.asked_at is None and now >= self._retry_at:
+        if self.can_register(now):
             self.ask(now)
 
     def ask(self, now: float) -> None:

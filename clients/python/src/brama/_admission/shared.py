@@ -49,6 +49,8 @@ class Shared:
         self.settings, self.standalone = settings, standalone
         # Whether the client is standalone or closed.
         self.alone = standalone
+        # How often the client was closed. Each time ends the waits for readiness that have begun.
+        self.closings = 0
         self.pid = os.getpid()
         # No thread holds the lock during I/O. It is reentrant, because a finalizer or a signal
         # handler can end a call.

@@ -70,6 +70,11 @@ class State:
         """Whether neither the cluster nor a mode decides."""
         return (now >= self.offline_at or now >= self.unanswered_at) and now >= self.view.mode_until
 
+    def offline_choice(self) -> str:
+        """What decides offline: "local" (the offline breaker), "allow" or "reject"."""
+        alone = self.suspended or self._shared.alone
+        return "local" if alone else self._shared.settings.on_unreachable
+
     def offline_breaker(self, now: float) -> OfflineBreaker | None:
         """The breaker of this process, if it decides now."""
         if self.heard and now >= self.offline_at:

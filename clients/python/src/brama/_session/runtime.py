@@ -253,8 +253,10 @@ class Runtime:
             was_alone, shared.alone, self.needs_caller = shared.alone, True, not shared.standalone
             for condition in (self._reports_changed, self._requests_changed, self._feeds_changed):
                 condition.notify_all()
+            shared.closings += 1
             for gate in self.gates.values():
                 gate.set_offline_at(-inf)
+                gate.readiness.on_change()
             listeners = list(shared.listeners)
         for connection in self.link.connections():
             connection.stop()
