@@ -2,6 +2,7 @@ package brama
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -172,6 +173,31 @@ func TestFurtherFactsBeginABoundedNumberOfItems(t *testing.T) {
 		equal(t, len(entries), entriesPerItem)
 		equal(t, entries[0].Codes[0], fmt.Sprint("code", index*entriesPerItem))
 	}
+}
+
+func TestOldAndLateWrongRequestsCountAsSuch(t *testing.T) {
+	config := clusterConfig(t)
+	config.ReportInterval = time.Minute
+	circuit := connectedWith(t, config, Settings{Policy: Policy{Adaptive: On}})
+	// The first is a wrong request by its class, and the second by its facts.
+	errs := []error{&StatusError{404}, sql.ErrNoRows, errBoom}
+	var late []*Call
+	for _, err := range errs {
+		call, rejection := circuit.Allow(background)
+		must(t, rejection)
+		late = append(late, &call)
+		circuit.Do(background, func(context.Context) error { return err })
+	}
+	circuit.gate.OnNewCluster() // All calls so far become old.
+	for index, call := range late {
+		call.Done(errs[index])
+	}
+	found := status(t, circuit)
+	var counted struct {
+		WrongRequests int `json:"wrong_requests"`
+	}
+	must(t, json.Unmarshal(found.Data, &counted))
+	equal(t, [2]int{int(found.Totals.Failures), counted.WrongRequests}, [2]int{6, 4})
 }
 
 func TestOnlyAnAdaptiveCircuitCountsA403WithRetryAfter(t *testing.T) {

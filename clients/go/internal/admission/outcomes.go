@@ -77,11 +77,8 @@ type tally struct {
 
 func (t *tally) count(o *outcome.Outcome, count uint64, withOrder bool) {
 	t.add(o.Kind, count)
-	if o.Class != "" && (len(t.classes) < MaxClasses || t.classes[o.Class] > 0) {
-		if t.classes == nil {
-			t.classes = map[string]uint64{}
-		}
-		t.classes[o.Class] += count
+	if o.Class != "" {
+		t.countClass(o.Class, count)
 	}
 	if last := len(t.order) - 1; !withOrder || o.Kind > outcome.Slow || last >= maxRuns {
 		return
@@ -89,6 +86,24 @@ func (t *tally) count(o *outcome.Outcome, count uint64, withOrder bool) {
 		t.order[last] += 4 * uint32(count)
 	} else {
 		t.order = append(t.order, 4*uint32(count)+uint32(o.Kind))
+	}
+}
+
+// countClass leaves out a new class if the tally has no room.
+func (t *tally) countClass(class string, count uint64) {
+	if len(t.classes) < MaxClasses || t.classes[class] > 0 {
+		if t.classes == nil {
+			t.classes = map[string]uint64{}
+		}
+		t.classes[class] += count
+	}
+}
+
+// merge adds the calls and the classes of the other tally, and loses their order.
+func (t *tally) merge(other *tally) {
+	t.addTotals(&other.counts)
+	for class, count := range other.classes {
+		t.countClass(class, count)
 	}
 }
 
@@ -194,7 +209,8 @@ func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Insta
 	return &w.items[len(w.items)-1]
 }
 
-// expire gives old outcomes generation 0. Probes stay: the node knows if their permits are valid.
+// expire gives old outcomes generation 0. They keep their classes and facts, by which the totals
+// tell wrong requests from failures. Probes stay: the node knows if their permits are valid.
 func (w *outcomes) expire(before base.Instant) {
 	if w.period.began != 0 && w.period.began < before {
 		w.period = item{}
@@ -205,8 +221,9 @@ func (w *outcomes) expire(before base.Instant) {
 			index++
 			continue
 		}
-		w.old.calls.addTotals(&i.calls.counts)
-		w.old.results.addTotals(&i.results.counts)
+		w.old.calls.merge(&i.calls)
+		w.old.results.merge(&i.results)
+		w.old.facts.AddAll(i.facts, i.results.classes)
 		w.old.hasSlow = w.old.hasSlow || i.hasSlow
 		if i.results.Failures > 0 {
 			w.old.lastFailure = i.lastFailure
@@ -261,6 +278,11 @@ func (w *outcomes) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < MaxOldItems; {
 		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.Text()}}
 		part.calls, part.results = tally{counts: old.calls.takeTotals()}, tally{counts: old.results.takeTotals()}
+		// Classes and facts describe all failures, so they need an item that has all.
+		if old.results.Failures == 0 {
+			part.calls.classes, part.results.classes, part.facts = old.calls.classes, old.results.classes, old.facts
+		}
+		old.calls.classes, old.results.classes, old.facts = nil, nil, nil
 		if old.calls.Total() == 0 {
 			*old = item{}
 		}

@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -22,4 +23,23 @@ func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
 	waiting.expire(base.Never)
 	equal(t, len(waiting.old.lastFailure.Reason) <= 2048, true)
 	equal(t, outcome.PublicReason(waiting.old.lastFailure.Reason), outcome.PublicReason(long))
+}
+
+func TestOldOutcomesKeepTheClassesAndFactsThatFitIntoAnItem(t *testing.T) {
+	var waiting outcomes
+	for round := range 2 * 20 {
+		o := outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Class: fmt.Sprint(400 + round/2), Facts: &outcome.Facts{}}}
+		i := waiting.itemFor(&grant{generation: 1}, o.Kind, "", 1)
+		i.count(&o, 1, false)
+		i.facts.Add(&o.Failure, 0)
+		waiting.expire(base.Never)
+	}
+	old := waiting.take(base.Name{}, &base.Reporting{}, 1, true)[0]
+	equal(t, fmt.Sprint(*old.Generation, old.Summary.Failures, len(old.Classes), len(old.Facts)), "0 40 16 16")
+	equal(t, fmt.Sprint(old.Classes["400"], " ", old.Facts[0].Class, " ", old.Facts[0].Failures), "2 400 2")
+
+	// No part may have more failures of a class than it has failures.
+	waiting.old.count(&outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Class: "404"}}, maxCount+1, false)
+	parts := waiting.take(base.Name{}, &base.Reporting{}, 1, true)
+	equal(t, fmt.Sprint(len(parts), len(parts[0].Classes), len(parts[1].Classes)), "2 0 0")
 }

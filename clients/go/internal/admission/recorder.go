@@ -237,7 +237,7 @@ func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
 	if !g.env.Settings.Standalone {
 		i.lastFailure = o.Failure
 	}
-	if w := &g.outcomes; o.Facts != nil && i != &w.old && len(w.items) <= maxItemsWithFacts {
+	if w := &g.outcomes; o.Facts != nil && (i == &w.old || len(w.items) <= maxItemsWithFacts) {
 		i.facts.Add(&o.Failure, o.DurationMs)
 	}
 }

@@ -32,8 +32,21 @@ func (e FactEntries) HasRoomFor(f *Failure) bool {
 
 // Add counts a failure that has facts. It drops new facts if all entries are taken.
 func (e *FactEntries) Add(f *Failure, durationMs uint32) {
-	entry := factEntry{f.Facts, f.Class, 1, durationMs}
-	if index := e.indexOf(f); index >= 0 {
+	e.put(factEntry{f.Facts, f.Class, 1, durationMs})
+}
+
+// AddAll is Add for the entries of another item. classes are those for which that had room.
+func (e *FactEntries) AddAll(other FactEntries, classes map[string]uint64) {
+	for _, entry := range other {
+		if classes[entry.class] == 0 {
+			entry.class = ""
+		}
+		e.put(entry)
+	}
+}
+
+func (e *FactEntries) put(entry factEntry) {
+	if index := e.indexOf(&Failure{Class: entry.class, Facts: entry.Facts}); index >= 0 {
 		entry.failures += (*e)[index].failures
 		*e = slices.Delete(*e, index, index+1)
 	}
