@@ -58,17 +58,14 @@ func TestHowCallsCount(t *testing.T) {
 }
 
 func TestAPassedDeadlineIsAFailureOfTheClassTimeout(t *testing.T) {
-	circuit := standalone(t, Settings{Policy: Policy{Classes: map[string]int{"timeout": 1}}})
-	// A deadline that passes before the call begins counts as nothing, and a stall as ignored.
-	eventually(t, "a failure", func() bool {
-		ctx, cancel := context.WithTimeout(background, 10*time.Millisecond)
-		circuit.Do(ctx, func(ctx context.Context) error {
-			<-ctx.Done()
-			return errBoom
-		})
-		cancel()
-		return status(t, circuit).Totals.Failures == 1
+	circuit := openedByATimeout(t, 0)
+	ctx, cancel := context.WithTimeout(background, 10*time.Millisecond)
+	defer cancel()
+	circuit.Do(&inTime{Context: ctx}, func(ctx context.Context) error {
+		<-ctx.Done()
+		return errBoom
 	})
+	equal(t, status(t, circuit).Totals, Totals{Failures: 1})
 	equal(t, circuit.State(), StateOpen)
 }
 

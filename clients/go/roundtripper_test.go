@@ -64,13 +64,10 @@ func TestTheTransportCountsResponsesAndCancellations(t *testing.T) {
 
 func TestTheTimeoutOfAnHTTPClientIsAFailure(t *testing.T) {
 	url := dependency(t, func() {})
-	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off, Classes: map[string]int{"timeout": 1}}})
-	client := &http.Client{Transport: &Transport{Circuit: circuit}, Timeout: 20 * time.Millisecond}
-	// The time can be over before the call begins, and the process can stall.
-	eventually(t, "a call", func() bool {
-		_, err := client.Get(url + "/hang")
-		return err != nil && status(t, circuit).Totals.Failures > 0
-	})
+	circuit := openedByATimeout(t, 0)
+	client := &http.Client{Transport: beginsInTime{&Transport{Circuit: circuit}}, Timeout: 20 * time.Millisecond}
+	_, err := client.Get(url + "/hang")
+	equal(t, err != nil, true)
 	equal(t, circuit.State(), StateOpen)
 }
 
@@ -149,19 +146,14 @@ func TestATimeoutInTheLocalPoolIsIgnoredOnlyBesideASuccess(t *testing.T) {
 	must(t, err)
 	go base.RoundTrip(request)
 	receive(t, busy)
-	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off, Classes: map[string]int{"timeout": 1}}})
-	client := &http.Client{Transport: &Transport{Circuit: circuit, Base: base}, Timeout: 500 * time.Millisecond}
+	circuit := openedByATimeout(t, 0)
+	client := &http.Client{Transport: beginsInTime{&Transport{Circuit: circuit, Base: base}}, Timeout: 500 * time.Millisecond}
 
 	trace := &httptrace.ClientTrace{GetConn: func(string) { circuit.Do(background, succeed) }}
-	eventually(t, "a call", func() bool {
-		client.Do(request.WithContext(httptrace.WithClientTrace(background, trace)))
-		return status(t, circuit).Totals.Successes > 0
-	})
-	equal(t, status(t, circuit).Totals.Failures, 0)
-	eventually(t, "a failure", func() bool {
-		client.Get(url + "/200")
-		return circuit.State() == StateOpen
-	})
+	client.Do(request.WithContext(httptrace.WithClientTrace(background, trace)))
+	equal(t, status(t, circuit).Totals, Totals{Successes: 1, Ignored: 1})
+	client.Get(url + "/200")
+	equal(t, circuit.State(), StateOpen)
 }
 
 func TestAMalformedResponseIsAFailure(t *testing.T) {
@@ -185,15 +177,13 @@ func TestABodyThatHangsIsATimeout(t *testing.T) {
 	url := dependency(t, func() {})
 	for title, limits := range map[string][2]time.Duration{"client": {100 * time.Millisecond, 0}, "circuit": {0, 100 * time.Millisecond}} {
 		t.Run(title, func(t *testing.T) {
-			circuit := standalone(t, Settings{Timeout: limits[1], Policy: Policy{MaxAttempts: Off, Classes: map[string]int{"timeout": 1}}})
-			client := &http.Client{Transport: &Transport{Circuit: circuit}, Timeout: limits[0]}
-			eventually(t, "a failure", func() bool {
-				if response, err := client.Get(url + "/body"); err == nil {
-					io.ReadAll(response.Body)
-					response.Body.Close()
-				}
-				return circuit.State() == StateOpen
-			})
+			circuit := openedByATimeout(t, limits[1])
+			client := &http.Client{Transport: beginsInTime{&Transport{Circuit: circuit}}, Timeout: limits[0]}
+			if response, err := client.Get(url + "/body"); err == nil {
+				io.ReadAll(response.Body)
+				response.Body.Close()
+			}
+			equal(t, circuit.State(), StateOpen)
 		})
 	}
 }

@@ -1,32 +1,32 @@
+//go:build go1.25
+
 package integration
 
 import (
 	"context"
-	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	brama "brama.example/brama.git/clients/go"
 	"golang.org/x/sync/errgroup"
 )
 
-func TestAnErrgroupOfLongCallsClosesAHalfOpenCircuit(t *testing.T) {
-	var cases errgroup.Group
-	for _, count := range []int{4, 30} {
-		for _, takes := range []time.Duration{400 * time.Millisecond, 700 * time.Millisecond} {
-			circuit := opensAtOnce(t, map[string]int{"timeout": brama.Ignored}) // For a busy machine.
-			must(t, circuit.Open(background, "test", time.Millisecond))
-			cases.Go(func() error {
-				for deadline := time.Now().Add(time.Minute); circuit.State() != brama.StateClosed; time.Sleep(time.Millisecond) {
-					if err := fanOut(circuit, count, takes); time.Now().After(deadline) {
-						return fmt.Errorf("%d calls of %v: %w", count, takes, err)
+func TestAnErrgroupClosesAHalfOpenCircuitInItsSecondRound(t *testing.T) {
+	for _, count := range []int{3, 30} {
+		for _, takes := range []time.Duration{200 * time.Millisecond, 400 * time.Millisecond, 700 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				circuit := opensAtOnce(t, nil)
+				must(t, circuit.Open(background, "test", time.Millisecond))
+				time.Sleep(time.Millisecond)
+				for round, expected := range []brama.State{brama.StateHalfOpen, brama.StateClosed} {
+					if err := fanOut(circuit, count, takes); circuit.State() != expected {
+						t.Fatalf("round %d of %d calls of %v: %s, %v", round+1, count, takes, circuit.State(), err)
 					}
 				}
-				return nil
 			})
 		}
 	}
-	must(t, cases.Wait())
 }
 
 func fanOut(circuit *brama.Circuit, count int, takes time.Duration) error {

@@ -15,7 +15,6 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/sony/gobreaker/v2"
 	"golang.org/x/oauth2/clientcredentials"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -101,27 +100,5 @@ func TestNoBodyOfAResponseBecomesAReason(t *testing.T) {
 	}
 	if reason := circuit.Do(background, login).(*brama.RejectedError).Reason; reason != "oauth2.RetrieveError: HTTP 400 Bad Request" {
 		t.Fatal(reason)
-	}
-}
-
-func TestAnErrgroupClosesAHalfOpenCircuit(t *testing.T) {
-	circuit := opensAtOnce(t, nil)
-	must(t, circuit.Open(background, "test", time.Millisecond))
-	work := func(ctx context.Context) error {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(200 * time.Millisecond):
-			return nil
-		}
-	}
-	for deadline := time.Now().Add(time.Minute); circuit.State() != brama.StateClosed; time.Sleep(time.Millisecond) {
-		group, ctx := errgroup.WithContext(background)
-		for range 3 {
-			group.Go(func() error { return circuit.Do(ctx, work) })
-		}
-		if err := group.Wait(); time.Now().After(deadline) {
-			t.Fatal(err)
-		}
 	}
 }

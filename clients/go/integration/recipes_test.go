@@ -82,19 +82,19 @@ func dial(t *testing.T, address string, options ...grpc.DialOption) *grpc.Client
 	return conn
 }
 
-// opensBy is a circuit that only one failure of this class opens.
+// opensBy is a circuit that only one failure of this class opens. Its client is closed, so it finds
+// no stall of the machine, after which it would ignore a timeout.
 func opensBy(t *testing.T, class string) *brama.Circuit {
-	policy := brama.Policy{MaxAttempts: brama.Off, Classes: map[string]int{class: 1}}
-	return bramatest.NewClient(t).MustCircuit(brama.Settings{Name: "pay", Policy: policy})
+	client, policy := bramatest.NewClient(t), brama.Policy{MaxAttempts: brama.Off, Classes: map[string]int{class: 1}}
+	must(t, client.Close(background))
+	return client.MustCircuit(brama.Settings{Name: "pay", Policy: policy})
 }
 
-// untilOpen repeats the call, since a timeout is ignored if the machine stalls.
-func untilOpen(t *testing.T, circuit *brama.Circuit, call func() error) {
+// isOpenAfter takes the error of a call.
+func isOpenAfter(t *testing.T, circuit *brama.Circuit, err error) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); circuit.State() != brama.StateOpen; {
-		if err := call(); time.Now().After(deadline) {
-			t.Fatal("the circuit stays closed after", err)
-		}
+	if circuit.State() != brama.StateOpen {
+		t.Fatal("the circuit stays closed after", err)
 	}
 }
 
@@ -105,18 +105,16 @@ func TestTheCodesOfGRPCAreClasses(t *testing.T) {
 	for number := int32(1); number <= 16; number++ {
 		circuit := opensBy(t, strings.Replace(code.Code_name[number], "DEADLINE_EXCEEDED", "timeout", 1))
 		conn := dial(t, address, grpc.WithUnaryInterceptor(guard(circuit)))
-		untilOpen(t, circuit, func() error { return conn.Invoke(background, fmt.Sprint("/test/", number), message, nil) })
+		isOpenAfter(t, circuit, conn.Invoke(background, fmt.Sprint("/test/", number), message, nil))
 	}
 
 	// The guard does not see this deadline.
 	circuit, conn := opensBy(t, "timeout"), dial(t, address)
-	untilOpen(t, circuit, func() error {
-		return circuit.Do(background, func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
-			defer cancel()
-			return fmt.Errorf("cannot pay: %v", conn.Invoke(ctx, "/test/hang", message, nil))
-		})
-	})
+	isOpenAfter(t, circuit, circuit.Do(background, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
+		defer cancel()
+		return fmt.Errorf("cannot pay: %v", conn.Invoke(ctx, "/test/hang", message, nil))
+	}))
 }
 
 func TestCancellationsAndMistakesOfGRPCCallersAreIgnored(t *testing.T) {

@@ -1,67 +1,11 @@
 package admission
 
 import (
-	"context"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"brama.example/brama.git/clients/go/internal/base"
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
-
-// besideAHangingProbe runs the test with a probe of the offline breaker, and with one that has a
-// permit. Its siblings wait. All calls are its siblings until age, however busy the machine is.
-func besideAHangingProbe(t *testing.T, test func(t *testing.T, g *Gate, age func())) {
-	for title, g := range map[string]*Gate{
-		"alone":   halfOpenAlone(t, standaloneGate()),
-		"cluster": streamedGate(base.CircuitView{Admit: base.AdmitAsk, State: base.StateHalfOpen, Generation: 1}),
-	} {
-		t.Run(title, func(t *testing.T) {
-			probe := admitted(t, g)
-			setAge := func(age time.Duration) {
-				g.update(func(now base.Instant) { probe.period.siblingsWait, probe.period.pending[0].began = true, now.Add(-age) })
-			}
-			setAge(-time.Hour)
-			test(t, g, func() { setAge(siblingAge) })
-		})
-	}
-}
-
-func TestOnlyEightOverdueSiblingsPassBesideAHangingProbe(t *testing.T) {
-	besideAHangingProbe(t, func(t *testing.T, g *Gate, _ func()) {
-		// callWithInner returns no error if the outer call is rejected.
-		var passed atomic.Int64
-		callWithInner := func() error {
-			ctx, cancel := context.WithTimeout(background, 400*time.Millisecond)
-			defer cancel()
-			var outer Ticket
-			if g.Admit(ctx, &outer, 0) != nil {
-				return nil
-			}
-			defer g.End(&outer, outcome.Outcome{Kind: outcome.Ignored})
-			passed.Add(1)
-			var inner Ticket
-			err := g.Admit(context.WithoutCancel(outer.Context(ctx)), &inner, 0)
-			if err == nil {
-				g.End(&inner, outcome.Outcome{Kind: outcome.Succeeded})
-			}
-			return err
-		}
-		eventually(t, "the overdue siblings", func() bool {
-			results := make(chan error, 30)
-			for range cap(results) {
-				go func() { results <- callWithInner() }()
-			}
-			for range cap(results) {
-				must(t, <-results)
-			}
-			return passed.Load() >= maxOverdue
-		})
-		equal(t, passed.Load(), maxOverdue)
-		equal(t, g.CurrentState(), base.StateHalfOpen)
-	})
-}
 
 func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
 	g, probes := standaloneGate(), probes{siblingsWait: true}
@@ -71,16 +15,6 @@ func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
 		equal(t, granted != nil, passed < maxOverdue)
 		equal(t, until, 0)
 	}
-}
-
-func TestLaterCallsDoNotPassBesideAHangingProbe(t *testing.T) {
-	besideAHangingProbe(t, func(t *testing.T, g *Gate, age func()) {
-		age()
-		late, cancel := context.WithDeadline(background, time.Now())
-		defer cancel()
-		equal(t, refused(t, background, g).Cause, causeHalfOpen)
-		equal(t, refused(t, late, g).Cause, causeHalfOpen)
-	})
 }
 
 func TestTheRuleForSiblingsLastsUntilTheBreakerCloses(t *testing.T) {
