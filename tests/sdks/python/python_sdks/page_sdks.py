@@ -102,10 +102,55 @@ def _check_jobs(page: Any) -> None:
     def is_rejected_and_returns() -> bool:
         """On a busy machine, the job can miss the open period."""
         page.model.open(expiry=2)
-        assert page.reply.delay(_MESSAGES).get(timeout=_PATIENCE / 2) == "Hello"
+        # Earlier rejections have used up nothing.
+        job = page.reply.apply_async([_MESSAGES], retries=len(page.DELAYS))
+        assert job.get(timeout=_PATIENCE / 2) == "Hello"
         return bool(page.model.status().rejected)
 
     until(is_rejected_and_returns, patience=_PATIENCE)
+
+
+def _check_delays_of_jobs(page: Any) -> None:
+    """`apply` runs a job with its retries in this process, and skips their waits."""
+
+    def run(prepare: Callable[[int], object]) -> tuple[Any, list[float]]:
+        """`prepare` gets the number of each try. Returns the job's result and its waits."""
+        waits = list[float]()
+
+        def on_retry(reason: Any, **_: object) -> None:
+            waits.append(reason.when)
+            prepare(len(waits))
+
+        prepare(0)
+        page.celery.signals.task_retry.connect(on_retry)
+        try:
+            return page.reply.apply(kwargs={"messages": _MESSAGES}).result, waits
+        finally:
+            page.celery.signals.task_retry.disconnect(on_retry)
+
+    def fail(answer: Answer) -> None:
+        page.model.reset()
+        _answers.append(answer)
+
+    def outage(number: int) -> None:
+        """Forty rejections, and then each try of the job is a call of the trickle."""
+        if number == 0:
+            page.model.open(expiry=3600)
+        elif number == 1:
+            page.model.open(expiry="never")
+        elif 40 <= number < 45:
+            fail(_OPENAI["overloaded"])
+        elif number == 45:
+            page.model.reset()
+
+    result, waits = run(outage)
+    assert result == "Hello", result
+    assert waits[:40] == [300, *(min(number, 30) for number in range(2, 41))], waits
+    assert sum(waits[40:]) > 600, waits
+    result, waits = run(lambda _: fail(_OPENAI["overloaded"]))
+    assert (str(result)[:15], waits) == ("Error code: 503", list(page.DELAYS)), (result, waits)
+    result, waits = run(lambda _: fail(_OPENAI["invalid"]))
+    assert (str(result)[:15], waits) == ("Error code: 400", []), (result, waits)
 
 
 def check(owner: ExitStack, folder: Path) -> None:
@@ -119,4 +164,5 @@ def check(owner: ExitStack, folder: Path) -> None:
     _check_failed_calls(page)
     start_worker(owner, folder, page.__name__, processes=1)
     _check_jobs(page)
+    _check_delays_of_jobs(page)
     _check_rejected_calls(page)
