@@ -1,0 +1,1 @@
+"""Runs the consumers of examples/queues with real brokers. ../README.md describes the cases."""
