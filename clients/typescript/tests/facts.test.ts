@@ -152,6 +152,27 @@ test("equal facts share an entry, the newest comes last, and entries are bounded
   );
 });
 
+test("old outcomes keep their classes and facts, within the limits of an item", async () => {
+  const failOld = (...rounds: object[][]): Promise<Item[]> =>
+    itemsOf(async (circuit) => {
+      for (const errors of rounds) {
+        for (const fields of errors) (await circuit.acquire()).fail(error(fields));
+        circuit.gate.recorder.outcomes.expire(Infinity);
+      }
+    });
+  const missing = { status: 404, code: "missing" };
+  const [old, ...others] = await failOld([missing, { status: 503 }], [missing]);
+  assert.deepEqual([old?.generation, old?.classes, others], [0, { 404: 2, 503: 1 }, []]);
+  assert.deepEqual(old?.facts, [{ class: "404", failures: 2, status: 404, codes: ["missing"] }]);
+
+  const many = Array.from({ length: 20 }, (_, index) => [{ status: 400 + index, code: "wrong" }]);
+  const [full] = await failOld(...many);
+  assert.deepEqual(
+    [full?.summary.failures, Object.keys(full?.classes ?? {}).length, full?.facts?.length],
+    [20, 16, 16],
+  );
+});
+
 test("the facts of large groups fit into a request", async () => {
   const member = (name: string): object => ({ name: name.padEnd(128, "x") });
   const items = await itemsOf(async (circuit) => {

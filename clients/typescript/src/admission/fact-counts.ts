@@ -20,14 +20,19 @@ export class FactCounts {
   /** A new entry needs `hasRoom`, which says whether the report can take one. */
   add(failure: Failure, duration: number | undefined, hasRoom: () => boolean): void {
     const key = keyOf(failure);
-    const known = this.entries.get(key);
-    if (!known && (this.entries.size >= MAX_ENTRIES || !hasRoom())) return;
-    const failures = (known?.failures ?? 0) + 1;
-    const entry: wire.FailureFacts = { class: failure.errorClass, failures, ...failure.facts };
+    if (!this.entries.has(key) && (this.entries.size >= MAX_ENTRIES || !hasRoom())) return;
+    const entry: wire.FailureFacts = { class: failure.errorClass, failures: 1, ...failure.facts };
     if (duration !== undefined) entry.duration_ms = Math.min(Math.ceil(duration), MAX_DURATION);
-    if (!known) this.bytes += JSON.stringify(entry).length;
-    this.entries.delete(key);
-    this.entries.set(key, entry);
+    this.put(key, entry);
+  }
+
+  /** Takes over the entries of another item. `hasClass` says which classes that has counted. */
+  addAll(other: FactCounts, hasClass: (name: string) => boolean): void {
+    for (const [key, entry] of other.entries) {
+      if (hasClass(entry.class)) this.put(key, { ...entry });
+      // The key ends with the class.
+      else this.put(key.slice(0, key.length - entry.class.length), { ...entry, class: "" });
+    }
   }
 
   /** `classes` are those of the item. A failure whose class has found no room there has none. */
@@ -35,6 +40,16 @@ export class FactCounts {
     return Array.from(this.entries.values(), (entry) =>
       Object.hasOwn(classes, entry.class) ? entry : { ...entry, class: "" },
     );
+  }
+
+  /** New facts are left out if all entries are taken. */
+  private put(key: string, entry: wire.FailureFacts): void {
+    const known = this.entries.get(key);
+    if (known) entry.failures += known.failures;
+    else if (this.entries.size >= MAX_ENTRIES) return;
+    else this.bytes += JSON.stringify(entry).length;
+    this.entries.delete(key);
+    this.entries.set(key, entry);
   }
 }
 

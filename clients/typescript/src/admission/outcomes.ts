@@ -56,6 +56,16 @@ export class Tally {
     }
   }
 
+  /** Adds the calls and the classes of `other`, without their order. */
+  addTotals(other: Tally): void {
+    for (const kind of KINDS) this.add(kind, other[kind]);
+    for (const [name, count] of other.classes ?? []) this.countClass(name, count);
+  }
+
+  hasClass(name: string): boolean {
+    return !!this.classes?.has(name);
+  }
+
   counts(): wire.Counts {
     return withoutZeros({
       ...Object.fromEntries(KINDS.map((kind) => [kind, this[kind]])),
@@ -207,25 +217,26 @@ export class Outcomes {
   }
 
   addFacts(item: Item, failure: Failure, duration: number | undefined): void {
-    const hasRoom = (): boolean =>
-      [...this.full, this.totals, ...this.items].reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) <
-      MAX_FACTS;
-    (item.facts ??= new FactCounts()).add(failure, duration, hasRoom);
+    (item.facts ??= new FactCounts()).add(failure, duration, () => this.hasRoomForFacts());
   }
 
-  /** Gives old outcomes generation 0. Probes stay: the node knows if their permits are valid. */
+  /**
+   * Gives old outcomes generation 0. They keep their classes and facts, by which the totals tell
+   * wrong requests from failures. Probes stay: the node knows if their permits are valid.
+   */
   expire(before: number): void {
     if (this.period.began < before) this.period = new Item(0);
     if ((this.items[0]?.began ?? Infinity) >= before) return;
     const isOld = (item: Item): boolean => item.began < before && !item.permit;
     for (const item of this.items.filter(isOld)) {
-      for (const kind of KINDS) {
-        this.old.summary.add(kind, item.summary[kind]);
-        this.old.results.add(kind, item.results[kind]);
-      }
-      this.old.hasSlow ||= item.hasSlow;
+      const { old } = this;
+      old.summary.addTotals(item.summary);
+      old.results.addTotals(item.results);
+      if (item.facts)
+        (old.facts ??= new FactCounts()).addAll(item.facts, (name) => item.results.hasClass(name));
+      old.hasSlow ||= item.hasSlow;
       item.shorten();
-      this.old.failure = item.failure ?? this.old.failure;
+      old.failure = item.failure ?? old.failure;
     }
     this.items = this.items.filter((item) => !isOld(item));
   }
@@ -251,6 +262,11 @@ export class Outcomes {
       const empty = report.rates && item.generation ? new Item(0) : undefined;
       return { began: item.began, item: item.encode(name, report, item === withSample ? period : empty) };
     });
+  }
+
+  private hasRoomForFacts(): boolean {
+    const all = [...this.full, this.totals, ...this.items];
+    return all.reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) < MAX_FACTS;
   }
 }
 
