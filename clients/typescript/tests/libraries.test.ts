@@ -26,7 +26,8 @@ import {
   type Policy,
   RejectedError,
 } from "../src/index.js";
-import { block, HOST, listen, reservePort, until } from "./support.js";
+import { withoutStalls } from "./fake-time.js";
+import { HOST, listen, reservePort } from "./support.js";
 
 /** The types of node-fetch do not know `exactOptionalPropertyTypes`. */
 type NodeFetchSignal = NonNullable<NodeFetchInit["signal"]>;
@@ -41,20 +42,14 @@ const hang = origin.then((text) => `${text}/hang`);
 after(() => server.closeAllConnections());
 const http = axios.create({ proxy: false });
 
-/** Whether a circuit that only failures of this class open is open after the attempt. */
-async function opens(errorClass: string, attempt: Attempt): Promise<boolean> {
-  const policy = { maxAttempts: "off", classes: { [errorClass]: 1 } } as const;
-  const circuit = new Client({ standalone: true }).circuit("pay", { policy });
-  await attempt(circuit).catch(String);
-  const { state, ignored } = await circuit.status();
-  // A stall of the machine makes the client ignore a timeout. Nothing else may vary.
-  if (ignored === 0 || circuit.gate.context.clock.stalls.total === 0)
-    assert.equal(state, "open", String(attempt));
-  return state === "open";
-}
-
+/** Each attempt opens a circuit that only failures of this class open. */
 async function failsAs(errorClass: string, ...attempts: Attempt[]): Promise<void> {
-  for (const attempt of attempts) await until(() => opens(errorClass, attempt));
+  const policy = { maxAttempts: "off", classes: { [errorClass]: 1 } } as const;
+  for (const attempt of attempts) {
+    const circuit = withoutStalls(new Client({ standalone: true })).circuit("pay", { policy });
+    await attempt(circuit).catch(String);
+    assert.equal(circuit.state, "open", String(attempt));
+  }
 }
 
 async function areIgnored(...attempts: Attempt[]): Promise<void> {
@@ -258,18 +253,6 @@ describe("SDKs", () => {
       await assert.rejects(circuit.call(action));
       assert.equal(circuit.state, state, JSON.stringify(classes));
     }
-  });
-
-  test("a timeout after a stall is ignored, also under the name of its rule", async () => {
-    const circuit = circuitWith({ classes: { TimeoutError: 1 } });
-    // The machine can be slow without a stall, and then the call counts.
-    await until(async () => {
-      await circuit.reset();
-      const call = assert.rejects(circuit.call(() => new Promise(String), { timeout: 10 }));
-      block(500);
-      await call;
-      return circuit.state === "closed";
-    });
   });
 
   test("no body of a response becomes a reason", async () => {

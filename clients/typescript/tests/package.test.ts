@@ -8,7 +8,7 @@ import { before, test } from "node:test";
 import { promisify } from "node:util";
 
 import { VERSION } from "../src/session/cluster.js";
-import { Cluster, temporaryFolder, until } from "./support.js";
+import { Cluster, temporaryFolder } from "./support.js";
 
 const source = join(__dirname, "../..");
 const readme = readFileSync(join(source, "README.md"), "utf8");
@@ -22,9 +22,9 @@ async function run(command: string, args: string[], cwd = folder): Promise<strin
   return (await promisify(execFile)(command, args, { cwd, env, timeout: 300_000 })).stdout;
 }
 
-function runProgram(file: string, code: string): Promise<string> {
+function runProgram(file: string, code: string, options: string[] = []): Promise<string> {
   writeFileSync(join(folder, file), code);
-  return run(process.execPath, [file]);
+  return run(process.execPath, [...options, file]);
 }
 
 before(async () => {
@@ -38,11 +38,14 @@ before(async () => {
 test("the first example protects a call, and reports it when it ends", async () => {
   const [first = ""] = examples;
   assert(first.trim().split("\n").length <= 5);
-  // On a busy machine, the node can need more than the second that a process waits at its end.
-  await until(async () => {
-    assert.equal(await runProgram("first.mjs", first), "charged 100\n");
-    return !!(await cluster.circuit("payments"))?.totals.successes;
-  });
+  // A process waits for a second at its end. With this clock, that is enough for a busy node.
+  const slowClock = join(folder, "slow-clock.cjs");
+  writeFileSync(
+    slowClock,
+    "const real = performance.now.bind(performance); performance.now = () => real() / 40;",
+  );
+  assert.equal(await runProgram("first.mjs", first, ["--require", slowClock]), "charged 100\n");
+  assert.equal((await cluster.circuit("payments"))?.totals.successes, 1);
   assert.equal((await cluster.circuit("payments"))?.policy.adaptive, true);
 });
 

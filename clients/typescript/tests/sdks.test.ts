@@ -23,7 +23,8 @@ import {
   guardFetch,
   isolate,
 } from "../src/index.js";
-import { Cluster, listen, temporaryFolder, until } from "./support.js";
+import { withoutStalls } from "./fake-time.js";
+import { Cluster, listen, temporaryFolder } from "./support.js";
 
 const CHAT = { model: "model", messages: [] };
 const server = createServer(({ url = "" }, response) => {
@@ -50,7 +51,7 @@ before(async () => {
     outfile,
   });
   Minified = (createRequire(__filename)(outfile) as { OpenAI: typeof OpenAI }).OpenAI;
-  client = new Client((await Cluster.start()).options);
+  client = withoutStalls(new Client((await Cluster.start()).options));
 });
 after(() => server.closeAllConnections());
 after(() => client.close(1));
@@ -94,11 +95,8 @@ test("a signal proves an abort, also in a minified bundle", async () => {
   for (const action of actions) {
     for (const reason of [undefined, new Error("the user has left")])
       assert.equal(await aborted(action, reason), "ignored");
-    // A stall of the machine makes the client ignore a timeout.
-    await until(
-      async () => (await aborted(action, new DOMException("", "TimeoutError"))) === "timeout timeout",
-    );
-    await until(async () => (await aborted(action, undefined, { dropLimit: 0 })) === "timeout timeout");
+    assert.equal(await aborted(action, new DOMException("", "TimeoutError")), "timeout timeout");
+    assert.equal(await aborted(action, undefined, { dropLimit: 0 }), "timeout timeout");
   }
 });
 

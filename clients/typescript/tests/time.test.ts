@@ -12,7 +12,8 @@ import { promisify } from "node:util";
 import { OwnBreaker } from "../src/admission/own-breaker.js";
 import { OfflineRules } from "../src/admission/view.js";
 import { CircuitBreaker, Client } from "../src/index.js";
-import { block, listen, PATIENCE, temporaryFolder, until } from "./support.js";
+import { FakeTime } from "./fake-time.js";
+import { block, listen, PATIENCE, temporaryFolder } from "./support.js";
 
 test("timeouts are ignored if other code has blocked the event loop", async () => {
   const client = new Client({ standalone: true });
@@ -24,26 +25,33 @@ test("timeouts are ignored if other code has blocked the event loop", async () =
   assert.deepEqual([state, ignored], ["closed", 8]);
 });
 
-test("a timeout counts if the event loop was blocked for less than half of the call", async () => {
-  const circuit = new Client({ standalone: true }).circuit("pay", {
-    timeout: 2000,
-    policy: { maxAttempts: 1 },
-  });
-  // A stall of the machine can still make the client ignore one of these calls.
-  await until(async () => {
-    const call = assert.rejects(circuit.call(() => new Promise(String)));
-    block(500);
-    await call;
-    return circuit.state === "open";
-  });
+test("a timeout counts unless a stall has taken over half of the call, also under its rule", async (t) => {
+  const time = new FakeTime(t);
+  for (const policy of [{ maxAttempts: 1 }, { classes: { TimeoutError: 1 } }]) {
+    for (const [blocked, state] of [
+      [1100, "open"],
+      [1101, "closed"],
+    ] as const) {
+      const circuit = new Client({ standalone: true }).circuit("pay", { timeout: 2000, policy });
+      const call = assert.rejects(circuit.call(() => new Promise(String)));
+      // The first 100 ms are the planned gap between two ticks.
+      time.block(blocked);
+      await time.run(call);
+      assert.equal(circuit.state, state);
+    }
+  }
 });
 
-test("the time for which an action itself blocks is no stall", async () => {
-  const hang = (): unknown => execFileSync("sleep", ["60"], { timeout: 500 });
+test("the time for which an action itself blocks is no stall", async (t) => {
+  const time = new FakeTime(t);
+  const hang = (): unknown => {
+    time.block(500);
+    return execFileSync("sleep", ["60"], { timeout: 1 });
+  };
   for (const action of [hang, () => nextTurn().then(hang)]) {
     const circuit = new Client({ standalone: true }).circuit("pay", { policy: { classes: { timeout: 1 } } });
-    // A stall of the machine can still make the client ignore one of these calls.
-    await until(() => circuit.call(action).then(Boolean, () => circuit.state === "open"));
+    await assert.rejects(circuit.call(action));
+    assert.equal(circuit.state, "open");
   }
 });
 
