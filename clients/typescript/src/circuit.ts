@@ -2,13 +2,16 @@
 
 import { admit } from "./admission/decide.js";
 import type { Gate } from "./admission/gate.js";
+import { readyIn, waitReady } from "./admission/readiness.js";
 import type { Declaration } from "./admission/registration.js";
 import { Finisher } from "./api/finisher.js";
 import { guard, type Plan } from "./api/guard.js";
 import { type Timeouts, timeoutsOf } from "./api/timeouts.js";
 import {
+  checkNumber,
   ClusterError,
   type Condition,
+  ConfigError,
   messageOf,
   refuseUnknown,
   RejectedError,
@@ -83,6 +86,13 @@ export interface CallOptions {
   signal?: AbortSignal | null | undefined;
 }
 
+export interface WaitOptions {
+  /** The longest wait in milliseconds. With 0, there is none. Default: no limit. */
+  timeout?: number | undefined;
+  /** An abort ends the wait, which then rejects with the signal's reason. */
+  signal?: AbortSignal | null | undefined;
+}
+
 /** A circuit of the fleet. `Client.circuit` creates it. */
 export class Circuit {
   readonly name: string;
@@ -114,6 +124,39 @@ export class Circuit {
     const time = gate.context.clock.now();
     gate.state.feed?.need(time);
     return gate.state.at(time);
+  }
+
+  /**
+   * The milliseconds until this process should try its next call, or 0 if it should do so now. It
+   * makes no request, and counts as no call. The next call can still be rejected.
+   *
+   * The time is positive while the circuit is open or forced open, or while this client is
+   * suspended. In a half-open circuit, and while an adaptive one has stopped its fleet, it is
+   * positive for 0.5 to 5 s after a rejection. Without a stream, that holds for an open circuit,
+   * too. A limit or a ramp leaves it at 0. It is 5 s if the pause has no known end.
+   */
+  readyIn(): number {
+    const gate = this.#gateInUse();
+    return gate ? readyIn(gate, gate.context.clock.now()) : 0;
+  }
+
+  /**
+   * Waits until `readyIn` is 0, and says whether it is. That needs no call, so a consumer of a
+   * queue can wait here before each message, and its next call can be the probe.
+   *
+   * The wait keeps the process alive. It also ends after `timeout`, and when the client is closed.
+   * Rejects with the reason of `signal`, also if that has aborted before, and with a `ConfigError`
+   * for an invalid option.
+   */
+  async waitReady(options: WaitOptions = {}): Promise<boolean> {
+    if (typeof options !== "object")
+      throw new ConfigError("waitReady takes options, such as { timeout: 1000 }");
+    refuseUnknown({ ...options }, ["timeout", "signal"], "a wait");
+    const { timeout = Infinity, signal } = { ...options };
+    checkNumber("timeout", timeout, 0, Infinity);
+    signal?.throwIfAborted();
+    const gate = this.#gateInUse();
+    return gate ? waitReady(gate, timeout, signal ?? undefined) : true;
   }
 
   /**
@@ -238,6 +281,12 @@ export class Circuit {
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  #gateInUse(): Gate | undefined {
+    const { runtime } = this.client;
+    if (this.#gate?.context !== runtime.context) this.#gate = runtime.findGate(this.declaration);
+    return this.#gate;
   }
 
   async #request(action: string, command?: object): Promise<wire.Status> {

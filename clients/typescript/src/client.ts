@@ -29,6 +29,7 @@ export interface SubscribeOptions {
    * The types or subtypes of events, or `[]` for all. Default: `["state_change"]`.
    * `condition_change` selects the events with which the fleet starts and stops rejecting calls,
    * with any policy. `condition_updated` selects all other changes of the replicated condition.
+   * Events are for people and dashboards. A consumer of a queue pauses by `Circuit.waitReady`.
    */
   events?: readonly string[] | undefined;
   /** The cursor of an earlier event. Default: from now on. */

@@ -161,7 +161,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
   test("a view with shedding admits its share, whatever its ramp", () => {
     const { gate } = new Client({ standalone: true }).circuit("shed");
     const shedding = { share: 0.25, reason: "overloaded" };
-    gate.state.feed = { offlineAt: Infinity, need: () => 0 };
+    gate.state.feed = { offlineAt: Infinity, awaitUntil: 0, need: () => 0 };
     gate.onView({ name: gate.name, admit: "all", shedding, ramp: { total_ms: 1e9, min: 0 } }, true);
     const answers = Array.from({ length: 4000 }, () => admit(gate, Infinity, undefined, false));
     const rejections = answers.filter((answer) => answer instanceof RejectedError);
@@ -175,7 +175,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const view = { name: circuit.gate.name, admit: "all", report: { load: true } } as const;
     const limit = { shedding: { share: 0, reason: "overloaded" }, limit: { running: 1, share: 1 } };
     for (const { gate } of [circuit, other]) {
-      gate.state.feed = { offlineAt: Infinity, need: () => 0 };
+      gate.state.feed = { offlineAt: Infinity, awaitUntil: 0, need: () => 0 };
       gate.onView(view, true);
     }
     const passes = (): Promise<boolean> => circuit.call(() => true).catch(() => false);

@@ -171,6 +171,10 @@ async function run(command: Command): Promise<object> {
     case "end":
       end(command);
       return {};
+    case "ready_in":
+      return { ready_in_ms: circuit(command).readyIn() };
+    case "wait_ready":
+      return { ready: await circuit(command).waitReady({ timeout: command.timeout_ms }) };
     case "flush":
       return (await client.flush()) ? {} : { error: "not all outcomes are acknowledged" };
     case "status": {

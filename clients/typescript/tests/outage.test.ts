@@ -20,7 +20,7 @@ function logged(lines: string[]): Client {
 
 /** Gives the circuit a view that admits calls, as if it had a node. */
 function show({ gate }: Circuit, view: Partial<wire.View>): void {
-  gate.state.feed = { offlineAt: Infinity, need: () => 0 };
+  gate.state.feed = { offlineAt: Infinity, awaitUntil: 0, need: () => 0 };
   gate.onView({ name: gate.name, admit: "all", ...view }, true);
 }
 

@@ -18,6 +18,8 @@ export interface GateContext {
   readonly closed: boolean;
   /** The client is standalone or closed. */
   readonly alone: boolean;
+  /** The program has closed the client, which can be a standalone one. */
+  readonly hasEnded: boolean;
   /** The latest attempt on each node has failed, so that waiting is in vain. */
   readonly unreachable: boolean;
   /** When the client wrote its first request, or 0. */

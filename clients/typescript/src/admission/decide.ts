@@ -6,6 +6,7 @@ import { awaited } from "../base/time.js";
 import type { Gate } from "./gate.js";
 import type { OfflineBreaker } from "./offline-breaker.js";
 import { PROBE_WAIT_LIMIT, type Probes } from "./probes.js";
+import { backOff, OFFLINE_RETRY } from "./readiness.js";
 import { Ticket } from "./ticket.js";
 import { RETRY_SOON } from "./view.js";
 
@@ -217,7 +218,14 @@ function decideOffline(
   if (now >= Math.max(unansweredAt, gate.permits.askAt) && !gate.state.isOffline(now)) gate.permits.ask();
   const choice = gate.state.offlineChoice();
   if (choice === "reject") {
-    return reject(gate, now, "open", "the cluster does not decide about this circuit now", 1000, "offline");
+    return reject(
+      gate,
+      now,
+      "open",
+      "the cluster does not decide about this circuit now",
+      OFFLINE_RETRY,
+      "offline",
+    );
   }
   const state = gate.state.at(now);
   const cause = suspended ? "suspended" : gate.context.standalone ? undefined : "offline";
@@ -279,6 +287,7 @@ function reject(
   cause?: RejectionCause,
 ): RejectedError {
   gate.recorder.countRejection();
+  backOff(gate, now, delay);
   if (cause !== "forced" && cause !== "ramp" && cause !== "shedding") {
     gate.state.own.add(1, false, gate.state.view.offline, now);
   }

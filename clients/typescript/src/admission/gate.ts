@@ -177,6 +177,9 @@ export class Gate {
     if (isNew && view.admit === "all") state.onClosed();
     // The advice begins when the open period ends, which is before the view says so.
     if (isNew && !(state.view.admit === "none" && view.admit === "ask")) state.advice.reset();
+    const admitsAlike =
+      view.admit === state.view.admit && view.shedding?.isDown === state.view.shedding?.isDown;
+    if (isNew || view.modeUntil || !admitsAlike) state.backoffEnd = 0;
     state.view = view;
     state.cluster = cluster;
     permits.returnUnused(view.generation);

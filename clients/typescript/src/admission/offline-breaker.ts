@@ -14,6 +14,8 @@ export class OfflineBreaker {
   probes = new Probes();
   /** Whether a view, a hold or a suspension has opened the breaker, which has not closed since. */
   inherited = false;
+  /** The end of the pause after a rejection by this breaker. */
+  backoffEnd = 0;
   readonly window = new RateWindow();
 
   constructor(private readonly advice: Advice) {}
@@ -22,6 +24,7 @@ export class OfflineBreaker {
     this.state = state;
     this.reason = reason;
     this.retryAt = retryAt;
+    this.backoffEnd = 0;
     this.probe = undefined;
     this.probes = state === "closed" ? new Probes() : this.probes.next();
     this.window.clear();

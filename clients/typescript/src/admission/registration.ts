@@ -19,8 +19,9 @@ export class Registration {
   seen = 0;
   /** Until this time, calls wait for the answer to the request. 0 without a request. */
   awaitUntil = 0;
+  /** After a refusal, no call registers the circuit before this time. */
+  retryAt = 0;
   private unregistered = false;
-  private retryAt = 0;
   private wasMissing = false;
   private wasCalled = false;
   /** Whether the cluster has answered a registration with `follow`. Only the first one counts. */
@@ -61,6 +62,12 @@ export class Registration {
     if (!this.wasCalled && this.awaitUntil) this.awaitUntil = now + this.waitLimit;
     this.wasCalled = true;
     this.request(now);
+  }
+
+  /** Whether a call that finds no view would wait for the answer to a registration. */
+  isAwaited(now: number): boolean {
+    if (this.awaitUntil) return !this.wasCalled || now < this.awaitUntil;
+    return !this.unregistered && now >= this.retryAt;
   }
 
   /** The program wants the circuit, even if somebody has unregistered it. */

@@ -16,6 +16,8 @@ import { Reporting, type Shedding, type View } from "./view.js";
 export interface ViewSource {
   /** When the circuit begins to decide offline. Infinite while a node answers. */
   readonly offlineAt: number;
+  /** Until this time, calls wait for current views. */
+  readonly awaitUntil: number;
   /** A call needs a view. Returns the time until which it waits for a more current one. */
   need(now: number): number;
 }
@@ -51,6 +53,8 @@ export class CircuitState {
   /** The probes with a permit of the view's generation. */
   probes = new Probes();
   readonly advice = new Advice();
+  /** The end of the pause after a rejection by the view. The breaker has its own. */
+  backoffEnd = 0;
   readonly runs = new Map<string, Run>();
   /** Set while calls wait for the report of a run that can open the circuit. */
   hold: { until: number; reason: string; sent: boolean } | undefined;

@@ -74,6 +74,12 @@ export class Signal {
     });
   }
 
+  /** Calls `listener` at each `notify`, until the returned function is called. */
+  listen(listener: () => void): () => void {
+    this.waiters.add(listener);
+    return () => this.waiters.delete(listener);
+  }
+
   notify(): void {
     for (const wake of this.waiters) wake();
   }

@@ -29,6 +29,8 @@ export class Context implements GateContext, TransportContext {
   readonly standalone: boolean;
   /** The client is standalone or closed. */
   alone: boolean;
+  /** The program has closed the client, which can be a standalone one. */
+  hasEnded = false;
   /** The open connections, which end with the client. */
   readonly connections = new Set<OpenConnection>();
   /** The current session, and the previous one. */

@@ -21,7 +21,7 @@ export abstract class Feed {
   /** When the circuits begin to decide offline. Infinite while a node answers. */
   offlineAt: number;
   /** Until this time, calls wait for current views. */
-  protected awaitUntil = 0;
+  awaitUntil = 0;
   protected readonly work = new Signal();
   private warned = false;
   private offlineTimer: NodeJS.Timeout | undefined;

@@ -75,6 +75,11 @@ export class Runtime {
     return gate;
   }
 
+  /** The gate of a circuit that is in use. Unlike `gate`, this causes no request. */
+  findGate(declaration: Declaration): Gate | undefined {
+    return this.gates.get(wire.keyOf(declaration.name));
+  }
+
   warnOfIgnored(policy: wire.Policy): void {
     if (!this.context.standalone) return;
     for (const option of ignoredOptions(policy)) {
@@ -168,7 +173,8 @@ export class Runtime {
 
   private stop(): void {
     if (!this.context.alone) this.reporter.giveUp("the cluster has not taken them before the close");
-    this.context.alone = true;
+    this.context.alone = this.context.hasEnded = true;
+    for (const gate of this.gates.values()) gate.state.changes.notify();
     this.context.clock.stalls.stop();
     this.context.rejectionLog.stop();
     running.delete(this);
