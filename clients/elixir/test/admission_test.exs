@@ -146,17 +146,15 @@ defmodule Brama.AdmissionTest do
     assert advice.() in 500..750
   end
 
-  # On a busy machine, a cancellation can come too late to blame the rejection.
-  defp cancel_probe(id, opts \\ []),
-    do:
-      eventually(fn ->
-        cancel_round(id, opts, 0) && Brama.Admission.Siblings.wait?(state(id))
-      end)
+  defp cancel_probe(id, opts \\ []) do
+    cancel_round(id, opts, 0)
+    assert Brama.Admission.Siblings.wait?(state(id))
+  end
 
   defp cancel_round(id, opts, delay) do
     [probe, sibling] = together(id, List.duplicate(fn -> hang(id, opts) end, 2))
     Task.await(sibling, 20_000)
-    Process.sleep(delay)
+    if delay == 0, do: delay_rejections(circuit(id)), else: Process.sleep(delay)
     Task.shutdown(probe)
     eventually(fn -> state(id).running.probes == [] end)
   end

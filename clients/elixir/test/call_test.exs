@@ -16,6 +16,7 @@ defmodule Brama.CallTest do
 
   setup %{mode: mode} do
     {:ok, _} = restart_client(mode)
+    without_stalls()
     forward_telemetry([[:brama, :call, :stop]])
     on_exit(fn -> :ok = reset() end)
   end
@@ -62,7 +63,7 @@ defmodule Brama.CallTest do
   test "timeout ends a hanging call, and leaves no message" do
     Process.flag(:trap_exit, true)
     Brama.register("pay", max_attempts: 1, timeout: 20)
-    eventually(fn -> Brama.call("pay", &hang/0) != {:error, :timeout} end)
+    assert Brama.call("pay", &hang/0) == {:error, :timeout}
     assert {:ok, %{state: :open, reason: :timeout}} = Brama.status("pay")
     assert catch_throw(Brama.call("other", fn -> throw(:ball) end, timeout: 600_000)) == :ball
     refute_received {:EXIT, _, _}
@@ -92,7 +93,7 @@ defmodule Brama.CallTest do
       receive do: ({:drawn, number} -> number), after: (0 -> nil)
     end
 
-    assert eventually(fn -> eventually(draw) != eventually(draw) end)
+    assert eventually(draw) != eventually(draw)
   end
 
   test "a rule for the error's type precedes its class", %{mode: mode} do
@@ -146,7 +147,8 @@ defmodule Brama.CallTest do
       assert {outcome(), outcome()} == {:success, :ignored}
     end
 
-    eventually(fn -> catch_exit(Brama.call("db", checkout)) && outcome() == :failure end)
+    catch_exit(Brama.call("db", checkout))
+    assert outcome() == :failure
     assert {:ok, %{state: :open}} = Brama.status("db")
   end
 
@@ -154,7 +156,7 @@ defmodule Brama.CallTest do
     Brama.register("pay", max_attempts: 1)
     assert killed([]) == :ignored
     assert killed(drop_limit: 600_000) == :ignored
-    eventually(fn -> killed(drop_limit: 1) == :failure end)
+    assert killed(drop_limit: 1) == :failure
     assert {:ok, %{state: :open}} = Brama.status("pay")
   end
 
@@ -162,15 +164,16 @@ defmodule Brama.CallTest do
     Brama.register("pay")
     test = self()
 
-    eventually(fn ->
-      spawn(fn ->
-        owner = self()
-        task = Task.async(fn -> Brama.call("pay", fn -> send(owner, test) && hang() end) end)
-        receive do: (^test -> Task.await(task, 10))
-      end)
-
-      outcome() == :failure
+    spawn(fn ->
+      owner = self()
+      task = Task.async(fn -> Brama.call("pay", fn -> send(owner, test) && hang() end) end)
+      receive do: (^test -> :ok)
+      # The exit of a process that is not monitored yet has no reason.
+      :sys.get_state(Brama.Callers, :infinity)
+      Task.await(task, 10)
     end)
+
+    assert outcome() == :failure
   end
 
   test "the crash of an inner task is a failure, and that of the owner is none" do

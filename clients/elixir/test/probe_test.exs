@@ -34,14 +34,12 @@ defmodule Brama.ProbeTest do
   test "once a rejected sibling has cancelled a probe, siblings wait for the next" do
     half_open([])
 
-    # On a busy machine, a cancellation can come too late to blame the rejection.
-    eventually(fn ->
-      {probe, sibling} = pair()
-      assert {:error, %{state: :half_open}} = Task.await(sibling, :infinity)
-      Task.shutdown(probe)
-      eventually(fn -> circuit().running.probes == [] end)
-      Brama.Admission.Siblings.wait?(circuit())
-    end)
+    {probe, sibling} = pair()
+    assert {:error, %{state: :half_open}} = Task.await(sibling, :infinity)
+    delay_rejections(Brama.ConnectionManager.whereis({nil, "pay"}))
+    Task.shutdown(probe)
+    eventually(fn -> circuit().running.probes == [] end)
+    assert Brama.Admission.Siblings.wait?(circuit())
 
     {probe, %{pid: pid} = sibling} = pair()
     eventually(fn -> circuit().admission.siblings != %{} end)

@@ -60,6 +60,26 @@ defmodule Brama.TestNode do
     Application.ensure_all_started(:brama)
   end
 
+  @doc "Until its next start, the client finds no stall. So it excuses no timeout."
+  @spec without_stalls() :: :ok
+  def without_stalls do
+    :sys.suspend(Brama.Stalls, :infinity)
+    # The first slot has the time at which the next tick is due.
+    :atomics.put(:persistent_term.get(Brama.Base.Stalls), 1, Brama.Base.Clock.deadline(3_600_000))
+  end
+
+  @doc "Moves the rejections of siblings to the future, so that any cancellation follows at once."
+  @spec delay_rejections(pid()) :: term()
+  def delay_rejections(circuit) do
+    later = fn {probe, at} -> {probe, at && at + 3_600_000} end
+
+    :sys.replace_state(
+      circuit,
+      fn state -> update_in(state.admission.cancellations.rejected, &Map.new(&1, later)) end,
+      :infinity
+    )
+  end
+
   @doc "A port that refuses connections while the calling process lives."
   @spec refusing_port() :: :inet.port_number()
   def refusing_port do
