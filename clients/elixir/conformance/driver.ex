@@ -93,6 +93,14 @@ defmodule Brama.ConformanceDriver do
     Map.put(counts, :connectivity, List.flatten(:ets.match(__MODULE__, {{:online, :_}, :"$1"})))
   end
 
+  defp run("ready_in", command),
+    do: %{ready_in_ms: Brama.ready_in(identifier(command), scope(command))}
+
+  defp run("wait_ready", command) do
+    opts = [timeout: command["timeout_ms"]] ++ scope(command)
+    %{ready: Brama.wait_ready(identifier(command), opts) == :ok}
+  end
+
   defp run("flush", _), do: Brama.flush(30_000)
 
   defp run("subscribe", command),

@@ -17,7 +17,7 @@ defmodule Brama do
   """
 
   alias Brama.{EventDispatcher, Outcome, Permit, Status}
-  alias Brama.API.{Call, Commands}
+  alias Brama.API.{Call, Commands, Ready}
   alias Brama.Base.Name
   alias Brama.Session.Cluster
 
@@ -97,6 +97,31 @@ defmodule Brama do
   @spec available?(id(), keyword()) :: boolean()
   def available?(identifier, opts \\ []), do: Call.available?(Name.new(identifier, opts))
 
+  @doc """
+  The milliseconds until this VM should try its next call, or 0 if it should do so now.
+
+  Unlike `available?/2`, it takes no probe and counts as no call. It sends no message and registers
+  nothing, so it is 0 for a circuit that this VM does not have. The next call can still be rejected.
+
+  The time is positive while the circuit is open or forced open, or while this VM is suspended. In a
+  half-open circuit, and while an adaptive one has stopped its fleet, it is positive for 0.5 to 5 s
+  after a rejection. A limit or a ramp leaves it at 0. It is 5 s if the pause has no known end.
+  """
+  @spec ready_in(id(), keyword()) :: non_neg_integer()
+  def ready_in(identifier, opts \\ []), do: Ready.ready_in(Name.new(identifier, opts))
+
+  @doc """
+  Waits until `ready_in/2` is 0. That needs no call, so a consumer of a queue can wait here before
+  each message, and its next call can be the probe.
+
+  Takes `:timeout`, which is 5000 by default and can be `:infinity`. An invalid one raises an
+  `ArgumentError`. `close/1` and the end of the application end the wait with `{:error, :closed}`.
+  The wait blocks only the calling process, and leaves no message in its mailbox.
+  """
+  @spec wait_ready(id(), keyword()) :: :ok | {:error, :timeout | :closed}
+  def wait_ready(identifier, opts \\ []),
+    do: Ready.wait(Name.new(identifier, opts), Keyword.get(opts, :timeout, 5_000))
+
   @doc "Reports a successful call. Takes `:metadata`. Does not wait for the cluster."
   @spec success(id(), keyword()) :: :ok | {:error, :not_found}
   def success(identifier, opts \\ []) do
@@ -153,6 +178,7 @@ defmodule Brama do
   calls, with any policy. `:condition_updated` selects all other changes of the replicated
   condition. `:suspension_started` and `:suspension_ended` tell that suspensions reject most calls,
   and `:wrong_requests_started` and `:wrong_requests_ended` that only wrong requests are left.
+  Events are for people and dashboards. A consumer of a queue pauses by `wait_ready/2`.
 
   With `:connection` or `:scope`, this includes circuits that this VM has not registered.
   """

@@ -45,6 +45,14 @@ defmodule Brama.ReadmeTest do
     assert {:ok, %{failure_count: 1, max_attempts: 3}} = Brama.status("search")
   end
 
+  test "the example of a consumer waits for the probe" do
+    restart_client(:standalone)
+    Brama.register("mail")
+    Brama.open_circuit!("mail", expiry: 50)
+    example = Enum.find(examples(), &(&1 =~ "wait_ready"))
+    assert {{:ok, :sent}, _} = Code.eval_string(example, deliver: fn -> {:ok, :sent} end)
+  end
+
   test "the example of a database counts only its failures" do
     restart_client(:standalone)
     example = Enum.find(examples(), &(&1 =~ "repo.transaction"))

@@ -5,8 +5,10 @@ defmodule Brama.Admission.Decide do
   # docs/internals/protocol.md. `Permits`, `Probes` and `Siblings` share the struct of this module.
 
   alias Brama.Permit
-  alias Brama.Admission.{Advice, Backlog, Gate, HeardMode, Load, Permits, Probes}
+  alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes}
   alias Brama.Admission.{Recorder, Running, Siblings, SlotOwner, State, View}
+  alias Brama.Admission.Advice.Backlog
+  alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Settings}
 
@@ -21,12 +23,14 @@ defmodule Brama.Admission.Decide do
   #
   # `backlog` gives shed calls their `retry_after`, and `advice` the calls after an open period.
   #
+  # `waiters` are no callers: they wait until the circuit is ready for a call.
+  #
   # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. In the epoch
   # `siblings_wait_in`, the `cancellations` have shown that rejections cancel probes. Since then,
   # `siblings` wait until the outcome `ended` of a probe is answered. The offline breaker has a mark
   # of its own, because each of its pauses begins another epoch.
   defstruct [:waiting, :asking, :granted, :pause, :siblings_wait_in, :ended] ++
-              [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}] ++
+              [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}, waiters: %Waiters{}] ++
               [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
 
   @type t :: %__MODULE__{}

@@ -9,7 +9,7 @@ defmodule Brama.Admission.Gate do
   # call copies the gate, so it holds an error term only while it rejects all.
   #
   # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker. `down`
-  # says that the fleet is stopped.
+  # says that the fleet is stopped, and `readiness` when a consumer should try its next call.
   #
   # The first rejected call tells the circuit, which tells the log. `@rejecting` has how far that
   # message has come.
@@ -17,11 +17,11 @@ defmodule Brama.Admission.Gate do
   # Cleanups read the gate too, so they wake no idle circuit.
 
   alias Brama.Status
-  alias Brama.Admission.{Decide, WorkQueue}
+  alias Brama.Admission.{Decide, Readiness, WorkQueue}
   alias Brama.Base.{Clock, Name}
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, :slot, :cause, :counts_at, :down] ++
+              [:pause, :slot, :cause, :counts_at, :down, :readiness] ++
               [probing: false, follows: false, options: %{}]
 
   @type t :: %__MODULE__{}
@@ -139,6 +139,7 @@ defmodule Brama.Admission.Gate do
   @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
   def reject(gate, retry_after) do
     count(gate, :rejected)
+    Readiness.back_off(gate.readiness, retry_after)
 
     if :atomics.get(gate.shared, @rejecting) == 0 and
          :atomics.compare_exchange(gate.shared, @rejecting, 0, @told_circuit) == :ok,

@@ -5,7 +5,7 @@ defmodule Brama.Admission.Recorder do
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
-  alias Brama.Admission.{OwnBreaker, Probes, State, View, Window, WorkQueue}
+  alias Brama.Admission.{OwnBreaker, Probes, Readiness, State, View, Window, WorkQueue}
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
   defstruct [
@@ -86,6 +86,7 @@ defmodule Brama.Admission.Recorder do
           pause: circuit.pause,
           slot: Load.slot(circuit.reports.load),
           down: view.shedding[:down],
+          readiness: Readiness.of(circuit, admit, old.readiness),
           probing: Probes.guarded?(circuit),
           options: circuit.options,
           follows: circuit.follows,

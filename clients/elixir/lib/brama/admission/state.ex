@@ -194,9 +194,7 @@ defmodule Brama.Admission.State do
 
   # 3. Offline breaker. Without a breaker, the clause above has the other steps.
   def decision(circuit) do
-    setting =
-      if circuit.offline or circuit.local in [:missing, :hold, :unanswered],
-        do: Settings.get().on_unreachable
+    setting = offline_setting(circuit)
 
     cond do
       mode?(circuit) -> circuit.view.admit
@@ -205,6 +203,13 @@ defmodule Brama.Admission.State do
       circuit.breaker.state == :closed -> :all
       true -> :local_probe
     end
+  end
+
+  @doc "The setting `on_unreachable`, if it applies to the breaker. A suspension ignores it."
+  @spec offline_setting(t()) :: :local | :allow | :reject | nil
+  def offline_setting(circuit) do
+    if circuit.offline or circuit.local in [:missing, :hold, :unanswered],
+      do: Settings.get().on_unreachable
   end
 
   @doc "The cause of the rejections under this decision."

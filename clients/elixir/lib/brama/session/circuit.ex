@@ -10,6 +10,7 @@ defmodule Brama.Session.Circuit do
   alias Brama.{Outcome, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, OfflineBreaker, Permits}
   alias Brama.Admission.{Recorder, Registration, Running, Siblings, State, WorkQueue}
+  alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Recorder.Repeats
   alias Brama.Base.{Clock, Settings}
   alias Brama.Session.{CircuitLink, NodeSearch, RejectionLog, Watcher}
@@ -112,7 +113,7 @@ defmodule Brama.Session.Circuit do
 
   defp request(:give_up, _, circuit) do
     {count, circuit} = Recorder.give_up(circuit)
-    {:reply, count, circuit}
+    {:reply, count, Waiters.wake(circuit, :closed)}
   end
 
   defp request(:wanted, _, circuit), do: {:reply, State.wanted(circuit, :watch), circuit}
@@ -182,7 +183,7 @@ defmodule Brama.Session.Circuit do
       request(
         {:await, :exit, until},
         from,
-        circuit |> Running.cancel_probes() |> Permits.give_back()
+        circuit |> Running.cancel_probes() |> Permits.give_back() |> Waiters.wake(:closed)
       )
 
   defp request({:await, condition, until}, from, circuit) do
@@ -211,6 +212,12 @@ defmodule Brama.Session.Circuit do
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
   defp info({:waited, key}, circuit), do: Decide.waited(circuit, key)
   defp info({:abandoned, permit, cause}, circuit), do: Running.abandon(circuit, permit, cause)
+
+  defp info({:add_waiter, pid, address, seen}, circuit),
+    do: Waiters.add(circuit, pid, address, seen)
+
+  defp info({:remove_waiter, address}, circuit), do: Waiters.remove(circuit, address)
+  defp info({{:waiter_down, address}, _, _, _, _}, circuit), do: Waiters.remove(circuit, address)
 
   defp info({:DOWN, monitor, :process, _, reason}, circuit),
     do: Running.down(circuit, monitor, reason)
@@ -248,6 +255,7 @@ defmodule Brama.Session.Circuit do
     circuit = circuit |> State.advance() |> Recorder.publish()
     circuit = circuit |> Decide.follow_gate() |> Decide.serve()
     circuit = if circuit.running.probes == [], do: circuit, else: Recorder.publish(circuit)
+    circuit = Waiters.follow_gate(circuit)
     if Gate.end_rejections(circuit.gate), do: RejectionLog.admits()
     Gate.put_activity(circuit.gate, Recorder.waiting?(circuit), removable_after(circuit))
     {done, parked} = Enum.split_with(circuit.parked, &(met?(&1, circuit) or in_vain?(&1)))

@@ -1,4 +1,4 @@
-defmodule Brama.Admission.Backlog do
+defmodule Brama.Admission.Advice.Backlog do
   @moduledoc false
   # Spreads the times at which shed calls retry: "Shedding" in docs/internals/protocol.md.
 
