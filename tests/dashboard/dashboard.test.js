@@ -118,7 +118,7 @@ test("every action has a reason and changes the circuit", async () => {
 
   await act(page, "Stop all calls...", { "Half-open after": "1h 30m", Reason: "maintenance" });
   await shows(page, "Down");
-  await page.getByText("It half-opens in 1 h").waitFor();
+  await page.getByText("next probe in 1 h").waitFor();
   const opened = await status();
   assert.equal(opened.last_reason, "maintenance");
   assert.equal(Date.parse(opened.expires_at) - Date.parse(opened.opened_at), 90 * 60_000);
@@ -421,15 +421,17 @@ test("the page says when its node is gone, and continues when it is back", async
   const [node, other] = cluster.nodes;
   const page = await open("/?search=survivor");
   await page.locator(".body .badge.forced").waitFor();
+  const button = page.getByRole("button", { name: "End the mode... survivor" });
+  await button.click();
   await cluster.kill(node);
+  await page.getByRole("dialog").getByText("This node does not answer").waitFor();
+  await page.getByRole("dialog").getByRole("button", { name: "End the mode", disabled: true }).waitFor();
+  await page.keyboard.press("Escape");
   await page.getByText(/Connection lost\. Last update at/).waitFor();
   const link = page.getByRole("link", { name: new URL(other.url).host });
   assert.equal(await link.getAttribute("href"), `${other.url}/?search=survivor`);
   await keepPicture(page, "connection-lost");
-  await page.getByRole("button", { name: "End the mode... survivor" }).click();
-  await page.getByRole("dialog").locator("button.primary").click();
-  await page.getByRole("dialog").getByText("This node does not answer").waitFor();
-  await page.keyboard.press("Escape");
+  assert.deepEqual([await button.isDisabled(), await button.getAttribute("title")], [true, "This node does not answer"]);
   await cluster.request("POST", "/v1/circuits/survivor/mode", { mode: "normal" });
   await cluster.request("POST", "/v1/circuits/survivor/open", { reason: "meanwhile" });
   cluster.begin(node);

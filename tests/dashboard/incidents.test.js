@@ -14,6 +14,7 @@ import { binary, Cluster, PATIENCE_MS } from "./cluster.js";
 /** A suspension needs a minute, and a node that gives up a limit tries again after two. */
 const STEP_MS = 5 * PATIENCE_MS;
 const CIRCUITS = ["keys", "model", "search"];
+const LIMIT = /Each replica may begin|The fleet may run/;
 /** The time after which the successes of a circuit are regular, and a margin. */
 const REGULAR_MS = 7_000;
 
@@ -87,10 +88,21 @@ test("an adaptive circuit counts its stops, and a limit shows what was measured"
   await until(async () => /before_limit +[\d.]+ successes\/s.*\n +under_limit +[\d.]+ successes\/s/.test(await brama("status", "search")));
   for (const label of ["Before the limit", "Under the limit"]) await says(label, /^[\d.]+ successes a second.*measured for/);
   await page.locator("figcaption").getByText(/limited [1-9]/).waitFor();
+  await page.locator(".meaning", { hasText: LIMIT }).waitFor();
   await fitsScreens("overload");
 
   behave("search dead");
   await page.locator("figcaption").getByText(/stopped [1-9]/).waitFor();
+  // The stop has a limit too, which only paces its probes.
+  await until(async () => {
+    const { condition, limit } = (await cluster.request("GET", "/v1/circuits/search")).circuit;
+    return condition === "down" && limit?.rate > 0;
+  });
+  assert.doesNotMatch(await page.locator(".meaning", { hasText: /^Calls are stopped/ }).innerText(), LIMIT);
+  await page.getByRole("link", { name: "Circuits" }).click();
+  const row = page.locator(".body .row", { hasText: "search" });
+  await row.getByText(/^stopped for an outage$/).waitFor();
+  await row.getByRole("link").click();
   behave("search working");
   await page.getByRole("table", { name: "Earlier incidents" }).getByText(/^Under the limit: /).first().waitFor();
   await until(async () => /under the limit [\d.]+ successes/.test(await brama("incidents", "search")));

@@ -184,7 +184,7 @@ test("one click shows since when a circuit is down, why, and from which hosts", 
   const { permits: [{ answer }] } = await prober.sync({ acquire: [{ name: nameOf("payments") }] });
   const probe = { name: nameOf("payments"), generation: answer.generation, permit_id: answer.permit_id };
   await prober.sync({ items: [{ ...probe, outcomes: ["failure"], reason: "the probe timed out" }] });
-  await row("payments").getByText(/^open for .* more$/).waitFor();
+  await row("payments").getByText(/^next probe in /).waitFor();
   assert.ok(Date.parse((await status()).opened_at) >= Date.parse(start) + 1_000);
   assert.equal(await row("payments").locator(".since small").textContent(), inTokyo(start));
 

@@ -122,11 +122,13 @@ test("the page says who is signed in, and offers only what the token allows", as
   const enabled = () => page.locator("main button:enabled:not([aria-pressed])").allInnerTexts();
   assert.deepEqual(await enabled(), []);
   assert.equal(await page.title(), "(1 down) Brama");
+  await page.getByText('"Change several": This needs the role operate.').waitFor();
   await keepPicture(page, "observer");
   await page.getByRole("link", { name: "shop_db" }).click();
   await page.getByText("opened by hand", { exact: true }).waitFor();
   assert.deepEqual(await enabled(), ["Show", "Try another policy..."]);
   assert.equal(await page.getByRole("button", { name: "Allow calls..." }).getAttribute("title"), "This needs the role operate");
+  await page.getByText("Disabled: This needs the role operate.").waitFor();
   await page.goto(`${URL_OF_NODE}/clients`);
   await page.getByText("No client is connected").waitFor();
   await context.close();

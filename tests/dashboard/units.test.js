@@ -8,12 +8,13 @@ import { readEvents } from "../../crates/dashboard/assets/event-stream.js";
 import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../crates/dashboard/assets/format.js";
 import { Model } from "../../crates/dashboard/assets/model.js";
 import { changeText, changesIn, eventChangeText, originText } from "../../crates/dashboard/assets/policy.js";
-import { problemsOf } from "../../crates/dashboard/assets/problems.js";
+import { isOnlyStalled, problemsOf } from "../../crates/dashboard/assets/problems.js";
 import { RecentEvents, repeats } from "../../crates/dashboard/assets/recent-events.js";
+import { drawing } from "../../crates/dashboard/assets/stalls.js";
 import { detail, failures, happened, interventions, meaning, stretches } from "../../crates/dashboard/assets/state.js";
 import { suspectText, suspectsOf, suspensions } from "../../crates/dashboard/assets/suspensions.js";
 import { fittingRange, marks, scale } from "../../crates/dashboard/assets/axes.js";
-import { callsIn, failingSince, shownFigures, trafficIn } from "../../crates/dashboard/assets/traffic.js";
+import { callsIn, failingSince, shownFigures, shownRates, trafficIn } from "../../crates/dashboard/assets/traffic.js";
 
 test("durations are written as they are read", () => {
   for (const [ms, text] of /** @type {[number, string][]} */ ([
@@ -533,4 +534,66 @@ test("each stop and each limit counts once", () => {
   assert.equal(interventions(events), "stopped 2 times, limited 1 time");
   assert.equal(interventions([], { shedding: events[1].shedding }), "stopped 1 time, limited 0 times");
   assert.equal(interventions([event("a", "circuit_opened", {})]), "opened 1 time");
+});
+
+test("a stop for an outage names no limit, also while it recovers", () => {
+  const limit = { total: 1, rate: 0.3 };
+  for (const [condition, cause] of [["down", "outage"], ["limited", "outage"], ["down", "overload"]]) {
+    const stopped = circuit("a", { condition, limit, admitted_share: 0.02, shedding: { share: 0.01, cause, reason: "it fails", capacity: 7 } });
+    assert.doesNotMatch(`${detail(stopped, NOW)} ${meaning(stopped, NOW)}`, /0\.3|limit|a second/, `${condition} ${cause}`);
+  }
+});
+
+test("an open circuit counts down to its probe, and not beyond", () => {
+  const text = (/** @type {number} */ ms) => detail(circuit("a", { state: "open", expires_at: new Date(NOW + ms).toISOString() }), NOW);
+  assert.deepEqual([text(10_000), text(-3_000)], ["next probe in 10 s", "next probe is due"]);
+});
+
+test("rates and shares agree in a stop", () => {
+  const stopped = circuit("a", { condition: "down", shedding: { share: 0.01, cause: "outage" }, admitted_share: 0.007138934651290499 });
+  for (let made = 0.1; made < 2; made += 0.07) {
+    const calls = traffic(1, { calls_per_second: made, rejected_per_second: 63 });
+    const figures = shownFigures(stopped, calls, NOW);
+    assert.equal(figures?.unsuccessful, 1);
+    assert.ok(shownRates(calls, figures).made < 0.5);
+  }
+});
+
+/**
+ * The traffic of a circuit whose newest steps of 5 seconds have these calls. The last one is over.
+ * @param {number[]} calls
+ * @param {[number, number][]} stalls In seconds from the start of the first step.
+ */
+function stalledTraffic(calls, stalls) {
+  const time = (/** @type {number} */ seconds) => new Date(1_000_000 + 1_000 * seconds).toISOString();
+  const none = [...calls, 0].map(() => 0);
+  const entry = traffic(0, { calls_per_second: 99, series: { calls: [...calls, 0], failures: none, rejected: none } });
+  const header = { cluster_time: time(5 * calls.length) };
+  return trafficIn({ header, circuits: [entry], total: 1, incomplete: false, step_ms: 5_000, stalls: stalls.map(([from, to]) => ({ from: time(from), to: time(to) })) })[0];
+}
+
+test("a stall is neither a time without calls nor a peak", () => {
+  /** The start, the end and the rate of each bar, and the times of each mark. @type {(...all: Parameters<typeof stalledTraffic>) => number[][][]} */
+  const drawn = (calls, stalls) => {
+    const { bars, marks } = drawing(stalledTraffic(calls, stalls).recent ?? assert.fail("it has a series"));
+    const times = (/** @type {{ from: number, to: number }} */ { from, to }) => [from / 1_000 - 1_000, to / 1_000 - 1_000];
+    return [bars.map((bar) => [...times(bar), (1_000 * bar.succeeded) / (bar.to - bar.from)]), marks.map(times)];
+  };
+  const calls = [50, 20, 0, 130, 50];
+  assert.deepEqual(drawn(calls, [[7, 16]]), [[[0, 5, 10], [5, 20, 10], [20, 25, 10]], [[7, 16]]]);
+  assert.deepEqual(drawn(calls, [[9, 16], [7, 12]]), drawn(calls, [[7, 16]]), "stalls can overlap");
+  assert.deepEqual(drawn(calls, []), [[[0, 5, 10], [5, 10, 4], [15, 20, 26], [20, 25, 10]], []], "a batch job has real peaks");
+  assert.deepEqual(drawn([50, 20, 0, 0, 180], [[7, 13]])[0], [[0, 5, 10], [5, 25, 10]], "clients can return late");
+  assert.deepEqual(drawn([50, 20, 0, 0, 30, 50], [[7, 22]]), [[[0, 5, 10], [25, 30, 10]], [[5, 25]]], "the node leaves out a long stall");
+  assert.deepEqual(drawn([50, 20, 0], [[7, 15]]), [[[0, 5, 10], [5, 10, 4]], [[7, 15]]], "the stall lasts");
+
+  assert.equal(Math.round(stalledTraffic([50, 50, 20, 0, 0, 0], [[12, 30]]).calls_per_second), 10, "the rate leaves the stall out");
+  assert.equal(stalledTraffic([50, 0, 0, 0, 0, 0, 0, 900], [[5, 36]]).lacksRates, true);
+  assert.equal(stalledTraffic(calls, []).calls_per_second, 99);
+});
+
+test("a change is worth a try in a stalled cluster, but not without a majority", () => {
+  const stalled = { problems: [{ kind: "stalled" }] };
+  const holds = (/** @type {any[]} */ ...all) => isOnlyStalled(all.map((status, i) => ({ node_id: i, client_address: "", voter: i < 3, status })));
+  assert.deepEqual([holds(stalled, {}, undefined), holds(stalled, undefined, undefined, {}), holds({}, {}, {})], [true, false, false]);
 });

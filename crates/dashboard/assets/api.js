@@ -64,15 +64,22 @@ export async function problemOf(response) {
 }
 
 /**
+ * Whether a path can contain a name. Browsers and curl remove the segments `.` and `..`, even if
+ * they are encoded. The request would then change something else.
+ * @param {CircuitName} name
+ */
+export function hasPath({ identifier }) {
+  return identifier !== "." && identifier !== "..";
+}
+
+/**
  * The path of a circuit in the API.
  * @param {CircuitName} name
  * @param {string} [action] What to do with it, such as `open`.
  * @param {Record<string, string | number | boolean>} [parameters] More parameters of the query.
  */
 export function circuitPath(name, action, parameters = {}) {
-  // Browsers and curl remove these segments, even if they are encoded. The request would then
-  // change something else.
-  if (name.identifier === "." || name.identifier === "..") {
+  if (!hasPath(name)) {
     throw new RequestError(`A URL cannot contain the name "${name.identifier}". Use the command line.`);
   }
   const path = `/v1/circuits/${encodeURIComponent(name.identifier)}${action ? `/${action}` : ""}`;

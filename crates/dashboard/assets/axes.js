@@ -1,5 +1,7 @@
 // The axes of a chart: its range of time, the marks in it, and the scale for calls.
 
+import { minuteOfDay } from "./format.js";
+
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 
 /**
@@ -24,7 +26,6 @@ const UNITS = [["a second", 1000], ["a minute", MINUTE], ["an hour", HOUR]];
 const MARK_STEPS = [MINUTE, 2 * MINUTE, 5 * MINUTE, 15 * MINUTE, HOUR, 2 * HOUR, 6 * HOUR, DAY, 2 * DAY, 4 * DAY];
 /** So many labels fit on a phone. */
 const MAX_MARKS = 5;
-const TIME_MARK = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 const DAY_MARK = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
 
 /**
@@ -52,7 +53,7 @@ export function marks(from, to) {
   for (let local = Math.ceil((from - offset(from)) / step) * step; ; local += step) {
     const time = local + offset(local + offset(from));
     if (time > to) return found;
-    found.push({ time, label: (step < DAY ? TIME_MARK : DAY_MARK).format(time) });
+    found.push({ time, label: step < DAY ? minuteOfDay(time) : DAY_MARK.format(time) });
   }
 }
 

@@ -11,11 +11,11 @@ import { keyOf } from "./model.js";
 import { Past } from "./past.js";
 import { NEVER_OPENS, effectiveValues, originText } from "./policy.js";
 import { usePolled } from "./poll.js";
-import { ActionButton } from "./rights.js";
+import { ActionButtons } from "./rights.js";
 import { STATES, classFigures, failures, meaning, windowFigures } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { Callers, Incidents, Trouble, useStart } from "./trouble.js";
-import { html, useEffect, useMemo, useState } from "./ui.js";
+import { html, unbroken, useEffect, useMemo, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -65,33 +65,34 @@ function noEvents(isLoading) {
 /** @param {{ circuit: Circuit, events: CircuitEvent[], isLoading: boolean, now: number, isDev: boolean }} props */
 function Registered({ circuit, events, isLoading, now, isDev }) {
   const { name, generation, condition } = circuit;
-  /** @type {{ data?: import("./types.js").TrafficList }} */
-  const { data: list } = usePolled(() => circuitPath(name, "traffic", { with_series: true }), TRAFFIC_INTERVAL_MS, generation);
-  const traffic = useMemo(() => list && trafficIn(list).at(0), [list]);
+  /** @type {{ data?: import("./types.js").TrafficList, problem?: string }} */
+  const answer = usePolled(() => circuitPath(name, "traffic", { with_series: true }), TRAFFIC_INTERVAL_MS, generation);
+  const traffic = useMemo(() => answer.data && trafficIn(answer.data).at(0), [answer.data]);
   /** @type {{ data?: import("./types.js").CallerList, problem?: string }} */
   const { data: callers, problem } = usePolled(() => circuitPath(name, "callers", { limit: REPLICAS }), FLEET_INTERVAL_MS);
   const incidents = useEndedIncidents(name, events);
   const isFailing = condition === "failing";
   const start = useStart(circuit, isFailing ? traffic : undefined);
-  /** @type {["open" | "close" | "reset" | "force" | "release" | "policy" | "remove", string][]} */
+  /** @type {["open" | "close" | "reset" | "reset-underneath" | "force" | "release" | "policy" | "remove", string][]} */
   const actions = [
-    ["open", "Stop all calls..."],
+    ["open", circuit.state === "open" && !circuit.mode ? "Keep calls stopped..." : "Stop all calls..."],
     ["close", "Allow calls..."],
     ["reset", "Allow calls and reset..."],
     ["force", "Force a mode..."],
     ["policy", "Change policy..."],
     ["remove", "Remove circuit..."],
   ];
+  if (circuit.mode && circuit.mode.underlying_state !== "closed") actions.unshift(["reset-underneath", "Reset underneath the mode..."]);
   if (circuit.mode) actions.unshift(["release", "End the mode..."]);
   return html`
     <main>
       <div class="title"><h1><${Name} name=${name} /></h1><${Badge} condition=${condition} /></div>
-      <p class="meaning">${meaning(circuit, now)}</p>
-      ${(list || circuit.incident) && html`<${Trouble} circuit=${circuit} traffic=${traffic} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />`}
+      <p class="meaning">${unbroken(meaning(circuit, now))}</p>
+      <${Trouble} circuit=${circuit} traffic=${traffic} answer=${answer} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />
       <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} clients=${callers?.failing} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
-      <p class="actions">${actions.map(([kind, label]) => html`<${ActionButton} action=${{ kind, circuit }}>${label}<//>`)}</p>
+      <${ActionButtons} buttons=${actions.map(([kind, label]) => [{ kind, circuit }, label])} />
       ${isDev && html`<${Report} circuit=${circuit} />`}
-      <${Callers} callers=${callers} problem=${problem} />
+      <${Callers} circuit=${circuit} start=${start} callers=${callers} problem=${problem} />
       <${Incidents} name=${name} incidents=${incidents} />
       <div class="columns">
         <${Figures} circuit=${circuit} successMs=${traffic?.success_ms} now=${now} />
@@ -131,10 +132,10 @@ function chartStart({ mode, registered_at: registeredAt }, last, now) {
 function Figures({ circuit, successMs, now }) {
   const { totals, metadata, mode } = circuit;
   const time = (/** @type {string | undefined} */ at) =>
-    at && html`<time datetime=${at} title=${at}>${clock(at)}</time> (${ago(now - Date.parse(at))})`;
+    at && html`<time datetime=${at} title=${at}>${clock(at)}</time> <span class="figure">(${ago(now - Date.parse(at))})</span>`;
   /** @type {[string, unknown][]} */
   const rows = [
-    ["State", STATES[circuit.state]],
+    ["State", circuit.state === "closed" && circuit.condition === "down" ? "Closed, but calls are stopped" : STATES[circuit.state]],
     ["Reason for the mode", mode?.reason && html`<bdi>${mode.reason}</bdi>`],
     ["Mode set by", mode?.actor && html`<bdi>${visible(mode.actor)}</bdi>`],
     ["Failures in a row", failures(circuit)],
@@ -147,11 +148,11 @@ function Figures({ circuit, successMs, now }) {
     ["Last failure", time(circuit.last_failure_at)],
     ["Last success", time(circuit.last_success_at)],
     ["Latency of successes", successMs === undefined ? undefined : `${number(Number(successMs.toPrecision(2)))} ms`],
-    ["Successful calls", totals && number(totals.successes)],
-    ["Failed calls", totals && number(totals.failures)],
+    ["Successes in total", totals && number(totals.successes)],
+    ["Failures in total", totals && number(totals.failures)],
     ["Wrong requests among them", circuit.wrong_requests ? number(circuit.wrong_requests) : undefined],
-    ["Rejected calls", totals && number(totals.rejected)],
-    ["Slow calls", circuit.slow_calls ? number(circuit.slow_calls) : undefined],
+    ["Rejections in total", totals && number(totals.rejected)],
+    ["Slow calls in total", circuit.slow_calls ? number(circuit.slow_calls) : undefined],
     ["Registered", time(circuit.registered_at)],
     ...Object.entries(metadata).map(([key, value]) => /** @type {[string, unknown]} */ ([visible(key), html`<bdi>${value}</bdi>`])),
   ];
@@ -159,7 +160,7 @@ function Figures({ circuit, successMs, now }) {
   return html`
     <section>
       <h2>Figures</h2>
-      <dl>${known.map(([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`)}</dl>
+      <dl>${known.map(([label, value]) => html`<div><dt>${label}</dt><dd>${unbroken(value)}</dd></div>`)}</dl>
     </section>
   `;
 }
@@ -193,7 +194,7 @@ function Policy({ circuit }) {
           `)}
         </tbody>
       </table>
-      <p><${ActionButton} action=${{ kind: "try", circuit }}>Try another policy...<//></p>
+      <${ActionButtons} buttons=${[[{ kind: "try", circuit }, "Try another policy..."]]} />
     </section>
   `;
 }

@@ -8,7 +8,7 @@ import { ago, clock, counted, percent, rate, roughly } from "./format.js";
 import { ActionButton } from "./rights.js";
 import { Sparkline } from "./sparkline.js";
 import { detail, failures, incidentCause, recentIncident, unrecovered } from "./state.js";
-import { shownFigures } from "./traffic.js";
+import { shownFigures, shownRates } from "./traffic.js";
 import { useStart } from "./trouble.js";
 import { html, useMemo } from "./ui.js";
 
@@ -29,16 +29,18 @@ export const COLUMNS = Object.entries({
 });
 
 /**
- * @param {{ circuit: Circuit, traffic?: Traffic, isKnown: boolean, index: number, now: number }} props
- *   Without `traffic`, `isKnown` says that the circuit has none.
+ * @param {{ circuit: Circuit, traffic?: Traffic, isKnown: boolean, hasStall: boolean,
+ *   index: number, now: number }} props Without `traffic`, `isKnown` says that the circuit has none.
+ *   `hasStall`: the figures cover a stall of the cluster.
  */
-export function Row({ circuit, traffic, isKnown, index, now }) {
+export function Row({ circuit, traffic, isKnown, hasStall, index, now }) {
   const { name, condition } = circuit;
   const [kind, label] = actionFor(circuit) ?? [];
   const failing = condition === "failing";
   const figures = shownFigures(circuit, traffic, now);
   const { start, reason, hasEnded } = trouble(circuit, failing, useStart(circuit, failing ? traffic : undefined), now);
-  const rejected = figures?.rejected ? traffic?.rejected_per_second ?? 0 : 0;
+  const { made, rejected } = shownRates(traffic, figures);
+  const lacksRate = traffic ? traffic.lacksRates : hasStall;
   const recent = traffic?.recent;
   const sparkline = useMemo(() => recent && html`<${Sparkline} calls=${recent} />`, [recent?.to]);
   return html`
@@ -52,7 +54,7 @@ export function Row({ circuit, traffic, isKnown, index, now }) {
         ${start && html`${start.isEarlier && "> "}${ago(now - start.time)} ${!start.isEarlier && html`<small>${clock(start.time)}</small>`}`}
       </span>
       <span role="cell" class="calls">
-        ${isKnown && html`<span>${rate(traffic?.calls_per_second ?? 0)}</span> <small>${rejected > 0 && `${rate(rejected)} rejected`}</small>`}
+        ${isKnown && (lacksRate ? html`<small>not known: stall</small>` : html`<span>${rate(made)}</span> <small>${rejected > 0 && `${rate(rejected)} rejected`}</small>`)}
       </span>
       <span role="cell" class="share">
         ${figures && html`<${Share} share=${figures.unsuccessful} /> <small>${figures.slow > 0 && `${percent(figures.slow)} slow`}</small>`}

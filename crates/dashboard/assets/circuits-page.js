@@ -8,7 +8,7 @@ import { COLUMNS, Row } from "./circuit-row.js";
 import { number, visible } from "./format.js";
 import { LINKED_STATES, keyOf } from "./model.js";
 import { Paused } from "./poll.js";
-import { ActionButton } from "./rights.js";
+import { ActionButton, Obstacles } from "./rights.js";
 import { CONDITIONS, WORST_FIRST } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
@@ -59,29 +59,30 @@ export function CircuitsPage({ live, update, now }) {
   const isKnown = list && (list.registered > 0 || update.connection.status === "live");
   if (!isKnown) return html`<main><h1>Circuits</h1><p class="note">Loading...</p></main>`;
   if (list.registered === 0) return html`<${Welcome} />`;
+  /** @type {[import("./dialogs.js").Action, string][]} */
+  const buttons = [[{ kind: "bulk", query, scopes: list.scopes }, "Change several..."], [{ kind: "register" }, "Register a circuit"]];
   return html`
     <main>
       <div class="title">
         <h1>Circuits</h1>
-        <p class="actions">
-          <${ActionButton} action=${{ kind: "bulk", query, scopes: list.scopes }}>Change several...<//>
-          <${ActionButton} action=${{ kind: "register" }}>Register a circuit<//>
-        </p>
+        <p class="actions">${buttons.map(([action, label]) => html`<${ActionButton} action=${action}>${label}<//>`)}</p>
       </div>
+      <${Obstacles} buttons=${buttons} />
       <${Filters} query=${query} list=${list} change=${change} />
       ${query.states.length > 0 && html`
         <p class="note">This link selects circuits that are ${query.states.join(" or ").replace("_", "-")}. <button class="link" onClick=${() => change({ states: [] })}>Remove this filter</button></p>
       `}
       ${list.total === 0 && html`<p class="note">No circuit matches. <button class="link" onClick=${() => change(ALL)}>Show all</button></p>`}
+      <p class="note narrow">Rates and shares of the last 30 s</p>
       <div role="table" aria-label="Circuits" aria-rowcount=${list.total + 1} class="circuits">
         <div role="rowgroup" class="head">
           <div role="row" aria-rowindex="1" class="row">
-            ${COLUMNS.map(([cell, name]) => html`<span role="columnheader" class=${cell}>${name}</span>`)}
+            ${COLUMNS.map(([cell, name]) => html`<span role="columnheader" class=${cell}>${name} ${["calls", "share"].includes(cell) && html`<small>last 30 s</small>`}</span>`)}
           </div>
         </div>
         <div role="rowgroup" class="body" ref=${rows} onKeyDown=${moveFocus} style=${{ height: `calc(var(--row) * ${list.total})` }}>
           ${drawn.map((row, i) => html`
-            <${Row} key=${keyOf(row.circuit.name)} ...${row} index=${first + i} now=${now} />
+            <${Row} key=${keyOf(row.circuit.name)} ...${row} hasStall=${list.hasStall} index=${first + i} now=${now} />
           `)}
         </div>
       </div>
@@ -161,13 +162,15 @@ function useMoreTraffic(names) {
     let isCurrent = true;
     const readOne = async (/** @type {CircuitName} */ name) => {
       const list = await request("GET", circuitPath(name, "traffic", { with_series: true }));
-      return /** @type {const} */ ([keyOf(name), trafficIn(list).at(0)]);
+      const traffic = trafficIn(list).at(0);
+      // Without an entry in an incomplete answer, the circuit can still have calls.
+      return traffic || !list.incomplete ? [/** @type {const} */ ([keyOf(name), traffic])] : [];
     };
     const read = async () => {
       const asked = document.hidden ? [] : wanted.current;
       const answers = await Promise.allSettled(asked.map(readOne));
       if (!isCurrent) return;
-      if (asked.length > 0) setFound(new Map(answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []))));
+      if (asked.length > 0) setFound(new Map(answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []))));
       timer = setTimeout(read, TRAFFIC_INTERVAL_MS);
     };
     let timer = setTimeout(read, TRAFFIC_INTERVAL_MS);
@@ -188,6 +191,7 @@ function Welcome() {
         for a while. Services register their circuits when they start. To try it, register one here.
       </p>
       <p><${ActionButton} class="primary" action=${{ kind: "register" }}>Register a circuit<//></p>
+      <${Obstacles} buttons=${[[{ kind: "register" }, "Register a circuit"]]} />
       <p class="note"><code>brama dev --demo</code> starts a cluster with simulated services and an outage.</p>
     </main>
   `;

@@ -3,7 +3,7 @@
 import { circuitPage } from "./api.js";
 import { Badge, useHealth } from "./badge.js";
 import { Name } from "./dialog.js";
-import { CALL_COLUMNS, FLEET_INTERVAL_MS, Missing, RECENT, Services, Share, hostName, marked, serviceLink, serviceText, worstFirst } from "./fleet.js";
+import { FLEET_INTERVAL_MS, Missing, Period, Services, Share, callColumns, hostName, isComplete, marked, serviceLink, serviceText, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, visible } from "./format.js";
 import { usePolled } from "./poll.js";
 import { WORST_FIRST } from "./state.js";
@@ -27,10 +27,10 @@ export function ClientsPage({ live }) {
       <h1>Clients</h1>
       <${Missing} coverage=${list?.coverage} problem=${problem} />
       ${!list && !problem && html`<p class="note">Loading...</p>`}
-      ${list?.total === 0 && html`<p class="note">No client is connected.</p>`}
+      ${list?.total === 0 && isComplete(list.coverage) && html`<p class="note">No client is connected.</p>`}
       ${list && list.services.length > 0 && html`
-        <p class="note">${counted(list.total, "client")}. ${RECENT}</p>
-        <section><h2>Services</h2><${Services} services=${list.services} /></section>
+        <p class="note">${counted(list.total, "client")}.</p>
+        <section><h2>Services</h2><${Period} header=${list.header} /><${Services} header=${list.header} services=${list.services} /></section>
         <${Replicas} list=${list} showAll=${showAll} withService />
       `}
     </main>
@@ -48,9 +48,9 @@ export function ServicePage({ live, service }) {
       <h1>Service <bdi>${serviceText(service)}</bdi></h1>
       <${Missing} coverage=${list?.coverage} problem=${problem ?? uses.problem} />
       ${!list && !problem && html`<p class="note">Loading...</p>`}
-      ${list?.total === 0 && html`<p class="note">No replica of this service is connected.</p>`}
+      ${list?.total === 0 && isComplete(list.coverage) && html`<p class="note">No replica of this service is connected.</p>`}
       ${list && list.services.length > 0 && html`
-        <p class="note">${counted(list.total, "replica")}. ${RECENT}</p>
+        <p class="note">${counted(list.total, "replica")}.</p>
         ${uses.data && html`<${Dependencies} ...${uses.data} />`}
         <${Replicas} list=${list} showAll=${showAll} />
       `}
@@ -75,10 +75,10 @@ function Replicas({ list, showAll, withService }) {
     /** @type {import("./table.js").Column<import("./types.js").Client>[]} */
     const columns = [
       ["Host", hostName],
-      ["Service", serviceLink],
-      ...CALL_COLUMNS,
-      ["Version", ({ version }) => (version ? html`<bdi>${visible(version)}</bdi>` : null)],
-      ["Token", ({ token }) => token || null],
+      ["Service", serviceLink, "text"],
+      ...callColumns(header),
+      ["Version", ({ version }) => (version ? html`<bdi>${visible(version)}</bdi>` : null), "text"],
+      ["Token", ({ token }) => token || null, "text"],
       ["Node", ({ node_id: id }) => id],
       ["Last contact", ({ last_contact_at: at }) => ago(Date.parse(header.cluster_time) - Date.parse(at))],
       ["Dropped outcomes", ({ dropped_outcomes: count }) => marked(count)],
@@ -89,6 +89,7 @@ function Replicas({ list, showAll, withService }) {
   return html`
     <section>
       <h2>Replicas</h2>
+      <${Period} header=${header} />
       ${rows}
       ${total > clients.length && html`
         <p class="note">
@@ -101,12 +102,13 @@ function Replicas({ list, showAll, withService }) {
 }
 
 /** @param {import("./types.js").DependencyList} props */
-function Dependencies({ dependencies, total }) {
+function Dependencies({ header, dependencies, total }) {
   const healthOf = useHealth(dependencies.map(({ name }) => name));
   const place = (/** @type {import("./types.js").Dependency} */ { name }) => WORST_FIRST.indexOf(healthOf(name)?.condition ?? "healthy");
   return html`
     <section>
       <h2>Dependencies</h2>
+      <${Period} header=${header} />
       ${table("Dependencies", [
         ["Circuit", ({ name }) => html`<a href=${circuitPage(name)}><${Name} name=${name} /></a>`],
         ["Condition", ({ name, state }) => (state === "unspecified" ? "not registered" : healthOf(name)?.condition && html`<${Badge} condition=${healthOf(name)?.condition} />`)],
@@ -116,7 +118,7 @@ function Dependencies({ dependencies, total }) {
         }],
         ["Incident since", ({ incident }) => incident && clock(incident.started_at)],
         ["Replicas", ({ replicas }) => number(replicas)],
-        ...CALL_COLUMNS,
+        ...callColumns(header),
       ], worstFirst(dependencies).sort((a, b) => place(a) - place(b)))}
       ${total > dependencies.length && html`<p class="note">These are ${number(dependencies.length)} of ${number(total)}.</p>`}
     </section>

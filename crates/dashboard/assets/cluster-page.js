@@ -5,8 +5,8 @@ import { Audit } from "./audit.js";
 import { bytes, counted, duration, number, visible } from "./format.js";
 import { effectiveValues, originText, setValues, valuesOf } from "./policy.js";
 import { problemsOf } from "./problems.js";
-import { ActionButton } from "./rights.js";
-import { html, useEffect, useState } from "./ui.js";
+import { ActionButtons } from "./rights.js";
+import { html, unbroken, useEffect, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").ClusterNode} ClusterNode */
 /** @typedef {import("./types.js").EffectivePolicy} EffectivePolicy */
@@ -103,13 +103,13 @@ function NodeRow({ node, nodes }) {
       <th scope="row" data-label="Node">${id}</th>
       <td>${status.role}</td>
       <td>${link}</td>
-      <td data-label="Log">${lag > NORMAL_LAG ? `${number(lag)} entries behind` : "up to date"}</td>
+      <td data-label="Log">${lag > NORMAL_LAG ? `${number(lag)} entries behind` : leader ? "up to date" : "not known"}</td>
       <td data-label="State" class=${differs ? "problem" : ""}>${differs ? "differs from another node" : "equal"}</td>
       <td data-label="Disk" class=${status.disk === "ok" ? "" : "problem"}>
-        ${DISKS[status.disk] ?? status.disk}${status.disk_free_bytes !== undefined && `, ${bytes(status.disk_free_bytes)} free`}
+        ${DISKS[status.disk] ?? status.disk}${status.disk_free_bytes !== undefined && unbroken(`, ${bytes(status.disk_free_bytes)} free`)}
       </td>
-      <td data-label="Subscribers">${number(status.subscribers)}</td>
-      <td data-label="Version">${status.version}</td>
+      <td class="figure" data-label="Subscribers">${number(status.subscribers)}</td>
+      <td class="figure" data-label="Version">${status.version}</td>
     </tr>
   `;
 }
@@ -135,7 +135,7 @@ function Defaults({ config }) {
         <thead><tr><th scope="col">Option</th><th scope="col">Value</th><th scope="col">From</th></tr></thead>
         <tbody>${effectiveValues(policy, own).map(({ option, text }) => html`<tr><th scope="row"><code>${option.name}</code> <small>${option.label}</small></th><td>${text}</td><td><bdi>${originText(config.origins, option.name)}</bdi></td></tr>`)}</tbody>
       </table>
-      <p><${ActionButton} action=${{ kind: "defaults", policy, own }}>Change policy...<//></p>
+      <${ActionButtons} buttons=${[[{ kind: "defaults", policy, own }, "Change policy..."]]} />
     </section>
   `;
 }

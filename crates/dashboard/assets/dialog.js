@@ -1,11 +1,14 @@
 // The parts of dialogs: a form that says what will happen, and who does it and why.
 
 import { visible } from "./format.js";
-import { html, useEffect, useRef, useState } from "./ui.js";
+import { createContext, html, useContext, useEffect, useRef, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").CircuitName} CircuitName */
 
 /** @typedef {{ text: string, page?: string }} Done What was done, and the page to show then. */
+
+/** Why the open dialog cannot send its form, if the cluster is out of reach. */
+export const OutOfReach = createContext(/** @type {string | undefined} */ (undefined));
 
 /**
  * The name of a circuit, with its scope.
@@ -101,6 +104,8 @@ export function Dialog({ title, button, submit, close, change, isReady = true, c
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const [problem, setProblem] = useState("");
   const [isSending, setSending] = useState(false);
+  const obstacle = useContext(OutOfReach);
+  const isBlocked = isSending || !isReady || obstacle !== undefined;
   const onInput = () => {
     const form = element.current?.querySelector("form");
     if (form) change?.(new FormData(form));
@@ -115,7 +120,7 @@ export function Dialog({ title, button, submit, close, change, isReady = true, c
   }, []);
   const onSubmit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    if (isSending || !isReady) return;
+    if (isBlocked) return;
     setSending(true);
     setProblem("");
     try {
@@ -132,10 +137,10 @@ export function Dialog({ title, button, submit, close, change, isReady = true, c
         <h2 id="dialog-title">${title}</h2>
         ${children}
         <div class="end">
-          <p class="problem" role="alert">${problem}</p>
+          <p class="problem" role="alert">${problem || (obstacle && `${obstacle}.`)}</p>
           <p class="buttons">
             <button type="button" onClick=${() => close()}>Cancel</button>
-            <button class="primary" aria-disabled=${isSending || !isReady}>${button}</button>
+            <button class="primary" aria-disabled=${isBlocked}>${button}</button>
           </p>
         </div>
       </form>

@@ -19,7 +19,7 @@ import { ROOT } from "./urls.js";
 /**
  * A change that a user has begun.
  * @typedef {{ kind: "register" }
- *   | { kind: "open" | "close" | "reset" | "force" | "release" | "remove", circuit: Circuit }
+ *   | { kind: "open" | "close" | "reset" | "reset-underneath" | "force" | "release" | "remove", circuit: Circuit }
  *   | { kind: "policy" | "try", circuit: Circuit }
  *   | { kind: "bulk", query: import("./model.js").Query, scopes: string[] }
  *   | { kind: "defaults", policy: EffectivePolicy, own: string[] }} Action
@@ -39,6 +39,8 @@ export function ActionDialog({ action, close }) {
       return html`<${Close} circuit=${action.circuit} close=${close} />`;
     case "reset":
       return html`<${Reset} circuit=${action.circuit} close=${close} />`;
+    case "reset-underneath":
+      return html`<${ResetUnderneath} circuit=${action.circuit} close=${close} />`;
     case "force":
       return html`<${Force} circuit=${action.circuit} close=${close} />`;
     case "release":
@@ -81,8 +83,7 @@ function Open({ circuit, close }) {
   };
   return html`
     <${Dialog} title=${html`Stop all calls to <${Name} name=${circuit.name} />`} button="Stop all calls" submit=${submit} close=${close}>
-      <${ModeNote} circuit=${circuit} />
-      <p>The circuit opens. All services stop calling the dependency at once, until the circuit half-opens.</p>
+      <p>${circuit.state === "open" ? "The circuit is open already. Its time until the next probe begins again." : "The circuit opens. All services stop calling the dependency at once, until the circuit half-opens."}</p>
       <${Expiry} placeholder=${expiry} />
       <${Reason} />
     <//>
@@ -97,7 +98,6 @@ function Close({ circuit, close }) {
   };
   return html`
     <${Dialog} title=${html`Allow calls to <${Name} name=${circuit.name} />`} button="Allow calls" submit=${submit} close=${close}>
-      <${ModeNote} circuit=${circuit} />
       <p>
         The circuit closes, and all services call the dependency again. It keeps its failure count, so one more failure
         can open it again. To start from 0, reset it.
@@ -115,21 +115,24 @@ function Reset({ circuit, close }) {
   };
   return html`
     <${Dialog} title=${html`Allow calls to <${Name} name=${circuit.name} />, and reset it`} button="Allow calls and reset" submit=${submit} close=${close}>
-      <${ModeNote} circuit=${circuit} />
       <p>The circuit closes, and all services call the dependency again. The failure count starts from 0.</p>
       <${Reason} />
     <//>
   `;
 }
 
-/**
- * Says that a change has no effect on calls yet.
- * @param {{ circuit: Circuit }} props
- */
-function ModeNote({ circuit: { mode } }) {
-  if (!mode) return null;
-  const text = MODES[mode.mode].toLowerCase();
-  return html`<p class="problem">The circuit is in the mode "${text}". The change has an effect when this mode ends.</p>`;
+/** @param {CircuitProps} props */
+function ResetUnderneath({ circuit, close }) {
+  const submit = async (/** @type {FormData} */ form) => {
+    await request("POST", circuitPath(circuit.name, "reset"), why(form));
+    return { text: `${nameText(circuit.name)} is closed underneath its mode.` };
+  };
+  return html`
+    <${Dialog} title=${html`Reset <${Name} name=${circuit.name} /> underneath its mode`} button="Reset" submit=${submit} close=${close}>
+      <p>The mode keeps deciding about calls. Underneath it, the circuit closes, and its failure count starts from 0.</p>
+      <${Reason} />
+    <//>
+  `;
 }
 
 /** @param {CircuitProps} props */

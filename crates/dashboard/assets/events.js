@@ -6,7 +6,7 @@ import { eventChangeText } from "./policy.js";
 import { repeats } from "./recent-events.js";
 import { happened } from "./state.js";
 import { suspectText, suspectsOf } from "./suspensions.js";
-import { html, useMemo, useState } from "./ui.js";
+import { html, unbroken, useMemo, useState } from "./ui.js";
 
 /** @typedef {import("./recent-events.js").EventRow} EventRow */
 /** @typedef {import("./recent-events.js").Repeats} Repeats */
@@ -30,7 +30,7 @@ export function TimeLink({ name, time, title }) {
  */
 export function EventText({ event, clients }) {
   const suspects = suspectsOf(event, clients).map((suspect, i) => html`${i > 0 && ", "}<bdi>${suspectText(suspect)}</bdi>`);
-  return html`${suspects.length > 0 && html`${suspects}: `}${happened(event)}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}`;
+  return html`${suspects.length > 0 && html`${suspects}: `}${unbroken(happened(event))}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}`;
 }
 
 /**

@@ -1,34 +1,57 @@
 // Services and their replicas, as the pages of clients, services and circuits show them.
 
-import { number, percent, visible } from "./format.js";
+import { clock, minuteOfDay, number, percent, roughly, visible } from "./format.js";
 import { table } from "./table.js";
 import { NOTABLE_SHARE } from "./traffic.js";
-import { html } from "./ui.js";
+import { html, unbroken } from "./ui.js";
 import { browserPath } from "./urls.js";
 
 /** @typedef {import("./types.js").Client} Client */
+/** @typedef {import("./types.js").Header} Header */
 /** @typedef {import("./types.js").RecentCalls} RecentCalls */
 /** @typedef {import("./types.js").ServiceSummary} ServiceSummary */
 
 /** The pause between two requests about clients. Each one asks all nodes. */
 export const FLEET_INTERVAL_MS = 5_000;
 
-/** What the figures of `RecentCalls` cover. */
-export const RECENT = "The figures cover this minute and the one before. Unsuccessful means failed or rejected.";
+const MINUTE_MS = 60_000;
 
 /** From this share of unsuccessful calls on, it is red. */
 const SEVERE_SHARE = 0.2;
 
 /**
- * The columns for recent calls.
- * @type {import("./table.js").Column<{ recent?: RecentCalls }>[]}
+ * When the `RecentCalls` of a response begin: they cover this minute and the one before.
+ * @param {Header} header
  */
-export const CALL_COLUMNS = [
-  ["Unsuccessful", ({ recent }) => (allCalls(recent) > 0 ? html`<${Share} share=${unsuccessfulShare(recent)} />` : null)],
-  ["Calls", ({ recent }) => number(recent?.calls ?? 0)],
-  ["Failed", ({ recent }) => number(recent?.failures ?? 0)],
-  ["Rejected", ({ recent }) => number(recent?.rejected ?? 0)],
-];
+function countedFrom({ cluster_time: time }) {
+  return (Math.floor(Date.parse(time) / MINUTE_MS) - 1) * MINUTE_MS;
+}
+
+/**
+ * The columns for the recent calls of a response.
+ * @param {Header} header
+ * @returns {import("./table.js").Column<{ recent?: RecentCalls }>[]}
+ */
+export function callColumns(header) {
+  return [
+    [`Unsuccessful (since ${minuteOfDay(countedFrom(header))})`, ({ recent }) => (allCalls(recent) > 0 ? html`<${Share} share=${unsuccessfulShare(recent)} />` : null)],
+    ["Calls", ({ recent }) => number(recent?.calls ?? 0)],
+    ["Failed", ({ recent }) => number(recent?.failures ?? 0)],
+    ["Rejected", ({ recent }) => number(recent?.rejected ?? 0)],
+  ];
+}
+
+/**
+ * What the `callColumns` of a table cover. It stands above each such table.
+ * @param {{ header: Header, change?: { time: number, text: string } }} props `change` names the
+ *   last start or end of a trouble. The summary of a circuit has only the calls after it.
+ */
+export function Period({ header, change }) {
+  const from = countedFrom(header);
+  const period = `Calls since ${clock(from)} (${roughly(Date.parse(header.cluster_time) - from)})`;
+  const earlier = change && change.time > from ? `, also those before ${change.text} at ${clock(change.time)}. The summary above has only newer calls` : "";
+  return html`<p class="note period">${unbroken(`${period}${earlier}. Unsuccessful means failed or rejected.`)}</p>`;
+}
 
 /** The made and the rejected calls. @param {RecentCalls} [recent] */
 function allCalls(recent) {
@@ -82,15 +105,23 @@ export function hostName({ host, address, pid }) {
   return html`<bdi class="host" title=${address}>${visible(host || address)}${pid && html` <small>pid ${pid}</small>`}</bdi>`;
 }
 
-/** @param {{ services: ServiceSummary[] }} props */
-export function Services({ services }) {
+/** @param {{ header: Header, services: ServiceSummary[] }} props */
+export function Services({ header, services }) {
   return table("Services", [
     ["Service", serviceLink],
     ["Replicas", ({ replicas }) => number(replicas)],
     ["With failures", ({ failing_replicas: count }) => number(count)],
-    ...CALL_COLUMNS,
+    ...callColumns(header),
     ["Dropped outcomes", ({ dropped_outcomes: count }) => marked(count)],
   ], worstFirst(services));
+}
+
+/**
+ * Whether an answer has all clients. Only then does an empty one say that there are none.
+ * @param {import("./types.js").Coverage} coverage
+ */
+export function isComplete({ unreachable_nodes: unreachable, incomplete }) {
+  return unreachable.length === 0 && !incomplete;
 }
 
 /**

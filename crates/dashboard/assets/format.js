@@ -99,6 +99,16 @@ export function clock(time) {
   return (isToday ? TIME : DATE_AND_TIME).format(date);
 }
 
+const MINUTE_OF_DAY = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+
+/**
+ * `14:05`.
+ * @param {number} time Milliseconds since 1970.
+ */
+export function minuteOfDay(time) {
+  return MINUTE_OF_DAY.format(time);
+}
+
 /**
  * Reads a time in RFC 3339, in milliseconds since 1970. `undefined`: it is not one. The seconds are
  * optional. A space can stand for `+`, because that is what a query makes of it.

@@ -22,6 +22,9 @@ import { navigate } from "./urls.js";
 const HOUR_MS = 3_600_000;
 const REFRESH_MS = 15_000;
 
+/** The node refuses a trial of an adaptive policy. */
+const NOT_ADAPTIVE = { defaultValue: "no", hint: "Recorded calls cannot show what an adaptive policy would have done" };
+
 /** @type {[string, string][]} */
 const PERIODS = [
   [String(HOUR_MS), "hour"],
@@ -64,7 +67,7 @@ export function History({ circuit, recent, events, clients, fitMs }) {
         <${RangeChoice} label="Last" ranges=${RANGES} range=${range} choose=${setChosen} />
       </div>
       ${problem && html`<p class="note">${problem}</p>`}
-      ${chart}
+      ${chart ?? (!problem && html`<p class="note">Loading...</p>`)}
       ${history && history.gaps.length > 0 && html`<p class="note">No node has the history of the times whose state is not known.</p>`}
       <${GoToTime} name=${circuit.name} />
     </section>
@@ -113,6 +116,7 @@ export function GoToTime({ name, at }) {
  */
 export function TryPolicy({ circuit, close }) {
   const [trial, setTrial] = useState(/** @type {Trial | null} */ (null));
+  /** @type {import("./types.js").EffectivePolicy} */
   const policy = circuit.policy ?? { max_attempts: 0, expiry: {}, own: [] };
   const submit = async (/** @type {FormData} */ form) => {
     const body = { policy: changesIn(form, []).policy, since_ms: Number(form.get("since")) };
@@ -130,7 +134,7 @@ export function TryPolicy({ circuit, close }) {
       ${valuesOf(policy, []).map(([subject, values], i) => html`
         <details open=${i === 0}>
           <summary>${subject}</summary>
-          ${values.map(({ option: { name, label }, text }) => html`<${Field} name=${name} label=${label} placeholder=${text} />`)}
+          ${values.map(({ option: { name, label }, text }) => html`<${Field} name=${name} label=${label} placeholder=${text} ...${name === "adaptive" && policy.adaptive && NOT_ADAPTIVE} />`)}
         </details>
       `)}
       ${trial && html`<${Result} trial=${trial} />`}

@@ -41,7 +41,7 @@ export function IncidentsPage({ live, now }) {
     ["Ended", ({ incident: { ended_at: end } }) => end && html`<time datetime=${end} title=${clock(end)}>${ago(now - Date.parse(end))}</time>`],
     ["Start", ({ name, incident }) => html`<${TimeLink} name=${name} time=${incident.started_at} />`],
     ["Duration", ({ incident: { started_at: start, ended_at: end } }) => html`<time>${roughly((end ? Date.parse(end) : now) - Date.parse(start))}</time>`],
-    ["Why", ({ incident }) => explained(incident)],
+    ["Why", ({ incident }) => explained(incident), "text"],
     ["Failed", ({ incident }) => number(incident.failures)],
     ["Rejected", ({ incident }) => number(incident.rejected)],
   ];

@@ -5,14 +5,14 @@ import { CircuitPage } from "./circuit-page.js";
 import { CircuitsPage } from "./circuits-page.js";
 import { ClientsPage, ServicePage } from "./clients-page.js";
 import { ClusterPage } from "./cluster-page.js";
+import { OutOfReach } from "./dialog.js";
 import { ActionDialog } from "./dialogs.js";
 import { serviceText } from "./fleet.js";
 import { clock, counted, number } from "./format.js";
 import { IncidentsPage } from "./incidents-page.js";
 import { Live } from "./live.js";
 import { Paused } from "./poll.js";
-import { STALLED } from "./problems.js";
-import { Actions } from "./rights.js";
+import { Actions, outOfReach } from "./rights.js";
 import { SignedIn, SignIn, useSession } from "./sign-in.js";
 import { WORST_FIRST } from "./state.js";
 import { html, render, useEffect, useMemo, useState } from "./ui.js";
@@ -83,7 +83,11 @@ function App() {
     setTitle({ page: /** @type {Record<string, string | null>} */ (titles)[pathname] ?? "" });
   }, [url]);
   const session = useSession();
-  const actions = useMemo(() => ({ token: session?.token, begin: setAction }), [session]);
+  const isLost = update !== null && lost(update.connection, time);
+  // A stalled cluster still tries each change, and a mode is what its operator may need most.
+  const lacksMajority = update !== null && !update.connection.hasQuorum && !update.connection.isOnlyStalled;
+  const cutOff = isLost ? "lost" : lacksMajority ? "minority" : undefined;
+  const actions = useMemo(() => ({ token: session?.token, cutOff, begin: setAction }), [session, cutOff]);
 
   const pause = () => {
     live.pause(pausedAt === 0);
@@ -101,7 +105,6 @@ function App() {
   const isDev = update?.connection.cluster?.name === "dev" && session !== null && !session.token;
   const scope = searchParams.get("scope");
   const name = { identifier: searchParams.get("identifier") ?? "", ...(scope !== null && { scope }) };
-  const isLost = update !== null && lost(update.connection, time);
   if (update?.connection.needsToken) {
     return html`<header><a class="brand" href=${ROOT}>Brama</a></header><${SignIn} />`;
   }
@@ -120,7 +123,7 @@ function App() {
     </header>
     <div role="status">
       ${pausedAt !== 0 && html`<p class="banner">Paused at ${clock(pausedAt)}.</p>`}
-      ${update && html`<${Problem} connection=${update.connection} problems=${update.problems} isLost=${isLost} />`}
+      ${update && html`<${Problem} connection=${update.connection} isLost=${isLost} />`}
       ${update?.connection.cluster?.warnings.map((text) => html`<p class="banner">Warning: ${text}.</p>`)}
       ${notice && html`<p class="banner notice">${notice}</p>`}
     </div>
@@ -138,7 +141,7 @@ function App() {
           <//>
         <//>
       </div>
-      ${action && html`<${ActionDialog} action=${action} close=${finish} />`}
+      ${action && html`<${OutOfReach.Provider} value=${outOfReach(cutOff, action.kind)}><${ActionDialog} action=${action} close=${finish} /><//>`}
     <//>
   `;
 }
@@ -152,27 +155,19 @@ function lost({ status, updatedAt }, time) {
   return status === "lost" || (updatedAt !== undefined && time - updatedAt > SILENCE_MS);
 }
 
-/** @param {{ connection: Connection, problems: Update["problems"], isLost: boolean }} props */
-function Problem({ connection, problems, isLost }) {
+/** @param {{ connection: Connection, isLost: boolean }} props */
+function Problem({ connection, isLost }) {
   const { updatedAt, problem, hasQuorum, cluster } = connection;
-  if (isLost) {
-    const others = cluster?.others ?? [];
-    return html`
-      <p class="banner problem">
-        Connection lost. ${updatedAt && `Last update at ${clock(updatedAt)}.`} ${problem}
-        ${others.length > 0 && " Other nodes: "}
-        ${others.map((address) => html`<a href=${`${location.protocol}//${address}${nodePath(location.pathname)}${location.search}`}>${address}</a> `)}
-      </p>
-    `;
-  }
+  const links = (cluster?.others ?? []).map((address) => html`<a href=${`${location.protocol}//${address}${nodePath(location.pathname)}${location.search}`}>${address}</a> `);
+  const others = links.length > 0 && html`${" Other nodes: "}${links}`;
+  if (isLost) return html`<p class="banner problem">Connection lost. ${updatedAt && `Last update at ${clock(updatedAt)}.`} ${problem}${others}</p>`;
   if (hasQuorum) return null;
-  if (problems.some(({ summary }) => summary === STALLED)) {
-    return html`<p class="banner problem">${STALLED}, so clients decide alone. The states here may not be theirs.</p>`;
+  if (connection.isOnlyStalled) {
+    return html`<p class="banner problem">The cluster is stalled, so clients decide alone. The states here may not be theirs.</p>`;
   }
   return html`
     <p class="banner problem">
-      This node is not in contact with a majority of the cluster. Circuits may have changed meanwhile, and nothing can be
-      changed here.
+      This node is not in contact with a majority of the cluster. Clients may obey other states, and nothing can be changed here.${others}
     </p>
   `;
 }

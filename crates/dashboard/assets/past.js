@@ -9,10 +9,11 @@ import { FLEET_INTERVAL_MS } from "./fleet.js";
 import { ago, clock } from "./format.js";
 import { GoToTime, RangeChoice } from "./history.js";
 import { usePolled } from "./poll.js";
+import { stallTimes } from "./stalls.js";
 import { interventions, stretches } from "./state.js";
 import { suspectText, suspensions } from "./suspensions.js";
 import { callsIn } from "./traffic.js";
-import { html, useMemo, useState } from "./ui.js";
+import { html, unbroken, useMemo, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -91,10 +92,11 @@ export function Past({ name, circuit, events, at, now, clockOffset }) {
     const states = stretches({ ...history, events: known, gaps }, { ...circuit, state });
     const suspended = suspensions(known, Date.parse(history.to), clients);
     const counts = interventions(inRange.toReversed(), { policy: circuit?.policy });
+    const calls = callsIn(history);
     const time = Math.min(at, Date.parse(history.to) - 1);
     return [
-      html`<${Summary} name=${name} at=${time} end=${Date.parse(history.to)} states=${states} suspended=${suspended} events=${known} />`,
-      html`<${Chart} calls=${callsIn(history)} stretches=${states} suspensions=${suspended} interventions=${counts} at=${at} />`,
+      html`<${Summary} name=${name} at=${time} end=${Date.parse(history.to)} states=${states} stalls=${calls.stalls} suspended=${suspended} events=${known} />`,
+      html`<${Chart} calls=${calls} stretches=${states} suspensions=${suspended} interventions=${counts} at=${at} />`,
     ];
   }, [history, isRead, known, later, clients, at, circuit?.state]);
   const when = at > now + MINUTE_MS ? "which is still to come" : ago(now - at);
@@ -121,25 +123,27 @@ export function Past({ name, circuit, events, at, now, clockOffset }) {
  * What clients obeyed at a time. People seldom know the second, so it has the suspensions within a
  * minute of that time.
  * @param {{ name: CircuitName, at: number, end: number, states: import("./state.js").Stretch[],
- *   suspended: import("./suspensions.js").Suspension[], events: CircuitEvent[] }} props
- *   `end` is that of the range.
+ *   suspended: import("./suspensions.js").Suspension[], events: CircuitEvent[],
+ *   stalls: import("./stalls.js").Stall[] }} props `end` is that of the range.
  */
-function Summary({ name, at, end, states, suspended, events }) {
+function Summary({ name, at, end, states, stalls, suspended, events }) {
   const state = states.findLast(({ from, to }) => from <= at && at < to)?.state;
   const isChange = (/** @type {CircuitEvent} */ event) => event.mode || event.new_state !== event.previous_state || (event.shedding && !event.shadow);
   const change = state === "gap" ? undefined : events.findLast((event) => Date.parse(event.time) <= at && hasState(event) && isChange(event));
   const near = suspended.filter(({ from, to }) => from <= at + MINUTE_MS && to >= at - MINUTE_MS);
   const named = near.slice(0, NAMED).map(({ client, from, to }) => html`<p><bdi>${suspectText(client)}</bdi> from ${clock(from)} to ${clock(to)}${to >= end && " or later"}</p>`);
+  const stall = stalls.find(({ from, to }) => from <= at && at <= to);
   const hasIncident = state !== undefined && state !== "gap" && state !== "closed";
   /** @type {[string, unknown][]} */
   const rows = [
     ["State", state ? stateText(state) : "Not registered, or not known"],
+    ["Cluster", stall && `Stalled ${stallTimes(stall)}. Clients may have decided alone`],
     ["Suspended", near.length > 0 && html`${named}${near.length > NAMED && `and ${near.length - NAMED} more`}`],
     ["Last change", change && html`<${TimeLink} name=${name} time=${change.time} /> <${EventText} event=${change} />${change.reason && html`: <bdi>${change.reason}</bdi>`}`],
   ];
   return html`
     <dl class=${`summary ${hasIncident ? "incident" : ""} ${near.length > 0 ? "trouble" : ""}`}>
-      ${rows.filter(([, value]) => value).map(([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`)}
+      ${rows.filter(([, value]) => value).map(([label, value]) => html`<div><dt>${label}</dt><dd>${unbroken(value)}</dd></div>`)}
     </dl>
   `;
 }

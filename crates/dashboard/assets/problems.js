@@ -5,7 +5,7 @@ import { visible } from "./format.js";
 /** @typedef {{ summary: string, message?: string }} Problem `summary` has a few words. */
 
 /** The summary of the problem that the cluster commits nothing, or fires no timers. */
-export const STALLED = "The cluster is stalled";
+const STALLED = "The cluster is stalled";
 
 /**
  * Each problem once, although several nodes list those of webhooks.
@@ -29,4 +29,14 @@ export function problemsOf(nodes) {
     }
   }
   return [...messages].map(([summary, message]) => ({ summary, message }));
+}
+
+/**
+ * Whether the cluster is stalled although a majority of its voters answers. A change can then work.
+ * @param {import("./types.js").ClusterNode[]} nodes
+ */
+export function isOnlyStalled(nodes) {
+  const voters = nodes.filter(({ voter }) => voter);
+  const hasMajority = 2 * voters.filter(({ status }) => status).length > voters.length;
+  return hasMajority && nodes.some(({ status }) => status?.problems?.some(({ kind }) => kind === "stalled"));
 }

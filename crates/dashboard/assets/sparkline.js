@@ -1,9 +1,11 @@
 // The calls of the last minutes, as a picture for a row of the list.
 
+import { drawing } from "./stalls.js";
 import { totalOf } from "./traffic.js";
 import { html } from "./ui.js";
 
 /** @typedef {import("./chart.js").Period} Period */
+/** @typedef {import("./stalls.js").Bar} Bar */
 
 const HEIGHT = 100;
 
@@ -19,18 +21,29 @@ const LAYERS = [
 ];
 
 /** @param {{ calls: import("./chart.js").Calls }} props */
-export function Sparkline({ calls: { from, to, step, periods } }) {
-  const most = Math.max(1, ...periods.map(totalOf));
+export function Sparkline({ calls }) {
+  const { from, to, step, stalls } = calls;
+  const { bars, marks } = drawing(calls);
+  const steps = Math.floor((to - from) / step) + 1;
+  const x = (/** @type {number} */ time) => Math.min(Math.max((time - from) / step, 0), steps);
+  const perStep = (/** @type {Bar} */ bar, /** @type {number} */ count) => count / (x(bar.to) - (bar.from - from) / step);
+  const most = Math.max(1, ...bars.map((bar) => perStep(bar, totalOf(bar))));
+  const box = (/** @type {number} */ left, /** @type {number} */ width, /** @type {number} */ height) => `M${left} ${HEIGHT}v${-height}h${width}v${height}z`;
   const outline = (/** @type {(period: Period) => number} */ count) => {
-    const bars = periods.filter((period) => count(period) > 0).map((period) => {
-      const height = Math.max(4, Math.round((HEIGHT * count(period)) / most));
-      return `M${(period.from - from) / step} ${HEIGHT}v${-height}h1v${height}z`;
-    });
-    return bars.join("");
+    const height = (/** @type {Bar} */ bar) => Math.max(4, Math.round((HEIGHT * perStep(bar, count(bar))) / most));
+    return bars.filter((bar) => count(bar) > 0).map((bar) => box(x(bar.from), x(bar.to) - x(bar.from), height(bar))).join("");
   };
+  const hatched = (/** @type {import("./stalls.js").Mark} */ stall) => {
+    const place = { left: `${(100 * x(stall.from)) / steps}%`, width: `${(100 * (x(stall.to) - x(stall.from))) / steps}%` };
+    return html`<span class="stall" style=${place} title=${stall.title} />`;
+  };
+  const label = `Calls of the last 5 minutes${stalls.length > 0 ? ", with a stall of the cluster" : ""}`;
   return html`
-    <svg viewBox=${`0 0 ${Math.floor((to - from) / step) + 1} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label="Calls of the last 5 minutes">
-      ${LAYERS.map(([name, count]) => html`<path class=${name} d=${outline(count)} />`)}
-    </svg>
+    <span class="stalls">
+      <svg viewBox=${`0 0 ${steps} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label=${label}>
+        ${LAYERS.map(([name, count]) => html`<path class=${name} d=${outline(count)} />`)}
+      </svg>
+      ${marks.map(hatched)}
+    </span>
   `;
 }

@@ -60,10 +60,28 @@ export function detail(circuit, now) {
   const { condition, state, expires_at, mode } = circuit;
   if (mode) return MODES[mode.mode].toLowerCase() + (mode.ends_at ? ` for ${roughly(Date.parse(mode.ends_at) - now)}` : "");
   if (state === "half_open") return "half-open, probes pass";
-  if (state === "open") return expires_at ? `open for ${roughly(Date.parse(expires_at) - now)} more` : "open until closed by hand";
+  if (state === "open") return expires_at ? nextProbe(expires_at, now) : "open until closed by hand";
   if (isSuspended(circuit)) return circuit.incident?.service ? `${visible(circuit.incident.service)} is suspended` : "most are suspended";
   if (circuit.incident?.rule === "wrong_requests") return "only wrong requests";
   return condition === "down" || condition === "limited" ? admits(circuit) : "";
+}
+
+/**
+ * `next probe in 10 s`. The circuit closes only if that probe succeeds.
+ * @param {string} expiresAt
+ * @param {number} now Cluster time, in milliseconds.
+ */
+function nextProbe(expiresAt, now) {
+  const ms = Date.parse(expiresAt) - now;
+  return ms > 0 ? `next probe in ${roughly(ms)}` : "next probe is due";
+}
+
+/**
+ * The limit of an overload. A stop has one too, but that only paces its probes.
+ * @param {Circuit} circuit
+ */
+function overloadLimit({ condition, shedding, limit }) {
+  return condition === "limited" && shedding?.cause === "overload" ? limit : undefined;
 }
 
 /**
@@ -79,11 +97,14 @@ function causeOf({ cause, throttled }) {
  * place of that word, because a row has no room for both: `admits 45 %, limit 12`.
  * @param {Circuit} circuit
  */
-function admits({ condition, shedding, limit, admitted_share: share }) {
+function admits(circuit) {
+  const { condition, shedding, admitted_share: share } = circuit;
+  const limit = overloadLimit(circuit);
   if (shedding && shedding.share >= 1) return condition === "down" ? `no success since the ${shedding.throttled ? "throttling" : "outage"}` : `recovers from ${causeOf(shedding)}`;
   const part = `admits ${share === undefined ? "some" : percent(share)}`;
   if (shedding?.throttled && condition === "down") return `${part}, throttled`;
-  if (!limit || shedding?.cause !== "overload") return `${part}, ${shedding?.cause ?? "ramp"}`;
+  if (condition === "down" && shedding) return `stopped for ${causeOf(shedding)}`;
+  if (!limit) return `${part}, ${shedding?.cause ?? "ramp"}`;
   return `${part}, ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : `limit ${number(fleetCalls(limit))}`}`;
 }
 
@@ -117,12 +138,14 @@ function limitMeaning(limit) {
  * @param {Circuit} circuit
  * @param {Shedding} shedding
  */
-function sheddingMeaning({ condition, limit, admitted_share: admitted }, { share, reason, capacity, throttled }) {
+function sheddingMeaning(circuit, { share, reason, capacity, throttled }) {
+  const { condition, admitted_share: admitted } = circuit;
+  const limit = overloadLimit(circuit);
   if (share >= 1 && condition === "down") return `No call has succeeded since the ${throttled ? "throttling" : "outage"} began. All calls pass, and the first success ends the incident.`;
   if (share >= 1) return "All calls pass again. The incident ends if that lasts for some seconds.";
   const passes = `${admitted === undefined ? "Only some" : percent(admitted)} of the calls pass, because ${reason}.`;
-  if (condition === "down") return `${passes} They show when it is back.`;
-  const answers = capacity === undefined ? "" : ` It answered about ${counted(capacity, "call")} a second.`;
+  if (condition === "down") return `Calls are stopped. ${passes} They show when it is back.`;
+  const answers = capacity === undefined || circuit.shedding?.cause !== "overload" ? "" : ` It answered about ${counted(capacity, "call")} a second.`;
   return `${passes}${answers}${limit ? limitMeaning(limit) : ""}`;
 }
 
@@ -134,7 +157,7 @@ export function failures({ failure_count, policy }) {
   const hasLimit = policy && !policy.adaptive && policy.max_attempts !== NEVER_OPENS;
   // Probes and calls in flight can fail after the limit is reached.
   const isWithin = hasLimit && failure_count <= policy.max_attempts;
-  return isWithin ? `${failure_count} of ${policy.max_attempts}` : number(failure_count);
+  return isWithin ? `${number(failure_count)} of ${number(policy.max_attempts)}` : number(failure_count);
 }
 
 /**
@@ -153,8 +176,8 @@ export function meaning(circuit, now) {
   if (circuit.condition_incomplete && condition === "healthy") return "All calls pass. Some may fail: the node follows too many other circuits to count them.";
   if (state === "closed") return condition === "failing" ? "The circuit is closed, but calls fail or are slow, or replicas are suspended." : "All calls pass.";
   if (state === "open") {
-    const end = expires_at && `It half-opens in ${roughly(Date.parse(expires_at) - now)}, at ${clock(expires_at)}.`;
-    return `The circuit is open, so no call passes. ${end ?? "It stays open until somebody closes it."}`;
+    if (!expires_at) return "The circuit is open, so no call passes. It stays open until somebody closes it.";
+    return `The circuit is open, so no call passes: ${nextProbe(expires_at, now)}, at ${clock(expires_at)}. It closes when probes succeed.`;
   }
   const needed = Number(policy?.half_open_successes ?? 1);
   return (
@@ -179,8 +202,8 @@ function modeMeaning({ mode, ends_at: end, underlying_state: state }, now) {
  */
 export function windowFigures({ window }) {
   if (!window) return undefined;
-  const slow = window.slow > 0 ? `, ${window.slow} slow` : "";
-  return `${window.failures} of ${counted(window.calls, "call")} failed${slow}`;
+  const slow = window.slow > 0 ? `, ${number(window.slow)} slow` : "";
+  return `${number(window.failures)} of ${counted(window.calls, "call")} failed${slow}`;
 }
 
 /**
@@ -188,7 +211,7 @@ export function windowFigures({ window }) {
  * @param {Record<string, number>} [classes]
  */
 export function classFigures(classes = {}) {
-  return Object.entries(classes).map(([name, count]) => `${visible(name)}: ${count}`).join(", ");
+  return Object.entries(classes).map(([name, count]) => `${visible(name)}: ${number(count)}`).join(", ");
 }
 
 /**

@@ -3,9 +3,10 @@
 import { html } from "./ui.js";
 
 /**
- * A column: its name, and the content of its cell for a row.
+ * A column: its name, and the content of its cell for a row. A cell is a figure, which never wraps,
+ * unless the column is marked as `text`.
  * @template T
- * @typedef {[string, (row: T) => unknown]} Column
+ * @typedef {[string, (row: T) => unknown, "text"?]} Column
  */
 
 /**
@@ -21,7 +22,7 @@ export function table(label, columns, rows) {
       <thead><tr>${columns.map(([name]) => html`<th scope="col">${name}</th>`)}</tr></thead>
       <tbody>
         ${rows.map((row) => html`
-          <tr><th scope="row">${title(row)}</th>${others.map(([name, cell]) => html`<td data-label=${name}>${cell(row)}</td>`)}</tr>
+          <tr><th scope="row">${title(row)}</th>${others.map(([name, cell, kind]) => html`<td class=${kind ?? "figure"} data-label=${name}>${cell(row)}</td>`)}</tr>
         `)}
       </tbody>
     </table>

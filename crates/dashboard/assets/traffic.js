@@ -1,5 +1,7 @@
 // The recent calls of a circuit as figures, and since when they fail.
 
+import { REPORT_DELAY_MS, distorted, stalledMs, stallsIn } from "./stalls.js";
+
 /** @typedef {import("./chart.js").Calls} Calls */
 /** @typedef {import("./chart.js").Period} Period */
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -7,8 +9,10 @@
 /** @typedef {import("./types.js").TrafficList} TrafficList */
 
 /**
- * The traffic of a circuit. `recent` has the last five minutes.
- * @typedef {Omit<import("./types.js").CircuitTraffic, "series"> & { recent?: Calls }} Traffic
+ * The traffic of a circuit. `recent` has the last five minutes. The rates leave out the time around
+ * a stall. `lacksRates`: no other time has calls, so the rates are good only for shares.
+ * @typedef {Omit<import("./types.js").CircuitTraffic, "series"> & { recent?: Calls,
+ *   lacksRates?: boolean }} Traffic
  *
  * @typedef {{ time: number, isEarlier: boolean }} Start `isEarlier`: it began at `time` or before.
  *
@@ -28,8 +32,8 @@ export const NOTABLE_SHARE = 0.01;
 const WINDOW_MS = 40_000;
 /** The time that the figures of a node cover. */
 const FIGURES_MS = 30_000;
-/** Clients report a call up to about this much later. */
-const REPORT_DELAY_MS = 1_500;
+/** After a longer stall, a node leaves the late reports out of its traffic. */
+const LONGEST_COUNTED_STALL_MS = 10_000;
 /** Failures with a longer time between them do not belong together. */
 const MAX_PAUSE_MS = 60_000;
 
@@ -38,17 +42,48 @@ const MAX_PAUSE_MS = 60_000;
  * @param {TrafficList} list
  * @returns {Traffic[]}
  */
-export function trafficIn({ header, circuits, step_ms: step }) {
+export function trafficIn(list) {
+  const { header, circuits, step_ms: step } = list;
   const to = Date.parse(header.cluster_time);
   return circuits.map(({ series, ...figures }) => {
-    if (!series) return figures;
+    if (!series) return hasStall(list) ? { ...figures, lacksRates: true } : figures;
     const from = (Math.floor(to / step) - series.calls.length + 1) * step;
     const periods = series.calls.map((calls, i) => {
       const [failed, ignored] = [series.failures[i], series.ignored?.[i] ?? 0];
       return { from: from + i * step, succeeded: Math.max(0, calls - failed - ignored), ignored, slow: 0, failed, rejected: series.rejected[i] };
     });
-    return { ...figures, recent: { from, to, step, periods: periods.filter((period) => totalOf(period) > 0) } };
+    const stalls = stallsIn(list, from, to);
+    const recent = { from, to, step, stalls, longestCountedStallMs: LONGEST_COUNTED_STALL_MS, periods: periods.filter((period) => totalOf(period) > 0) };
+    return { ...figures, ...(hasStall(list) && ratesBesideStalls(figures, recent)), recent };
   });
+}
+
+/**
+ * The rates in those steps of the last 30 seconds that no stall has changed. The shares stay.
+ * @param {Traffic} traffic
+ * @param {Calls} calls
+ * @returns {Partial<Traffic>}
+ */
+function ratesBesideStalls({ calls_per_second: made, rejected_per_second: rejected }, calls) {
+  const { to, step, periods } = calls;
+  const [from, spans] = [Math.floor(to / step) * step + step - FIGURES_MS, distorted(calls)];
+  const sound = periods.filter((period) => period.from >= from && stalledMs(spans, period.from, period.from + step) === 0);
+  const count = sound.reduce((sum, period) => sum + totalOf(period), 0);
+  const start = Math.max(from, periods[0]?.from ?? from);
+  const ms = to - start - stalledMs(spans, start, to);
+  if (count === 0 || ms < step / 2) return { lacksRates: true };
+  const factor = (1_000 * count) / ms / (made + rejected);
+  return { calls_per_second: factor * made, rejected_per_second: factor * rejected };
+}
+
+/**
+ * Whether the cluster was stalled in the time that the figures of a response cover. A circuit without
+ * calls can then have had some.
+ * @param {TrafficList} list
+ */
+export function hasStall(list) {
+  const to = Date.parse(list.header.cluster_time);
+  return stallsIn(list, to - FIGURES_MS, to).length > 0;
 }
 
 /**
@@ -56,11 +91,12 @@ export function trafficIn({ header, circuits, step_ms: step }) {
  * @param {CircuitHistory} history
  * @returns {Calls}
  */
-export function callsIn({ from, to, step_ms: step, periods }) {
-  const converted = periods.map(({ from, successes, ignored, slow, failures, rejected }) => (
+export function callsIn(history) {
+  const [from, to] = [Date.parse(history.from), Date.parse(history.to)];
+  const periods = history.periods.map(({ from, successes, ignored, slow, failures, rejected }) => (
     { from: Date.parse(from), succeeded: successes, ignored, slow, failed: failures, rejected }
   ));
-  return { from: Date.parse(from), to: Date.parse(to), step, periods: converted };
+  return { from, to, step: history.step_ms, periods, stalls: stallsIn(history, from, to) };
 }
 
 /**
@@ -142,7 +178,20 @@ export function shownFigures(circuit, traffic, now) {
   if (admitted === undefined || figures.rejected === 1) return figures;
   // The page has the admitted share beside these figures, so both must add up.
   const factor = admitted / (1 - figures.rejected);
-  return { ...figures, ...shares(1, Math.min(admitted, factor * figures.failed), 1 - admitted, factor * figures.slow) };
+  const failed = figures.unsuccessful === 1 ? admitted : Math.min(admitted, factor * figures.failed);
+  return { ...figures, ...shares(1, failed, 1 - admitted, factor * figures.slow) };
+}
+
+/**
+ * The made and the rejected calls a second, divided as in the figures beside them. Otherwise a
+ * circuit that has just opened would still show the calls from before.
+ * @param {Traffic | undefined} traffic
+ * @param {Figures | undefined} figures Its `shownFigures`.
+ */
+export function shownRates(traffic, figures) {
+  const { calls_per_second: made = 0, rejected_per_second: refused = 0 } = traffic ?? {};
+  if (!figures) return { made, rejected: 0 };
+  return { made: (made + refused) * (1 - figures.rejected), rejected: (made + refused) * figures.rejected };
 }
 
 /**
@@ -152,12 +201,12 @@ export function shownFigures(circuit, traffic, now) {
  * @param {Traffic} traffic
  * @returns {Start | undefined}
  */
-export function failingSince({ from, to, step, periods }, traffic) {
+export function failingSince({ from, to, step, periods, stalls }, traffic) {
   const { unsuccessful, slow } = figuresOf(traffic);
   const isBad = (/** @type {Period} */ period) => (period.slow + period.failed + period.rejected) / totalOf(period) > (unsuccessful + slow) / 4;
   let time = to;
   for (const period of periods.filter(isBad).reverse()) {
-    if (time - (period.from + step) > MAX_PAUSE_MS) break;
+    if (time - (period.from + step) - stalledMs(stalls, period.from + step, time) > MAX_PAUSE_MS) break;
     time = period.from;
   }
   return time === to ? undefined : { time, isEarlier: time - from < MAX_PAUSE_MS };

@@ -2,19 +2,20 @@
 
 import { circuitPath } from "./api.js";
 import { TimeLink } from "./events.js";
-import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink, worstFirst } from "./fleet.js";
+import { Missing, Period, Services, callColumns, hostName, isComplete, serviceLink, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
 import { incidentCause, recentIncident, ruleFigures, unrecovered } from "./state.js";
 import { table } from "./table.js";
-import { callsIn, changedAt, failingSince, shownFigures } from "./traffic.js";
-import { html, useEffect, useState } from "./ui.js";
+import { callsIn, changedAt, failingSince, hasStall, shownFigures, shownRates } from "./traffic.js";
+import { html, unbroken, useEffect, useState } from "./ui.js";
 
 /** @typedef {import("./traffic.js").Start} Start */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").CallerList} CallerList */
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").Incident} Incident */
+/** @typedef {import("./types.js").TrafficList} TrafficList */
 
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
@@ -53,10 +54,11 @@ export function useStart({ name, incident }, failing) {
 /**
  * The summary at the top of the page. A healthy circuit has only its traffic, and an incident that
  * has just ended.
- * @param {{ circuit: Circuit, traffic?: Traffic, isFailing: boolean, start?: Start, callers?: CallerList,
- *   now: number }} props
+ * @param {{ circuit: Circuit, traffic?: Traffic, answer: { data?: TrafficList, problem?: string },
+ *   isFailing: boolean, start?: Start, callers?: CallerList, now: number }} props `traffic` is the
+ *   entry of `answer`.
  */
-export function Trouble({ circuit, traffic, isFailing, start, callers, now }) {
+export function Trouble({ circuit, traffic, answer, isFailing, start, callers, now }) {
   const { incident, last_reason: lastReason } = circuit;
   const hasTrouble = incident !== undefined || isFailing;
   const since = start && `${clock(start.time)}${start.isEarlier ? " or earlier" : ""} (${roughly(now - start.time)})`;
@@ -69,13 +71,13 @@ export function Trouble({ circuit, traffic, isFailing, start, callers, now }) {
     ["What is compared", incident?.before_limit && COMPARED],
     ["Failures from", hasTrouble && callers && callers.failing.length > 0 && hosts(callers)],
     ["So far", incident && losses(incident)],
-    ["Traffic", trafficText(circuit, traffic, now)],
+    ["Traffic", trafficText(circuit, traffic, answer, now)],
     ["Wrong requests", traffic?.wrong_requests && `${percent(traffic.wrong_requests / traffic.failures)} of the failures. The dependency has answered them`],
-    ["Last incident", ended && html`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}. Cause: ${explained(ended.incident)}`],
+    ["Last incident", ended && html`${unbroken(`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}.`)} Cause: ${explained(ended.incident)}`],
   ];
   return html`
     <dl class=${`summary ${incident ? "incident" : ""} ${hasTrouble ? "trouble" : ""}`}>
-      ${rows.filter(([, value]) => value).map(([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`)}
+      ${rows.filter(([, value]) => value).map(([label, value]) => html`<div><dt>${label}</dt><dd>${unbroken(value)}</dd></div>`)}
     </dl>
   `;
 }
@@ -88,7 +90,7 @@ function losses({ failures, rejected }) {
 /** The rule and the reason that began an incident. @param {Incident} incident */
 function why(incident) {
   const code = incident.code && ` (${incident.code})`;
-  return html`${incidentCause(incident)}${incident.reason && html`: <bdi>${incident.reason}</bdi>`}${code}`;
+  return html`${unbroken(incidentCause(incident))}${incident.reason && html`: <bdi>${incident.reason}</bdi>`}${code}`;
 }
 
 /**
@@ -110,7 +112,7 @@ export function explained(incident) {
   const notes = aroundLimit(incident).map((row) => row.join(": "));
   if (incident.before_limit) notes.push(COMPARED);
   if (incident.ended_as) notes.unshift(`It ${unrecovered(incident)}`);
-  return html`${why(incident)}${notes.map((note) => html`<small class="remark">${note}</small>`)}`;
+  return html`${why(incident)}${notes.map((note) => html`<small class="remark">${unbroken(note)}</small>`)}`;
 }
 
 /** @param {CallerList} callers */
@@ -124,35 +126,45 @@ function hosts({ failing, total_failing: count, total }) {
 /**
  * @param {Circuit} circuit
  * @param {Traffic | undefined} traffic
+ * @param {{ data?: TrafficList, problem?: string }} answer
  * @param {number} now
  */
-function trafficText(circuit, traffic, now) {
-  const { calls_per_second: made = 0, rejected_per_second: refused = 0 } = traffic ?? {};
-  if (made + refused === 0) return "No calls in the last 30 seconds";
+function trafficText(circuit, traffic, { data: list, problem }, now) {
+  // After an error, the last answer says nothing about the last 30 seconds.
+  if (problem) return `Not known. ${problem}`;
+  if (!list) return "Loading...";
+  if (!traffic || traffic.calls_per_second + traffic.rejected_per_second === 0) {
+    if (hasStall(list)) return "Not known, because of a stall of the cluster";
+    return list.incomplete && !traffic ? "Not known, because the node follows too many other circuits" : "No calls in the last 30 seconds";
+  }
   const figures = shownFigures(circuit, traffic, now);
-  const calls = `${rate(made)} calls${figures?.rejected ? ` and ${rate(refused)} rejected ones` : ""} a second`;
+  const { made, rejected: refused } = shownRates(traffic, figures);
+  const rates = `${rate(made)} calls${refused > 0 ? ` and ${rate(refused)} rejected ones` : ""} a second`;
+  const calls = traffic.lacksRates ? "Rate not known (the cluster has stalled)" : rates;
   if (!figures) return `${calls}. None has failed since ${clock(changedAt(circuit, now) ?? now)}`;
   const { unsuccessful, failed, rejected, slow, since } = figures;
   const outcome = rejected > 0 ? `unsuccessful (${percent(failed)} failed, ${percent(rejected)} rejected)` : "failed";
-  return `${calls}, ${percent(unsuccessful)} ${outcome}${since ? ` since ${clock(since)}` : ""}${slow > 0 ? `, ${percent(slow)} slow` : ""}`;
+  return `${calls}, ${percent(unsuccessful)} ${outcome}${slow > 0 ? `, ${percent(slow)} slow` : ""} ${since ? `since ${clock(since)}` : "in the last 30 s"}`;
 }
 
 /**
  * The services that call a circuit, and the replicas that report its failures.
- * @param {{ callers?: CallerList, problem?: string }} props
+ * @param {{ circuit: Circuit, start?: Start, callers?: CallerList, problem?: string }} props
  */
-export function Callers({ callers, problem }) {
+export function Callers({ circuit, start, callers, problem }) {
+  const period = callers && html`<${Period} header=${callers.header} change=${lastChange(circuit, start)} />`;
   const now = callers ? Date.parse(callers.header.cluster_time) : 0;
   return html`
     ${callers && callers.failing.length > 0 && html`
       <section>
         <h2>Replicas with failures</h2>
+        ${period}
         ${table("Replicas with failures", [
-          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspended</span>`}${client.gone && " (gone)"}${client.stop && html`<div class="note">Began ${ago(now - Date.parse(client.stop.since))}: ${ruleFigures(client.stop.rule)}</div>`}`],
-          ["Service", serviceLink],
-          ...CALL_COLUMNS,
+          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspended</span>`}${client.gone && " (gone)"}${client.stop && html`<div class="note">${unbroken(`Began ${ago(now - Date.parse(client.stop.since))}: ${ruleFigures(client.stop.rule)}`)}</div>`}`],
+          ["Service", serviceLink, "text"],
+          ...callColumns(callers.header),
           ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
-          ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`],
+          ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`, "text"],
         ], worstFirst(callers.failing))}
         ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
         ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspended replica rejects its calls, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
@@ -161,10 +173,25 @@ export function Callers({ callers, problem }) {
     <section>
       <h2>Services that call it</h2>
       <${Missing} coverage=${callers?.coverage} problem=${problem} />
-      ${callers?.total === 0 && html`<p class="note">No connected client uses this circuit.</p>`}
-      ${callers && callers.services.length > 0 && html`<${Services} services=${callers.services} /><p class="note">${RECENT}</p>`}
+      ${callers?.total === 0 && isComplete(callers.coverage) && html`<p class="note">No connected client uses this circuit.</p>`}
+      ${callers && callers.services.length > 0 && html`${period}<${Services} header=${callers.header} services=${callers.services} />`}
+      ${!callers && !problem && html`<p class="note">Loading...</p>`}
     </section>
   `;
+}
+
+/**
+ * The last start or end of a trouble or a mode.
+ * @param {Circuit} circuit
+ * @param {Start} [start] Of the incident or of the failures.
+ */
+function lastChange({ incident, last_incident: last, mode }, start) {
+  const changes = [
+    { time: start && !start.isEarlier ? start.time : NaN, text: incident ? "the incident began" : "the failures began" },
+    { time: Date.parse(last?.ended_at ?? ""), text: "the incident ended" },
+    { time: Date.parse(mode?.set_at ?? ""), text: "the mode began" },
+  ];
+  return changes.filter(({ time }) => !Number.isNaN(time)).sort((a, b) => a.time - b.time).at(-1);
 }
 
 /**
@@ -179,7 +206,7 @@ export function Incidents({ name, incidents }) {
       ${table("Earlier incidents", [
         ["Start", ({ started_at: at }) => html`<${TimeLink} name=${name} time=${at} />`],
         ["Lasted", ({ started_at: start, ended_at: end }) => end && roughly(Date.parse(end) - Date.parse(start))],
-        ["Why", explained],
+        ["Why", explained, "text"],
         ["Failed", ({ failures }) => number(failures)],
         ["Rejected", ({ rejected }) => number(rejected)],
       ], incidents)}

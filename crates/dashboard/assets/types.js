@@ -140,6 +140,7 @@
  * @property {CircuitEvent[]} events
  * @property {number} events_left_out
  * @property {HistoryGap[]} gaps What no node has.
+ * @property {HistoryGap[]} [stalls] The times in which the cluster took no reports.
  *
  * @typedef {{ verdict: "opens" | "may_open" | "stays_closed", time: string, expires_at?: string,
  *   cause: string, rule?: DecidingRule, recorded: boolean, until?: string }} TriedOpening
@@ -170,7 +171,7 @@
  * @property {number} [success_ms] The mean time of the last successes of an adaptive circuit.
  *
  * @typedef {{ header: Header, circuits: CircuitTraffic[], total: number, incomplete: boolean,
- *   step_ms: number }} TrafficList
+ *   step_ms: number, stalls?: HistoryGap[] }} TrafficList
  *
  * @typedef {{ calls: number, failures: number, rejected: number }} RecentCalls
  *
@@ -193,7 +194,7 @@
  * @typedef {{ name: CircuitName, state: State | "unspecified", incident?: Incident, replicas: number,
  *   recent?: RecentCalls }} Dependency
  *
- * @typedef {{ dependencies: Dependency[], total: number }} DependencyList
+ * @typedef {{ header: Header, dependencies: Dependency[], total: number }} DependencyList
  *
  * @typedef NodeStatus
  * @property {{ node_id: number, revision: number }} header

@@ -9,10 +9,10 @@
 import { problemOf, readCircuit, request, RequestError, send } from "./api.js";
 import { readEvents } from "./event-stream.js";
 import { keyOf, Model } from "./model.js";
-import { problemsOf } from "./problems.js";
+import { isOnlyStalled, problemsOf } from "./problems.js";
 import { RecentEvents } from "./recent-events.js";
 import { REMEMBERED_MS } from "./state.js";
-import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
+import { TRAFFIC_INTERVAL_MS, hasStall, trafficIn } from "./traffic.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -37,6 +37,7 @@ import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
  * @property {string} [problem] Why there is no connection.
  * @property {boolean} [needsToken] The user has to sign in.
  * @property {boolean} hasQuorum Whether the node is in contact with a majority.
+ * @property {boolean} [isOnlyStalled] A majority answers, but the cluster is stalled.
  * @property {number} clockOffset Cluster time minus the time of this machine, in milliseconds.
  * @property {{ name: string, nodeId: number, others: string[], warnings: string[] }} [cluster] `others` are the addresses
  *   of the other nodes.
@@ -48,7 +49,8 @@ import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
  * @property {Map<string, import("./model.js").Health>} [health] That of `names`, by key.
  * @property {{ first: number, total: number, circuits: Circuit[], counts: import("./model.js").Counts,
  *   scopes: string[], registered: number, traffic: (import("./traffic.js").Traffic | undefined)[],
- *   hasAllTraffic: boolean }} [list] `traffic` has an element for each of `circuits`.
+ *   hasAllTraffic: boolean, hasStall: boolean }} [list] `traffic` has an element for each of
+ *   `circuits`. `hasStall`: its figures cover a stall of the cluster.
  * @property {{ key: string, circuit: Circuit | undefined, events: import("./recent-events.js").EventRow[],
  *   isLoading: boolean }} [circuit]
  */
@@ -107,6 +109,8 @@ const tabs = new Set();
 const shown = new Map();
 /** Whether the model has the traffic of each circuit that has some. */
 let hasAllTraffic = false;
+/** Whether the figures of that traffic cover a stall of the cluster. */
+let trafficHasStall = false;
 /** @type {import("./problems.js").Problem[]} */
 let problems = [];
 
@@ -185,6 +189,7 @@ class Tab {
         circuits: part,
         traffic: part.map(({ name }) => source.model.traffic.get(keyOf(name))),
         hasAllTraffic,
+        hasStall: trafficHasStall,
         counts,
         scopes: source.scopes,
         registered: source.model.size,
@@ -367,6 +372,8 @@ async function watch(onSynced) {
           followProblems();
           onSynced();
         } else if (event.type === "progress") {
+          // The problems say whether the cluster is stalled, or this node is cut off.
+          if (event.data.progress.has_quorum !== connection.hasQuorum) readProblems().catch(() => {});
           setConnection({ hasQuorum: event.data.progress.has_quorum, ...clock(event.data.progress.time) });
         } else if (event.type === "message") {
           apply(event.data.event);
@@ -469,8 +476,9 @@ async function readConditions() {
 }
 
 async function readProblems() {
-  problems = problemsOf((await request("GET", "/v1/nodes")).nodes);
-  updateTabs();
+  const { nodes } = await request("GET", "/v1/nodes");
+  problems = problemsOf(nodes);
+  setConnection({ isOnlyStalled: isOnlyStalled(nodes) });
 }
 
 /** Reads the incidents that have ended before the stream began. */
@@ -485,7 +493,8 @@ async function readIncidents() {
 async function readTraffic() {
   const list = await request("GET", `/v1/traffic?limit=${TRAFFIC_SERIES}&with_series=true`);
   const first = trafficIn(list);
-  hasAllTraffic = list.total <= first.length;
+  hasAllTraffic = list.total <= first.length && !list.incomplete;
+  trafficHasStall = hasStall(list);
   const hasMoreFailing = !hasAllTraffic && model.counts.failing > first.filter(({ name }) => model.get(name)?.condition === "failing").length;
   const more = hasMoreFailing ? trafficIn(await request("GET", `/v1/traffic?conditions=failing&limit=${TRAFFIC_FIGURES}`)) : [];
   model.traffic = new Map([...more, ...first].map((traffic) => [keyOf(traffic.name), traffic]));

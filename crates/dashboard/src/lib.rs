@@ -54,6 +54,7 @@ const FILES: &[(&str, &str)] = files!(
     "rights.js"
     "sign-in.js"
     "sparkline.js"
+    "stalls.js"
     "state.js"
     "style.css"
     "suspensions.js"
