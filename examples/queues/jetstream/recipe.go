@@ -30,7 +30,7 @@ func consume(ctx context.Context, js jetstream.JetStream, consumer jetstream.Con
 		if err != nil {
 			return err
 		}
-		switch called, failure := tryCall(ctx, msg, circuit, handle); {
+		switch called, failure := tryCall(ctx, msg, meta.NumDelivered > 1, circuit, handle); {
 		case !called: // The process ends, so another one gets the message at once.
 			err = msg.Nak()
 		case failure == nil:
@@ -56,15 +56,21 @@ func consume(ctx context.Context, js jetstream.JetStream, consumer jetstream.Con
 
 // tryCall waits out rejections until it has made one call, or ctx ends. A call that has begun
 // runs to its end. The lease of the message lasts throughout.
-func tryCall(ctx context.Context, msg jetstream.Msg, circuit *brama.Circuit,
+func tryCall(ctx context.Context, msg jetstream.Msg, again bool, circuit *brama.Circuit,
 	handle func(context.Context, []byte) error) (called bool, failure error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for circuit.WaitReady(ctx) == nil {
-			err := circuit.Do(context.WithoutCancel(ctx), func(ctx context.Context) error {
-				return handle(ctx, msg.Data())
-			})
+			call, err := circuit.Allow(context.WithoutCancel(ctx))
+			if err == nil {
+				err = handle(call.Context(), msg.Data())
+				if err != nil && again && circuit.State() == brama.StateHalfOpen {
+					call.Ignore() // The message can be bad, so another one probes.
+				} else {
+					call.Done(err)
+				}
+			}
 			var rejected *brama.RejectedError
 			if !errors.As(err, &rejected) {
 				called, failure = true, err

@@ -42,11 +42,12 @@ def main() -> None:
     def work() -> None:
         try:
             with pika.BlockingConnection(pika.URLParameters(options.broker)) as connection:
-                recipe.declare(connection.channel(), options.queue, options.delivery_limit)
                 recipe.consume(connection, options.queue, circuit, post, stop)
         finally:
             stop.set()  # An error of the broker ends the process, and its supervisor starts another.
 
+    with pika.BlockingConnection(pika.URLParameters(options.broker)) as connection:
+        recipe.declare(connection.channel(), options.queue, options.delivery_limit)
     with client, ThreadPoolExecutor(options.workers) as pool:
         for worker in [pool.submit(work) for _ in range(options.workers)]:
             worker.result()

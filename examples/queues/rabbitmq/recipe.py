@@ -4,6 +4,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 
 from pika.adapters.blocking_connection import BlockingChannel, BlockingConnection
 
@@ -18,20 +19,7 @@ HOLD = 60  # Seconds for which a consumer waits with one message. Far below `con
 def consume(
     connection: BlockingConnection, queue: str, circuit: brama.Circuit, handle: Handler, stop: threading.Event
 ) -> None:
-    def try_call(body: bytes) -> bool:
-        """Waits out rejections, and sends heartbeats meanwhile. False if it has made no call."""
-        deadline = time.monotonic() + HOLD
-        while time.monotonic() < deadline and not stop.is_set():
-            if not circuit.wait_ready(timeout=1):
-                connection.process_data_events()
-                continue
-            try:
-                circuit.call(handle, body)
-                return True
-            except brama.Rejected as rejected:
-                connection.sleep(min(rejected.retry_after or 1, 1))
-        return False
-
+    """Handles one message at a time, until `stop` is set or the broker fails."""
     channel = connection.channel()
     channel.confirm_delivery()  # The broker has each copy before the original is acknowledged.
     channel.basic_qos(prefetch_count=1)
@@ -43,7 +31,8 @@ def consume(
         headers = properties.headers = properties.headers or {}
         headers.pop("x-death", None)  # The broker would take the return of a copy for a cycle.
         try:
-            copy_to = None if try_call(body) else queue  # A copy uses up no delivery.
+            called = try_call(connection, circuit, partial(handle, body), "failures" in headers, stop)
+            copy_to = None if called else queue  # A copy uses up no delivery.
         except Exception as error:
             logging.warning("a message of %s has failed: %r", queue, error)
             failures = int(str(headers.pop("failures", 0)))
@@ -59,6 +48,33 @@ def consume(
         if stopping:
             break
     channel.close()
+
+
+def try_call(
+    connection: BlockingConnection,
+    circuit: brama.Circuit,
+    work: Callable[[], object],
+    again: bool,
+    stop: threading.Event,
+) -> bool:
+    """Waits out rejections, and sends heartbeats meanwhile. False if it has made no call."""
+    deadline = time.monotonic() + HOLD
+    while time.monotonic() < deadline and not stop.is_set():
+        if not circuit.wait_ready(timeout=1):
+            connection.process_data_events()
+            continue
+        try:
+            with circuit.guard() as call:
+                try:
+                    work()
+                except Exception:
+                    if again and circuit.state == "half_open":
+                        call.ignore()  # The message can be bad, so another one probes.
+                    raise
+            return True
+        except brama.Rejected as rejected:
+            connection.sleep(min(rejected.retry_after or 1, 1))
+    return False
 
 
 def declare(channel: BlockingChannel, queue: str, delivery_limit: int = 20) -> None:

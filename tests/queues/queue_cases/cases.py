@@ -85,6 +85,24 @@ def poison(policy: Json, options: Options, fleet: Fleet) -> str:
     return f"5 dead letters after {took:.0f} s; {len(others)} others, with gaps of up to {pause:.1f} s"
 
 
+def poison_alone(policy: Json, options: Options, fleet: Fleet) -> str:
+    """The five messages have the queue for themselves, until they look like an outage."""
+    fleet.start(policy, options)
+    fleet.until(fleet.unfinished, 0)
+    changes = fleet.state_changes()
+    fleet.publish(5, "poison")
+    fleet.until(lambda: fleet.circuit()["condition"], "down")
+    with fleet.traffic():
+        took = fleet.all_work_after(time.monotonic())
+    fleet.finish(_patience(options))
+    if policy is not _ADAPTIVE:
+        # No message that has failed before opens the circuit again as its probe.
+        assert changes[:3] == ["circuit_opened", "circuit_half_opened", "circuit_closed"], changes
+    return (
+        f"all consumers work after {took:.1f} s; {changes.count('circuit_opened')} openings; 5 dead letters"
+    )
+
+
 def overload(seconds: float, fleet: Fleet) -> str:
     """16 workers with a timeout of 1 s have a backlog. The dependency serves ten calls a second."""
     options, possible = Options(timeout=1, workers=4), int(10 * seconds)
@@ -130,6 +148,7 @@ SHORT: list[dict[str, Case]] = [
         "hang-shared": partial(outage, _SOON, "hang", 3 * LEASE, _QUICK, None),
         "forced-open": partial(forced_open, 5 * LEASE),
         "poison-adaptive": partial(poison, _ADAPTIVE, Options(delays=(1, 2, 3, 4))),
+        "poison-alone-shared": partial(poison_alone, _SOON, Options(delays=(1, 1, 1, 10))),
     }
 ]
 LONG: list[dict[str, Case]] = [
@@ -146,6 +165,8 @@ LONG: list[dict[str, Case]] = [
     {
         "poison-adaptive": partial(poison, _ADAPTIVE, Options()),
         "poison-shared": partial(poison, _BUILT_IN, Options()),
+        "poison-alone-adaptive": partial(poison_alone, _ADAPTIVE, Options()),
+        "poison-alone-shared": partial(poison_alone, _BUILT_IN, Options()),
     },
     {"overload": partial(overload, 120)},
     {"backlog": partial(backlog, 2000)},

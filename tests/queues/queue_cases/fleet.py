@@ -4,10 +4,11 @@ import subprocess
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
+import brama
 from conformance.cluster import Cluster, clean_environment
 from conformance.expect import Json, matches
 
@@ -41,16 +42,19 @@ class Fleet:
         circuit = {"name": {"identifier": self.name}, "register": {"policy": policy}}
         [view] = self._cluster.request("POST", "/v1/client/sync", {"circuits": [circuit]})["views"]
         assert "error" not in view, view
-        self._start_consumers()
+        # RabbitMQ 3.10 disconnects a consumer of a queue that another one is still creating.
+        self._start_consumers(CONSUMERS[:1])
+        self.until(lambda: self._broker.consumers(self.name), {"$min": 1})
+        self._start_consumers(CONSUMERS[1:])
         self.until(lambda: self._broker.consumers(self.name), {"$min": len(CONSUMERS)})
         with self.traffic():
             self.until(lambda: len(self.dependency.finished()), {"$min": 30})
             self.all_work_after(self._began)
         return self.dependency
 
-    def _start_consumers(self) -> None:
+    def _start_consumers(self, names: Sequence[str] = CONSUMERS) -> None:
         environment = clean_environment() | self._cluster.environment
-        for consumer in CONSUMERS:
+        for consumer in names:
             command = self._broker.command(self.name, f"{self.dependency.url}/{consumer}", self._options)
             self._consumers.append(start(self._owner, command, self._log, environment))
 
@@ -98,6 +102,13 @@ class Fleet:
         assert "error" not in answer, answer
         circuit: Json = answer["circuit"]
         return circuit
+
+    def state_changes(self) -> list[str]:
+        """A list that gets the type of each further change."""
+        endpoints, changes = self._cluster.environment["BRAMA_ENDPOINTS"], list[str]()
+        client = self._owner.enter_context(brama.Client(endpoints, timeout=60))
+        client.subscribe(lambda event: changes.append(event.type), client.circuit(self.name))
+        return changes
 
     def rejected(self) -> int:
         return int(self.circuit()["totals"].get("rejected", 0))
