@@ -1,5 +1,8 @@
 package brama.client;
 
+import static java.util.Objects.requireNonNullElse;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -112,6 +115,47 @@ public interface Circuit {
 
   /** Returns what this process knows now. Never blocks. */
   Snapshot snapshot();
+
+  /**
+   * Returns the time until this process should try its next call, in whole milliseconds. Zero means
+   * now. A pause without an end gives 5 s, so a program can always sleep for the result and ask
+   * again. It never blocks, is no call, and makes no request. The next call can still be rejected.
+   *
+   * <p>The pause lasts while the process knows that it would reject all calls. In a stop or a
+   * half-open circuit, it begins with a rejection and lasts 0.5 to 5 s. A limit, a ramp and a hold
+   * are no pause. The default is for a program's own implementation, and knows only the snapshot.
+   */
+  default Duration readyIn() {
+    Snapshot now = snapshot();
+    if (now.state() != State.OPEN) {
+      return Duration.ZERO;
+    }
+    return requireNonNullElse(now.retryAfter(), Duration.ofSeconds(5));
+  }
+
+  /**
+   * Blocks until {@link #readyIn()} is zero, but at most for {@code timeout}. A timer or a new
+   * state ends the pause, without a call.
+   *
+   * @return whether the circuit is ready; false if the time has passed or the client is closed
+   * @throws InterruptedException if the thread is interrupted while the circuit is not ready
+   */
+  default boolean waitReady(Duration timeout) throws InterruptedException {
+    NANOSECONDS.sleep(Math.min(NANOSECONDS.convert(readyIn()), NANOSECONDS.convert(timeout)));
+    return readyIn().isZero();
+  }
+
+  /**
+   * Is {@link #waitReady} without blocking. The future is already complete if the circuit is ready.
+   * It never fails. Cancelling it ends the wait.
+   */
+  default CompletableFuture<Boolean> waitReadyAsync(Duration timeout) {
+    long pause = Math.min(NANOSECONDS.convert(readyIn()), NANOSECONDS.convert(timeout));
+    return pause <= 0
+        ? CompletableFuture.completedFuture(readyIn().isZero())
+        : CompletableFuture.supplyAsync(
+            () -> readyIn().isZero(), CompletableFuture.delayedExecutor(pause, NANOSECONDS));
+  }
 
   /**
    * Calls {@code listener} with the old and the new snapshot when the state, the mode or {@code

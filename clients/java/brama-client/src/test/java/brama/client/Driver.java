@@ -73,6 +73,8 @@ public final class Driver {
       case "fan_out" -> answer = fanOut(command);
       case "begin" -> answer = begin(command);
       case "end" -> end(command);
+      case "ready_in" -> answer.put("ready_in_ms", circuit(command).build().readyIn().toMillis());
+      case "wait_ready" -> answer.put("ready", waitReady(command));
       case "flush" ->
           answer.put("error", client.flush() ? null : "not all outcomes are acknowledged");
       case "status" -> {
@@ -206,6 +208,14 @@ public final class Driver {
       return false;
     } catch (Exception failure) {
       return false;
+    }
+  }
+
+  private boolean waitReady(Json command) {
+    try {
+      return circuit(command).build().waitReady(time(command, "timeout_ms"));
+    } catch (InterruptedException interrupt) {
+      throw new IllegalStateException("nothing interrupts the driver", interrupt);
     }
   }
 

@@ -23,6 +23,9 @@ public final class Decide {
   /** The time to retry during a hold. */
   private static final long RETRY_SOON = 100 * MILLI;
 
+  /** The time to retry for a client that rejects all calls while it is offline. */
+  static final long RETRY_OFFLINE = SECOND;
+
   /** A sibling without a deadline waits so long for its probe. */
   private static final long LONGEST_WAIT = 120 * SECOND;
 
@@ -203,7 +206,7 @@ public final class Decide {
           caller,
           State.OPEN,
           "the cluster does not decide about this circuit now",
-          now + SECOND,
+          now + RETRY_OFFLINE,
           now);
     } else if (choice == Unreachable.ALLOW || breaker.state == State.CLOSED) {
       return start(gate, caller, gate.origin(), now);
@@ -229,7 +232,7 @@ public final class Decide {
     return ticket;
   }
 
-  private static Unreachable offlineChoice(Gate gate) {
+  static Unreachable offlineChoice(Gate gate) {
     GateContext context = gate.context;
     return gate.suspended || context.status.isAlone()
         ? Unreachable.LOCAL
@@ -255,6 +258,7 @@ public final class Decide {
   public static void countOutsideRejection(Gate gate) {
     long now = Clock.read();
     gate.recorder.countRejection();
+    gate.readiness.onRejected(now, now);
     if (!admitsAll(gate, now)) {
       RejectionKind cause =
           cause(gate, gate.breaker == null ? gate.view.state : gate.breaker.state);
@@ -283,6 +287,7 @@ public final class Decide {
     caller.explanation = caller.cause.explain(gate.view);
     gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
     gate.recorder.countRejection();
+    gate.readiness.onRejected(retryAt, now);
     if (caller.cause != RejectionKind.FORCED
         && caller.cause != RejectionKind.RAMP
         && caller.cause != RejectionKind.SHEDDING) {

@@ -53,6 +53,7 @@ public final class Gate {
   public final HeardMode heard = new HeardMode(this);
   public final OfflineCalls offlineCalls = new OfflineCalls(this);
   final OwnBreaker own = new OwnBreaker();
+  public final Readiness readiness = new Readiness(this);
   public final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
   /** Null for a client without a cluster. */
@@ -371,6 +372,7 @@ public final class Gate {
     }
     next = view.modeUntil > now ? Math.min(next, view.modeUntil) : next;
     next = unansweredAt > now ? Math.min(next, unansweredAt) : next;
+    next = Math.min(next, readiness.publish(now));
     if (dueAt != next) {
       dueAt = next;
     }

@@ -172,7 +172,7 @@ public final class Probes {
   /**
    * Returns a token for the generation, or for the state of the offline breaker, which has none.
    */
-  private Object period() {
+  Object period() {
     return gate.breaker == null ? gate.origin() : gate.breaker.period;
   }
 }

@@ -110,8 +110,17 @@ public final class Registration {
     return awaitUntil;
   }
 
+  /** Returns whether a call would wait in {@link #await}. */
+  boolean wouldAwait(long now) {
+    return now < awaitUntil || canRequest(now);
+  }
+
+  private boolean canRequest(long now) {
+    return !unregistered && awaitUntil == 0 && now >= retryAt;
+  }
+
   private void request(long now) {
-    if (!unregistered && awaitUntil == 0 && now >= retryAt) {
+    if (canRequest(now)) {
       awaitUntil = NEVER;
       gate.context.uplink.register(gate);
     }

@@ -5,6 +5,9 @@ public interface ViewSource {
   /** Notes that a call needs a view. Returns until when it waits for a more current one. */
   long need(long now);
 
+  /** Returns until when calls wait for a more current view. It causes no request. */
+  long awaitUntil();
+
   /** Returns until when calls need not ask {@link #need}. */
   long freshUntil();
 

@@ -1,5 +1,6 @@
 package brama.client.internal.api;
 
+import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
 import static java.util.Objects.requireNonNull;
 
@@ -344,15 +345,54 @@ public final class Guard implements Circuit {
 
   @Override
   public Snapshot snapshot() {
-    Lane.Open lane = gate.lane.open;
-    // The adapter asks several times for each call, and a lane without an end needs no clock.
-    if (lane != null
-        && lane.snapshot() != null
-        && (lane.until() == NEVER || runtime.stalls.now() < lane.until())) {
-      return lane.snapshot();
+    Snapshot healthy = laneSnapshot();
+    if (healthy != null) {
+      return healthy;
     }
     long now = runtime.stalls.now();
     return gate.get(now, () -> gate.snapshot(now));
+  }
+
+  /** Returns null unless the circuit is healthy, and its last call has not failed. */
+  @Nullable Snapshot laneSnapshot() {
+    Lane.Open lane = currentLane();
+    return lane == null ? null : lane.snapshot();
+  }
+
+  private Lane.@Nullable Open currentLane() {
+    Lane.Open lane = gate.lane.open;
+    // The adapter asks several times for each call, and a lane without an end needs no clock.
+    return lane != null && (lane.until() == NEVER || runtime.stalls.now() < lane.until())
+        ? lane
+        : null;
+  }
+
+  @Override
+  public Duration readyIn() {
+    if (currentLane() != null) {
+      return Duration.ZERO;
+    }
+    long now = runtime.stalls.now();
+    long pause = gate.get(now, () -> gate.readiness.readyIn(now));
+    return Duration.ofMillis((pause + MILLI - 1) / MILLI);
+  }
+
+  @Override
+  public boolean waitReady(Duration limit) throws InterruptedException {
+    long nanos = Checks.nanos(limit);
+    return currentLane() != null || new ReadyWait(gate, runtime, handle, nanos).await();
+  }
+
+  @Override
+  public CompletableFuture<Boolean> waitReadyAsync(Duration limit) {
+    long nanos = Checks.nanos(limit);
+    return currentLane() != null
+        ? CompletableFuture.completedFuture(true)
+        : new ReadyWait(gate, runtime, handle, nanos).start();
+  }
+
+  Pauses pauses() {
+    return new Pauses(this, gate, runtime);
   }
 
   @Override

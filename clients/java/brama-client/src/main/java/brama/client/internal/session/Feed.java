@@ -50,6 +50,11 @@ abstract class Feed implements ViewSource {
   }
 
   @Override
+  public final long awaitUntil() {
+    return awaitUntil;
+  }
+
+  @Override
   public final void searchNodes(long wait) {
     search.need(wait);
   }
