@@ -40,6 +40,7 @@ public final class BramaCircuitBreakerRegistry
   private final String scope;
   private final Function<String, Sharing> sharing;
   private final Predicate<String> sharesTransition;
+  private final Predicate<String> showsPauses;
   private final Set<String> warnings = ConcurrentHashMap.newKeySet();
 
   private BramaCircuitBreakerRegistry(Builder builder) {
@@ -48,6 +49,7 @@ public final class BramaCircuitBreakerRegistry
     scope = builder.scope;
     sharing = builder.sharing;
     sharesTransition = builder.sharesTransition;
+    showsPauses = builder.showsPauses;
     configurations.putAll(builder.configs);
     getEventPublisher()
         .onEntryRemoved(event -> detach(event.getRemovedEntry()))
@@ -68,6 +70,7 @@ public final class BramaCircuitBreakerRegistry
     private String scope = "";
     private Function<String, Sharing> sharing = name -> Sharing.SHARED;
     private Predicate<String> sharesTransition = name -> true;
+    private Predicate<String> showsPauses = name -> true;
 
     private Builder(BramaClient client) {
       this.client = requireNonNull(client);
@@ -114,6 +117,17 @@ public final class BramaCircuitBreakerRegistry
      */
     public Builder shareTransitions(Predicate<String> shares) {
       sharesTransition = requireNonNull(shares);
+      return this;
+    }
+
+    /**
+     * Chooses by the name of a breaker whether it shows OPEN while this process should make no
+     * call: in a stop, beside the probes of others, and at its own threshold. By default, all do.
+     * Any other breaker shows only the state of the circuit, and admits the same calls. Choose that
+     * if OPEN fails a health check.
+     */
+    public Builder showPauses(Predicate<String> shows) {
+      showsPauses = requireNonNull(shows);
       return this;
     }
 
@@ -211,8 +225,9 @@ public final class BramaCircuitBreakerRegistry
               + refusal.getMessage());
       return CircuitBreaker.of(name, config, tags);
     }
+    boolean ownRules = choice == Sharing.SHARED;
     return new SharedBreaker(
-        config, tags, client, circuit, choice == Sharing.SHARED, sharesTransition);
+        config, tags, client, circuit, ownRules, showsPauses.test(name), sharesTransition);
   }
 
   /** The start of one process must not change the state of the fleet. */

@@ -94,7 +94,7 @@ final class Commands {
       State target, Supplier<CompletableFuture<?>> remote, Consumer<CircuitBreaker> local) {
     String name = circuit.name().identifier();
     // This throws for the transitions that Resilience4j forbids.
-    StateTransition.transitionBetween(name, tracker.current().state(), target);
+    StateTransition.transitionBetween(name, tracker.current().shown(), target);
     if (!shares.test(name)) {
       tracker.keepLocal(target, local);
       return CompletableFuture.completedFuture(target);

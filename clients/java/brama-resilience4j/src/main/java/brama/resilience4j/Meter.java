@@ -132,6 +132,11 @@ final class Meter implements CircuitBreaker.Metrics {
     return holds.get() > 0 && System.nanoTime() - holdUntil < 0;
   }
 
+  /** Returns the nanoseconds until the last hold ends. */
+  long restOfHold() {
+    return Math.max(holdUntil - System.nanoTime(), 0);
+  }
+
   void countNotPermitted() {
     notPermitted.increment();
   }

@@ -149,12 +149,14 @@ final class Outcomes {
         standIn.transitionToOpenStateFor(pause);
       }
       probes.end(call, counts); // The probe's siblings wait for the verdict.
-    } else if (probes.end(call, counts)
-        || (counts
-            && phase.state() == State.CLOSED
-            && longestHold != null
-            && phase.meter().holdAfter(failure != null, took.toNanos(), longestHold))) {
+    } else if (probes.end(call, counts)) {
       tracker.askForVerdict();
+    } else if (counts
+        && phase.state() == State.CLOSED
+        && longestHold != null
+        && phase.meter().holdAfter(failure != null, took.toNanos(), longestHold)) {
+      tracker.askForVerdict();
+      tracker.onHold(phase.meter());
     }
   }
 

@@ -7,11 +7,12 @@ import org.jspecify.annotations.Nullable;
 /**
  * What holds for the calls of a breaker at one time.
  *
- * @param state the state that the program sees
- * @param meter counts the calls in this state
+ * @param state the state that decides about calls
+ * @param shown the state that the program sees: see {@link ShownState}
+ * @param meter counts the calls in {@code state}
  * @param standIn the breaker of Resilience4j that decides in the place of the cluster, if any
  */
-record Phase(State state, Meter meter, @Nullable CircuitBreaker standIn) {
+record Phase(State state, State shown, Meter meter, @Nullable CircuitBreaker standIn) {
   /** Returns whether only a command ends {@code state}. */
   static boolean isMode(State state) {
     return state == State.DISABLED || state == State.FORCED_OPEN || state == State.METRICS_ONLY;

@@ -8,6 +8,7 @@ import brama.client.Call;
 import brama.client.Circuit;
 import brama.client.Mode;
 import brama.client.Subscription;
+import brama.client.internal.api.Pauses;
 import brama.resilience4j.Gate.Decision;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
@@ -43,11 +44,13 @@ final class SharedBreaker implements CircuitBreaker {
   private final Outcomes outcomes;
   private final Commands commands;
   private final Subscription changes;
+  private final Subscription pauseChanges;
 
   /**
    * Makes a breaker that follows {@code circuit}.
    *
    * @param ownRules whether {@code config} has the rules of the circuit, also offline
+   * @param showsPauses whether the breaker shows its pauses as OPEN
    * @param sharesTransition says by the name whether a transition of this moment goes to the fleet
    */
   SharedBreaker(
@@ -56,6 +59,7 @@ final class SharedBreaker implements CircuitBreaker {
       BramaClient client,
       Circuit circuit,
       boolean ownRules,
+      boolean showsPauses,
       Predicate<String> sharesTransition) {
     this.name = circuit.name().identifier();
     this.config = config;
@@ -64,15 +68,18 @@ final class SharedBreaker implements CircuitBreaker {
     this.circuit = circuit;
     Duration wait = Configs.firstWait(config);
     probes = new Probes(config, wait);
-    tracker = new Tracker(config, client, circuit, ownRules, events, probes);
+    Pauses pauses = showsPauses ? Pauses.of(circuit) : null;
+    tracker = new Tracker(config, client, circuit, pauses, ownRules, events, probes);
     gate = new Gate(circuit, tracker, probes);
     outcomes = new Outcomes(config, circuit, tracker, events, probes, ownRules ? wait : null);
     commands = new Commands(circuit, tracker, events, sharesTransition);
-    changes = circuit.onChange((before, now) -> tracker.current());
+    changes = circuit.onChange((before, now) -> tracker.refresh());
+    pauseChanges = pauses == null ? () -> {} : pauses.onChange(tracker::refresh);
   }
 
   void detach() {
     changes.close();
+    pauseChanges.close();
     circuit.release();
   }
 
@@ -296,7 +303,7 @@ final class SharedBreaker implements CircuitBreaker {
 
   @Override
   public State getState() {
-    return tracker.afterVerdict().state();
+    return tracker.afterVerdict().shown();
   }
 
   @Override

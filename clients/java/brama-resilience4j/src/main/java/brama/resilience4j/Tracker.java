@@ -6,6 +6,9 @@ import brama.client.BramaClient;
 import brama.client.Circuit;
 import brama.client.Mode;
 import brama.client.Snapshot;
+import brama.client.internal.admission.Readiness.Stage;
+import brama.client.internal.api.Pauses;
+import brama.client.internal.api.Pauses.Reading;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.StateTransition;
@@ -38,6 +41,10 @@ final class Tracker {
   private final CircuitBreakerConfig rules;
   private final BramaClient client;
   private final Circuit circuit;
+
+  /** Null if the breaker shows only the state that decides. */
+  private final @Nullable Pauses pauses;
+
   private final boolean standsInOffline;
   private final Events events;
   private final Probes probes;
@@ -55,10 +62,14 @@ final class Tracker {
   /** The last state that came from the cluster. Guarded by the lock. */
   private State fleetState = State.CLOSED;
 
+  /** The circuit at the last update. Guarded by the lock. */
+  private Snapshot lastSnapshot;
+
   Tracker(
       CircuitBreakerConfig config,
       BramaClient client,
       Circuit circuit,
+      @Nullable Pauses pauses,
       boolean standsInOffline,
       Events events,
       Probes probes) {
@@ -66,20 +77,42 @@ final class Tracker {
     this.rules = Configs.rulesOf(config);
     this.client = client;
     this.circuit = circuit;
+    this.pauses = pauses;
     this.standsInOffline = standsInOffline;
     this.events = events;
     this.probes = probes;
-    phase = new Phase(State.CLOSED, newMeter(State.CLOSED), null);
+    lastSnapshot = circuit.snapshot();
+    phase = new Phase(State.CLOSED, State.CLOSED, newMeter(State.CLOSED), null);
   }
 
   /** Returns the phase of this moment, and publishes what has changed. */
   Phase current() {
     Phase known = phase;
-    Snapshot snapshot = circuit.snapshot();
-    if (known.standIn() == null && snapshot.shared() && known.state() == stateOf(snapshot)) {
+    Reading now = read();
+    if (known.standIn() == null
+        && now.snapshot().shared()
+        && known.state() == stateOf(now.snapshot())
+        && known.shown() == toShow(known, now.stage())) {
       return known;
     }
+    return refresh();
+  }
+
+  /** Is {@link #current}, but also sees an update that another thread has not finished. */
+  Phase refresh() {
     return update(() -> {});
+  }
+
+  /** Publishes the hold that has begun in {@code meter}, and later its end. */
+  void onHold(Meter meter) {
+    if (pauses != null) {
+      pauses.after(meter.restOfHold(), this::refresh);
+      current();
+    }
+  }
+
+  private Reading read() {
+    return pauses == null ? new Reading(circuit.snapshot(), Stage.READY) : pauses.read();
   }
 
   /** Reports calls after which a breaker of this process could have another state. */
@@ -141,7 +174,7 @@ final class Tracker {
       update(
           () -> {
             overridden = null;
-            phase = new Phase(phase.state(), phase.meter(), null);
+            phase = new Phase(phase.state(), phase.shown(), phase.meter(), null);
           });
     }
   }
@@ -162,7 +195,8 @@ final class Tracker {
   /** A transition to the present state has no event, but empties the metrics. */
   private void renew(State target, @Nullable CircuitBreaker standIn) {
     boolean again = phase.state() == target && target != State.OPEN;
-    phase = new Phase(phase.state(), again ? newMeter(target) : phase.meter(), standIn);
+    phase =
+        new Phase(phase.state(), phase.shown(), again ? newMeter(target) : phase.meter(), standIn);
   }
 
   /** Runs {@code change} so that no other thread sees its steps, and publishes the result. */
@@ -174,7 +208,8 @@ final class Tracker {
     lock.lock();
     try {
       change.run();
-      next = advance(circuit.snapshot());
+      Reading now = read();
+      next = show(advance(now.snapshot()), now);
       phase = next;
     } finally {
       lock.unlock();
@@ -183,6 +218,7 @@ final class Tracker {
     return next;
   }
 
+  /** Moves the state that decides. The result still has the old shown state. */
   private Phase advance(Snapshot snapshot) {
     if (snapshot.shared()) {
       fleetState = stateOf(snapshot);
@@ -211,10 +247,7 @@ final class Tracker {
     State state = phase.state();
     Meter meter = phase.meter();
     while (state != target) {
-      State step = stepTowards(target, state);
-      events.enqueue(
-          new CircuitBreakerOnStateTransitionEvent(
-              name, StateTransition.transitionBetween(name, state, step)));
+      State step = ShownState.stepTowards(target, state);
       if (state == State.HALF_OPEN) {
         probes.clear();
       }
@@ -225,7 +258,39 @@ final class Tracker {
       meter = step == State.OPEN ? meter : newMeter(step);
       state = step;
     }
-    return new Phase(state, meter, standIn);
+    return new Phase(state, phase.shown(), meter, standIn);
+  }
+
+  /** Moves the shown state, and queues its transitions. */
+  private Phase show(Phase next, Reading now) {
+    State target = toShow(next, now.stage());
+    State shown = next.shown();
+    boolean leaps = pauses != null && ShownState.leaps(lastSnapshot, now.snapshot());
+    lastSnapshot = now.snapshot();
+    boolean endsPause =
+        target == State.CLOSED && (shown != phase.state() || (leaps && shown == State.OPEN));
+    while (shown != target) {
+      // Resilience4j goes from OPEN to CLOSED only by a command, so many listeners miss that leap.
+      State step =
+          endsPause && shown == State.OPEN
+              ? State.HALF_OPEN
+              : ShownState.stepTowards(target, shown);
+      events.enqueue(
+          new CircuitBreakerOnStateTransitionEvent(
+              name, StateTransition.transitionBetween(name, shown, step)));
+      shown = step;
+    }
+    // A recovery empties the metrics, unless they decide about the holds at the own threshold.
+    Meter meter = endsPause && !standsInOffline ? newMeter(State.CLOSED) : next.meter();
+    return new Phase(next.state(), shown, meter, next.standIn());
+  }
+
+  private State toShow(Phase known, Stage stage) {
+    if (pauses == null || known.standIn() != null) {
+      return known.state();
+    }
+    State target = ShownState.of(known.state(), known.shown(), stage, known.meter());
+    return target == State.OPEN && halfOpening.get() > 0 ? known.shown() : target;
   }
 
   /** A connected client that decides alone is suspended, and must make its probes. */
@@ -281,14 +346,6 @@ final class Tracker {
       events.publish(event);
       circuit.reportNow();
     }
-  }
-
-  /** The client can skip states, and Resilience4j has no event for some of these leaps. */
-  private static State stepTowards(State target, State from) {
-    if (from == State.METRICS_ONLY && !Phase.isMode(target)) {
-      return State.CLOSED;
-    }
-    return from == State.CLOSED && target == State.HALF_OPEN ? State.OPEN : target;
   }
 
   private static State stateOf(Snapshot snapshot) {

@@ -69,6 +69,8 @@ final class Registries {
             .scope(scope)
             .sharing(this::sharingOf)
             .shareTransitions(transitions)
+            // Otherwise a stop could make Kubernetes restart each pod.
+            .showPauses(name -> !failsHealth(name))
             .tags(model.getTags())
             .eventConsumer(consumer);
     for (String name : breakers.getConfigs().keySet()) {
@@ -107,14 +109,16 @@ final class Registries {
             });
   }
 
+  private boolean failsHealth(String name) {
+    return breakers
+        .findCircuitBreakerProperties(name)
+        .filter(settings -> Boolean.TRUE.equals(settings.getAllowHealthIndicatorToFail()))
+        .isPresent();
+  }
+
   private Sharing sharingOf(String name) {
     Sharing sharing = properties.sharingOf(name);
-    boolean failsHealth =
-        breakers
-            .findCircuitBreakerProperties(name)
-            .filter(settings -> Boolean.TRUE.equals(settings.getAllowHealthIndicatorToFail()))
-            .isPresent();
-    if (sharing != Sharing.LOCAL && failsHealth && !warnedOfHealth.getAndSet(true)) {
+    if (sharing != Sharing.LOCAL && failsHealth(name) && !warnedOfHealth.getAndSet(true)) {
       LOG.warn(
           "CircuitBreaker '"
               + new CircuitName("", name)
