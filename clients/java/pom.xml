@@ -96,6 +96,13 @@
         <module>integration</module>
       </modules>
     </profile>
+    <!-- Consumers of a real Kafka broker. -->
+    <profile>
+      <id>kafka</id>
+      <modules>
+        <module>kafka</module>
+      </modules>
+    </profile>
     <profile>
       <id>example</id>
       <modules>
