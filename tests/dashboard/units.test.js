@@ -597,3 +597,7 @@ test("a change is worth a try in a stalled cluster, but not without a majority",
   const holds = (/** @type {any[]} */ ...all) => isOnlyStalled(all.map((status, i) => ({ node_id: i, client_address: "", voter: i < 3, status })));
   assert.deepEqual([holds(stalled, {}, undefined), holds(stalled, undefined, undefined, {}), holds({}, {}, {})], [true, false, false]);
 });
+
+test("a change of kept settings is no change of a registered circuit", () => {
+  assert.equal(happened(event("a", "configured", { subtype: "settings_changed" })), "The kept settings were changed");
+});

@@ -309,6 +309,7 @@ export function happened(event) {
     return isSilent ? `${subject} ${unrecovered(event.incident)}` : `${subject} is over`;
   }
   if (event.subtype === "settings_forgotten") return "The kept settings were forgotten";
+  if (event.subtype === "settings_changed") return "The kept settings were changed";
   switch (type) {
     case "mode_changed":
       if (!mode || mode.mode === "normal") return cause === "expiry" ? "The mode ended" : `The mode ended${byHand}`;
