@@ -1,6 +1,7 @@
 //! What the controller remembers of one circuit, and the order in which the rules evaluate it.
 
 use brama_core::circuit::StateName;
+use brama_core::command::CircuitId;
 use brama_core::controller::decision::Action;
 use brama_core::controller::observation::{AdaptiveCalls, Observation, ReportedCalls};
 use brama_core::machine::ControlledCircuit;
@@ -9,7 +10,7 @@ use brama_core::{ClusterTime, Machine};
 use crate::adaptive::{Adaptive, LARGE_WORKING_FLEET, Reporter};
 use crate::evaluation::{Evaluation, Outcome};
 use crate::goodput::Meter;
-use crate::harm::{LostCalls, WrongRequests};
+use crate::harm::Harm;
 use crate::table::Table;
 use crate::{Rule, Tuning};
 
@@ -27,15 +28,20 @@ pub(crate) struct Circuit {
     pub(crate) adaptive: Option<Box<Adaptive>>,
     /// With `adaptive`: the successes before and under a limit.
     meter: Option<Box<Meter>>,
-    /// With `adaptive`: the counts for an incident of wrong requests.
-    wrong_requests: Option<Box<WrongRequests>>,
-    /// `None`: no suspension has hit a client lately.
-    pub(crate) lost_calls: Option<Box<LostCalls>>,
+    pub(crate) harm: Harm,
     /// The end of the pause after the last evaluation: see [`PAUSE_PER_ROW_US`].
     pub(crate) paused_until: ClusterTime,
 }
 
 impl Circuit {
+    /// A circuit of which only its replicated memory is known.
+    pub(crate) fn restored(machine: &Machine, id: CircuitId) -> Self {
+        Self {
+            harm: Harm::restored(&machine.memory(id), machine.last_success_at(id)),
+            ..Self::default()
+        }
+    }
+
     /// Counts an observation. Returns whether the circuit must be evaluated.
     pub(crate) fn observe(&mut self, observation: &Observation, machine: &Machine, tuning: &Tuning) -> bool {
         let Observation { at, state, .. } = *observation;
@@ -46,19 +52,12 @@ impl Circuit {
             .filter(|at| *at != ClusterTime::ZERO);
 
         let mut is_due = self.table.observe(observation, self.is_stopped(), tuning);
-        if state != StateName::Closed || observation.is_shedding {
-            self.lost_calls = None;
-        } else if let Some(calls) = calls.filter(|calls| calls.is_suspended || self.lost_calls.is_some()) {
-            let lost_calls = self.lost_calls.get_or_insert_default();
-            is_due |= lost_calls.count(calls, &self.table, machine, at);
-        }
+        is_due |= self.harm.observe(observation, &self.table, machine, tuning);
         if let Some(calls) = calls
             && let Some(details) = &calls.adaptive
         {
             let meter = self.meter.get_or_insert_with(|| Box::new(Meter::new(at)));
             meter.count(calls, at);
-            let wrong_requests = self.wrong_requests.get_or_insert_default();
-            is_due |= wrong_requests.count(calls, details, machine.stalls(), tuning, at);
             let has_sign = self.count_load(calls, details, previous_report_at, at);
             let has_run =
                 calls.summary.trailing_failures > 0 && self.table.run.length() >= tuning.witnesses as u64;
@@ -116,38 +115,21 @@ impl Circuit {
         }
         let mut evaluation = Evaluation::new(&self.table, replicated, tuning, now);
         evaluation.latency = self.adaptive.as_deref().map_or(0.0, Adaptive::latency);
-        evaluation.has_regular_successes = replicated.pages_for_harm
-            && self
-                .wrong_requests
-                .as_deref()
-                .is_some_and(WrongRequests::has_regular_successes);
+        evaluation.has_regular_successes = replicated.pages_for_harm && self.harm.has_regular_successes();
 
         if replicated.state != StateName::Closed {
             evaluation.resume_after_opening();
             evaluation.order_probes();
         } else if replicated.pages_for_harm {
             evaluation.evaluate_closed(self.adaptive.as_deref_mut());
-            // An incident must end even if this controller has not seen it begin.
-            if replicated.incident.is_some() || self.lost_calls.is_some() {
-                self.lost_calls
-                    .get_or_insert_default()
-                    .evaluate(&mut evaluation, machine);
-                self.lost_calls.take_if(|lost| lost.is_empty());
-            }
-            if replicated.incident.is_some() || self.wrong_requests.is_some() {
-                self.wrong_requests
-                    .get_or_insert_default()
-                    .evaluate(&mut evaluation);
-            }
+            self.harm.evaluate_closed(&mut evaluation, machine);
         } else {
             evaluation.evaluate_closed(self.adaptive.as_deref_mut());
             evaluation.evaluate_suspended_count();
         }
+        self.harm.evaluate_throttling(&mut evaluation);
         let mut outcome = evaluation.finish();
 
-        if !replicated.policy.adaptive && replicated.incident.is_none() {
-            self.wrong_requests = None;
-        }
         let effect = self
             .meter
             .as_mut()
@@ -180,10 +162,7 @@ impl Circuit {
             + size_of_val(&self.paused_until)
             + size_of_val(&self.meter)
             + self.meter.as_deref().map_or(0, Meter::bytes)
-            + size_of_val(&self.wrong_requests)
-            + self.wrong_requests.as_deref().map_or(0, WrongRequests::bytes)
-            + size_of_val(&self.lost_calls)
-            + self.lost_calls.as_deref().map_or(0, LostCalls::bytes)
+            + self.harm.bytes()
     }
 
     /// Whether [`Circuit::trim`] may free anything.

@@ -1,15 +1,18 @@
 //! Feeds the tables, and evaluates the circuits that are due.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use brama_core::command::CircuitId;
-use brama_core::controller::decision::{Decision, MAX_CLIENTS};
+use brama_core::controller::decision::{Action, Decision, MAX_CLIENTS};
+use brama_core::controller::memory::ClientId;
 use brama_core::{ClusterTime, Machine};
 
 use crate::circuit::Circuit;
-use crate::{Explained, Tuning};
+use crate::{Explained, Rule, Tuning};
 
 /// The fewest rows to which a table is cut, so that it still tells a fleet from a single client.
 const MIN_ROWS: usize = 8;
@@ -18,6 +21,8 @@ const MIN_ROWS: usize = 8;
 const GROWS_BELOW_ONE_IN: usize = 3;
 /// A full controller frees one byte in this many, so that it is seldom full.
 const FREES_ONE_IN: usize = 8;
+/// The most circuits whose memory one [review](Controller::review) examines.
+const MAX_REVIEWED: usize = 2000;
 
 /// The controller of one node.
 #[derive(Debug, Default)]
@@ -33,6 +38,13 @@ pub struct Controller {
     /// The circuits with an incident of suspensions. They are few, so
     /// [`Controller::silent_clients`] reads only these.
     with_incident: BTreeSet<CircuitId>,
+    /// The circuits whose replicated memory may need an update.
+    with_news: BTreeSet<CircuitId>,
+    /// The last of them that was reviewed, if others are left.
+    reviewed: Option<CircuitId>,
+    /// Whether each circuit with an incident has had a table since tables or observations were
+    /// last lost.
+    knows_incidents: bool,
     /// The position of the next observation.
     position: u64,
     panics: u64,
@@ -50,8 +62,10 @@ impl Controller {
     /// Reads what the machine has applied since the last call.
     pub fn follow(&mut self, machine: &Machine) {
         let observations = machine.observations();
+        self.knows_incidents &= observations.is_complete_since(self.position);
         for observation in observations.since(self.position) {
             let max_rows = self.max_rows();
+            self.add_table(machine, observation.circuit);
             self.change(observation.circuit, |circuit, tuning| {
                 let is_due = circuit.observe(observation, machine, tuning);
                 circuit.trim(max_rows, tuning, observation.at);
@@ -71,6 +85,63 @@ impl Controller {
     /// Ignores what the machine has applied so far, as after a restart from a snapshot.
     pub fn skip(&mut self, machine: &Machine) {
         self.position = machine.observations().end();
+        self.knows_incidents = false;
+    }
+
+    /// The decisions that update the replicated [memory](brama_core::controller::memory). The
+    /// leader calls it about once a second. A lost proposal is repeated by the next review.
+    ///
+    /// It also gives a table to each circuit with an incident, which can end although nobody calls.
+    /// That is O(n) in all circuits, and happens only after a start or a loss of tables.
+    pub fn review(&mut self, machine: &Machine, now: ClusterTime) -> Vec<Explained> {
+        self.follow(machine);
+        if !std::mem::replace(&mut self.knows_incidents, true) {
+            for id in machine.controlled_incidents() {
+                if self.bytes < self.tuning.max_bytes && self.add_table(machine, id) {
+                    self.change(id, |_, _| Some(now));
+                }
+            }
+        }
+        if !machine.feature_level().stores_memory() {
+            return Vec::new();
+        }
+        let start = self.reviewed.map_or(Bound::Unbounded, Bound::Excluded);
+        let ids = self.with_news.range((start, Bound::Unbounded));
+        let ids: Vec<_> = ids.take(MAX_REVIEWED).copied().collect();
+        self.reviewed = ids.last().copied().filter(|_| ids.len() == MAX_REVIEWED);
+        (ids.into_iter())
+            .filter_map(|id| self.review_memory(machine, id, now))
+            .collect()
+    }
+
+    fn review_memory(&mut self, machine: &Machine, id: CircuitId, now: ClusterTime) -> Option<Explained> {
+        let mut explained = None;
+        self.change(id, |circuit, tuning| {
+            let replicated = machine.controlled(id)?;
+            let memory = circuit
+                .harm
+                .update_of(&machine.memory(id), &replicated, tuning, now);
+            explained = memory.map(|memory| Explained {
+                decision: Decision {
+                    circuit: id,
+                    generation: replicated.generation,
+                    action: Action::Remember(memory),
+                },
+                reason: Rule::Remember.with([]),
+            });
+            circuit.table.due_at
+        });
+        explained
+    }
+
+    /// Gives a circuit a table unless it has one, and returns whether it is new. A new one needs
+    /// [`Controller::change`] next.
+    fn add_table(&mut self, machine: &Machine, id: CircuitId) -> bool {
+        let Entry::Vacant(place) = self.circuits.entry(id) else {
+            return false;
+        };
+        place.insert(Box::new(Circuit::restored(machine, id)));
+        true
     }
 
     /// When [`Controller::decide`] has work, as of the last [`Controller::follow`].
@@ -121,23 +192,18 @@ impl Controller {
     /// The clients that keep an incident of suspensions open, and have not reported for a while.
     /// The controller cannot tell whether they pause or have left: see [`Controller::forget`].
     /// It reads only the circuits with such an incident.
-    pub fn silent_clients(&self, now: ClusterTime) -> Vec<(CircuitId, Vec<u128>)> {
+    pub fn silent_clients(&self, now: ClusterTime) -> Vec<(CircuitId, Vec<ClientId>)> {
         let silent = self.with_incident.iter().filter_map(|id| {
-            let lost_calls = self.circuits.get(id)?.lost_calls.as_ref()?;
-            let sessions: Vec<_> = lost_calls.silent_victims(now).collect();
-            (!sessions.is_empty()).then_some((*id, sessions))
+            let clients = self.circuits.get(id)?.harm.silent_victims(now);
+            (!clients.is_empty()).then_some((*id, clients))
         });
         silent.collect()
     }
 
     /// These clients of a circuit are connected to no node, so its incident need not wait for them.
     pub fn forget(&mut self, id: CircuitId, sessions: &[u128]) {
-        if let Some(lost) = self
-            .circuits
-            .get_mut(&id)
-            .and_then(|circuit| circuit.lost_calls.as_mut())
-        {
-            lost.forget(sessions);
+        if let Some(circuit) = self.circuits.get_mut(&id) {
+            circuit.harm.forget(sessions);
         }
     }
 
@@ -165,13 +231,15 @@ impl Controller {
         self.panics
     }
 
-    /// Changes the table of a circuit, which is new if there is none. `change` returns when the
-    /// circuit is due next, or `None` to remove the table.
+    /// Changes the table of a circuit. `change` returns when the circuit is due next, or `None` to
+    /// remove the table.
     ///
     /// All nodes feed the same reports to their controllers, so one panic would stop them all.
     /// Instead it removes the table, which is all that `change` can have left inconsistent.
     fn change(&mut self, id: CircuitId, change: impl FnOnce(&mut Circuit, &Tuning) -> Option<ClusterTime>) {
-        let circuit = self.circuits.entry(id).or_default();
+        let Some(circuit) = self.circuits.get_mut(&id) else {
+            return;
+        };
         let earlier = circuit.table.due_at;
         self.bytes -= earlier.map_or(0, |_| circuit.bytes());
         let changed = catch_unwind(AssertUnwindSafe(|| change(circuit, &self.tuning)));
@@ -184,15 +252,15 @@ impl Controller {
             self.schedule.extend(due_at.map(|at| (at, id)));
         }
         circuit.table.due_at = due_at;
-        if due_at.is_some()
-            && circuit
-                .lost_calls
-                .as_ref()
-                .is_some_and(|lost| lost.has_incident())
-        {
-            self.with_incident.insert(id);
-        } else {
-            self.with_incident.remove(&id);
+        let lists = [
+            (&mut self.with_incident, circuit.harm.has_victims()),
+            (&mut self.with_news, circuit.harm.may_have_news()),
+        ];
+        for (list, belongs) in lists {
+            match due_at.is_some() && belongs {
+                true => list.insert(id),
+                false => list.remove(&id),
+            };
         }
         match due_at {
             Some(_) => self.bytes += circuit.bytes(),
@@ -231,6 +299,7 @@ impl Controller {
             .map(|(id, circuit)| (circuit.retention_rank(), *id))
             .collect();
         ranked.sort_unstable();
+        self.knows_incidents = false;
         for (_, id) in ranked {
             if self.bytes <= target {
                 return;

@@ -89,6 +89,10 @@ rules! {
     WrongRequestsOver = "wrong_requests_over",
     /// The incident gets the successes before and under its limit.
     Measure = "measure",
+    /// Nobody has called after the time that a rate limit has stated: its incident ends.
+    ThrottlingOver = "throttling_over",
+    /// A fact that begins or ends pages has changed: the circuit stores it.
+    Remember = "remember",
 }
 
 /// A rule, and the figures by which it has decided.
@@ -120,6 +124,7 @@ impl Rule {
                 | Self::NextPause
                 | Self::OtherReturned
                 | Self::Measure
+                | Self::Remember
         )
     }
 

@@ -2,4 +2,5 @@
 //! each report, and applies each [`decision`] that the leader proposes.
 
 pub mod decision;
+pub mod memory;
 pub mod observation;

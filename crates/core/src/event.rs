@@ -167,6 +167,8 @@ named_enum! {
         /// The kept settings of a removed circuit are gone, by `Unregister` or for lack of room.
         /// The event has no states.
         SettingsForgotten = "settings_forgotten",
+        /// `Configure` has changed the kept settings of a removed circuit.
+        SettingsChanged = "settings_changed",
     }
 }
 
@@ -274,6 +276,7 @@ impl EventSubkind {
             Self::WrongRequestsStarted | Self::WrongRequestsEnded | Self::SettingsForgotten => {
                 (FeatureLevel::TWELFTH, Subject::Circuit, configured)
             }
+            Self::SettingsChanged => (FeatureLevel::THIRTEENTH, Subject::Circuit, configured),
         }
     }
 }

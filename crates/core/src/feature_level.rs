@@ -139,8 +139,17 @@ impl FeatureLevel {
     /// - An incident says that it has ended by silence or by a removal.
     /// - All successes of an offline recovery count as probes.
     pub const TWELFTH: Self = Self(12);
+    /// Differences to the twelfth level:
+    ///
+    /// - The controller stores its [memory](crate::controller::memory), and sessions have the
+    ///   instance of their client.
+    /// - The incident of a rate limit can end by silence.
+    /// - `Configure` and bulk commands change kept settings, with the event `settings_changed`. A
+    ///   full table of them takes room from its largest scope.
+    /// - The idle time of a selector leaves out the stalls of the cluster.
+    pub const THIRTEENTH: Self = Self(13);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::TWELFTH;
+    pub const NEWEST: Self = Self::THIRTEENTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -167,6 +176,7 @@ impl FeatureLevel {
             Self::TENTH => "Brama 0.10.0 or later",
             Self::ELEVENTH => "Brama 0.11.0 or later",
             Self::TWELFTH => "Brama 0.12.0 or later",
+            Self::THIRTEENTH => "Brama 0.13.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -282,6 +292,16 @@ features! {
     pages_for_harm: TWELFTH,
     /// An adaptive circuit counts its wrong requests.
     counts_wrong_requests: TWELFTH,
+    /// The controller stores what begins and ends pages.
+    stores_memory: THIRTEENTH,
+    /// The incident of a rate limit ends by silence after its stated time.
+    ends_throttling: THIRTEENTH,
+    /// Commands and selectors treat kept settings like those of a registered circuit.
+    changes_kept_settings: THIRTEENTH,
+    /// A full table of kept settings takes room from its largest scope.
+    shares_kept_room: THIRTEENTH,
+    /// A stall of the cluster is no idle time for a selector.
+    selects_without_stalls: THIRTEENTH,
 }
 
 impl Default for FeatureLevel {
@@ -429,6 +449,7 @@ since!(since_9, since_9_or_left_out, super::FeatureLevel::NINTH);
 since!(since_10, since_10_or_left_out, super::FeatureLevel::TENTH);
 since!(since_11, since_11_or_left_out, super::FeatureLevel::ELEVENTH);
 since!(since_12, since_12_or_left_out, super::FeatureLevel::TWELFTH);
+since!(since_13, since_13_or_left_out, super::FeatureLevel::THIRTEENTH);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! Selects circuits by scope, identifier, metadata, state, mode, condition and idle time.
 
 use std::fmt;
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
@@ -193,6 +194,15 @@ impl Selector {
     pub fn matches_state(&self, state: StateName, mode: Mode) -> bool {
         (self.states.is_empty() || self.states.contains(&state))
             && (self.modes.is_empty() || self.modes.contains(&mode))
+    }
+
+    /// Where the names begin that can match, and that come after `after`.
+    pub(crate) fn start_after(&self, after: Option<&CircuitName>) -> Bound<CircuitName> {
+        match (self.first_name(), after) {
+            (Some(first), after) if after.is_none_or(|after| *after < first) => Bound::Included(first),
+            (_, Some(after)) => Bound::Excluded(after.clone()),
+            (_, None) => Bound::Unbounded,
+        }
     }
 
     /// No name before this one matches. `None`: the first names can match.

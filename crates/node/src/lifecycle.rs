@@ -322,6 +322,7 @@ impl Node {
         }
         node.tasks
             .spawn(replica.supervise("fleet", node.stop_timers.clone(), serve_fleet));
+        let remember = control.clone().remember();
         let timers = timers::run_with(replica.clone(), control, node.stop_timers.clone());
         node.tasks
             .spawn(replica.supervise("timers", node.stop_timers.clone(), timers));
@@ -333,6 +334,7 @@ impl Node {
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         node.spawn_monitor("monitor", sample);
         node.spawn_monitor("rollouts", rollouts.follow());
+        node.spawn_monitor("controller's memory", remember);
         node.spawn_monitor("departures", departures.follow());
         node.spawn_monitor("changed CA", security.clone().follow_changed_ca(replica.clone()));
         node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
@@ -445,8 +447,13 @@ impl Node {
         idle_timeout: Duration,
     ) {
         let (close_port, cut) = (self.close_port.clone(), self.cut_connections.clone());
-        let incoming = accept::connections(listener, connections, cut.clone(), self.security.tls().cloned());
-        let serve = server::serve(incoming, services, idle_timeout, close_port.clone());
+        let incoming = accept::connections(
+            listener,
+            connections.clone(),
+            cut.clone(),
+            self.security.tls().cloned(),
+        );
+        let serve = server::serve(incoming, connections, services, idle_timeout, close_port.clone());
         let serve = async move {
             // `None`: the connections were cut.
             let _ = cut.run_until_cancelled_owned(serve).await;

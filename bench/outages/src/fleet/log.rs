@@ -231,7 +231,30 @@ impl Log {
         for node in (0..NODES).filter(|node| *node != leader) {
             self.decisions(node);
         }
+        if self.has_leader(clock) && !self.is_stalled() {
+            self.remember();
+        }
         clock.after(FOLLOW_TIME, Event::Follow);
+    }
+
+    /// Stores what the leader's controller has measured. No client sees that entry, so the model
+    /// gives it no delay.
+    fn remember(&mut self) {
+        let (Some(controller), time) = (&mut self.controllers[self.leader], self.state.now()) else {
+            return;
+        };
+        let updates = self.state.read(|machine| controller.review(machine, time));
+        for Explained { decision, .. } in updates {
+            let batch = Batch {
+                time,
+                random: 0,
+                commands: vec![Command::Decide {
+                    term: self.term,
+                    decisions: vec![decision],
+                }],
+            };
+            self.state.0.0.borrow_mut().apply(self.term, &batch);
+        }
     }
 
     /// Proposes the decisions and the timers that are due, as `brama_node::tasks::timers` does.

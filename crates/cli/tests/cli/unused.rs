@@ -117,12 +117,102 @@ fn what_an_operator_has_set_outlasts_the_cleanup() {
 }
 
 #[test]
+fn each_command_for_settings_knows_the_kept_ones() {
+    let (node, folder) = (OneNode::start(""), tempfile::tempdir().unwrap());
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    run(
+        &node.endpoints,
+        &["register", "tax", "--scope", "shop", "--expiry", "7s"],
+    );
+    run(&node.endpoints, &["register", "tax", "--scope", "web"]);
+    run(
+        &node.endpoints,
+        &["configure", "--select", "all", "--max-attempts", "off"],
+    );
+    let export = || node.run(&["export", "--scope", "shop"]).expect(0).out;
+    let exported = export();
+    let thresholds = [
+        "--inactive-threshold",
+        "--configured-inactive-threshold",
+        "--cleanup-interval",
+    ];
+    run(
+        &node.endpoints,
+        &[
+            ["configure"].as_slice(),
+            &thresholds.map(|flag| [flag, "1s"]).concat(),
+        ]
+        .concat(),
+    );
+    eventually(|| node.run(&["list"]).out.contains("no circuits").then_some(()));
+
+    assert_eq!(export(), exported);
+    let policy = node.run(&["policy", "shop / tax"]).expect(0);
+    assert!(
+        policy.out.contains("7s") && policy.err.contains("these settings return"),
+        "{}",
+        policy.out
+    );
+    assert!(
+        node.run(&["status", "shop / tax"])
+            .expect(3)
+            .err
+            .contains("its settings are kept")
+    );
+    run(&node.endpoints, &["backup", &path("backup")]);
+    let inspected = crate::support::brama()
+        .args(["inspect", &path("backup")])
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&inspected.stdout).contains("expiry=7s"));
+
+    let file = exported.replace("max_attempts = \"off\"", "max_attempts = 3");
+    assert_ne!(file, exported);
+    std::fs::write(path("shop.toml"), file).unwrap();
+    run(&node.endpoints, &["apply", &path("shop.toml")]);
+    let diff = || node.run(&["diff", "--fail-on-manual", &path("shop.toml")]).code;
+    assert_ne!(diff(), 0);
+    let undo = [
+        "configure",
+        "--select",
+        "scope=shop",
+        "--clear-manual",
+        "max_attempts",
+    ];
+    let undone = node.run(&undo).expect(0);
+    assert!(
+        undone.err.contains("1 idle circuit") && undone.err.contains("1 changed"),
+        "{}",
+        undone.err
+    );
+    assert_eq!(diff(), 0);
+
+    let kept = || node.run(&["list", "--kept"]).expect(0).out;
+    assert!(
+        kept().contains("max_attempts=off"),
+        "the other scope keeps its value"
+    );
+    run(
+        &node.endpoints,
+        &["configure", "web / tax", "--clear-manual", "max_attempts"],
+    );
+    node.run(&["configure", "web / taxx", "--max-attempts", "2"])
+        .expect(3);
+    run(&node.endpoints, &["unregister", "--select", "scope=shop"]);
+    assert_eq!(kept(), "no kept settings\n");
+    assert!(node.run(&["list"]).out.contains("no circuits"));
+}
+
+#[test]
 fn a_mode_works_for_a_removed_circuit_only_while_a_client_watches_it() {
     let node = quick_cleanup();
-    for name in ["watched", "forgotten"] {
+    for name in ["watched", "forgotten", "selected"] {
         run(&node.endpoints, &["register", name]);
     }
-    let body = r#"{"client":{"instance":"a","service":"shop"},"circuits":[{"name":{"identifier":"watched"}},{"name":{"identifier":"never"}}]}"#;
+    for name in ["kept", "kept_too"] {
+        run(&node.endpoints, &["register", name, "--adaptive"]);
+    }
+    let body = r#"{"client":{"instance":"a","service":"shop"},"circuits":[{"name":{"identifier":"watched"}},{"name":{"identifier":"never"}},{"name":{"identifier":"selected"}},{"name":{"identifier":"kept"}}]}"#;
     let mut stream = TcpStream::connect(&node.endpoints[0]).unwrap();
     let head = "POST /v1/client/watch HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
     write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
@@ -135,6 +225,25 @@ fn a_mode_works_for_a_removed_circuit_only_while_a_client_watches_it() {
     for name in ["forgotten", "never"] {
         node.run(&["mode", name, "forced_open"]).expect(3);
     }
+
+    for flags in [&["--dry-run"][..], &[]] {
+        let notes = node
+            .run(&[&["mode", "--select", "all", "forced_open"], flags].concat())
+            .expect(0)
+            .err;
+        assert!(
+            notes.contains("watch 2 idle circuits") && notes.contains("leaves out 1 idle circuit"),
+            "{notes}"
+        );
+    }
+    let forced = node
+        .run(&["list", "--select", "mode=forced_open", "--json"])
+        .json_lines();
+    let names: Vec<_> = forced
+        .iter()
+        .map(|circuit| circuit["name"]["identifier"].as_str().unwrap())
+        .collect();
+    assert_eq!(names, ["kept", "selected", "watched"]);
 }
 
 #[test]

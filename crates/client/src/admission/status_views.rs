@@ -242,6 +242,7 @@ pub(crate) fn changes_policy(event: &Event) -> bool {
                 | S::WrongRequestsStarted
                 | S::WrongRequestsEnded
                 | S::SettingsForgotten
+                | S::SettingsChanged
         )
     );
     let mode = event.details.as_ref().and_then(|details| details.mode);

@@ -27,6 +27,7 @@ impl Control for Services {
         let bulk = convert::bulk(request.into_inner(), random::random());
         match self.apply(bulk.map(|bulk| Command::Bulk(Box::new(bulk))))? {
             (Reply::Bulk(status), _) => Ok(v1::BulkResponse {
+                removed: Some(status.kept.into()),
                 header: None,
                 command_id: status.id.to_be_bytes().to_vec(),
                 matched: status.matched,
@@ -48,6 +49,7 @@ impl Control for Services {
         // All circuits are on one page, so there are no page tokens.
         let preview = self.reader_for(&bulk.selector).preview(&bulk, None, usize::MAX);
         Ok(v1::PreviewBulkResponse {
+            removed: Some(preview.kept.into()),
             header: None,
             circuits: preview.circuits.iter().map(Into::into).collect(),
             matched: preview.matched,

@@ -88,6 +88,10 @@ impl Adaptive {
         if let Some(start) = Limit::propose(limit, &self.streaks, &self.waits, fleet, evaluation) {
             return Verdict::Met(Transition::Limit(start));
         }
+        // A job that ends on a few refusals must not page after it has left.
+        if self.rate_limit.may_be_over(now) {
+            return Verdict::NotMet;
+        }
         stop::case(&self.refused, limit, self.limited_at, fleet, evaluation).map(|_| Transition::Stop)
     }
 

@@ -1,5 +1,7 @@
 //! Finds that a rate limit refuses the calls, and until when it says so.
 
+use std::ops::RangeInclusive;
+
 use brama_core::ClusterTime;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::status::shedding::MAX_PAUSE_MS;
@@ -13,6 +15,9 @@ const CAUSE_SHARE: f64 = 0.75;
 const BLOCKING_RUN: u64 = 10;
 /// The number of stated times that are kept. It is the fewest whose median ignores one wrong time.
 const STATED_TIMES: usize = 3;
+
+/// The refusals count as current for their stated time, within these bounds, in milliseconds.
+const CURRENT_MS: RangeInclusive<u64> = 1000..=MAX_PAUSE_MS;
 
 /// What causes most of the recent failures.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,6 +39,8 @@ pub(super) struct RateLimit {
     run: u64,
     /// The ends of the times that the last reports of that run have stated, the newest first.
     stated: [ClusterTime; STATED_TIMES],
+    /// Until when the last failure counts as current. `None`: it was no refusal.
+    current_until: Option<ClusterTime>,
     /// Whether the last run has stated a time above [`MAX_PAUSE_MS`], as a quota for each minute
     /// does.
     pub(super) has_long_window: bool,
@@ -42,6 +49,12 @@ pub(super) struct RateLimit {
 impl RateLimit {
     /// Counts the calls of a report.
     pub(super) fn count(&mut self, calls: &ReportedCalls, details: &AdaptiveCalls, at: ClusterTime) {
+        if calls.summary.failures > details.invalid {
+            let ms = details
+                .retry_after_ms
+                .clamp(*CURRENT_MS.start(), *CURRENT_MS.end());
+            self.current_until = (details.rate_limited > 0).then(|| at.plus_ms(ms));
+        }
         if calls.is_late || calls.is_suspended {
             return;
         }
@@ -75,6 +88,12 @@ impl RateLimit {
         } else {
             FailureCause::Other
         }
+    }
+
+    /// Whether the failures were refusals, and nobody has been refused lately. Only another call can
+    /// show that the rate limit still applies.
+    pub(super) fn may_be_over(&self, now: ClusterTime) -> bool {
+        self.cause() != FailureCause::Other && self.current_until.is_some_and(|until| until < now)
     }
 
     /// Whether the rate limit refuses all calls until a long window ends.

@@ -1,6 +1,7 @@
 //! Measures the [lost calls](super::lost_calls) of one group of clients: a service, or the fleet.
 
 use brama_core::controller::decision::Action;
+use brama_core::controller::memory::{ClientId, Loss, MAX_VICTIMS};
 use brama_core::controller::observation::ReportedCalls;
 use brama_core::event::incident::Ending;
 use brama_core::types::stalls::Stalls;
@@ -12,8 +13,6 @@ use crate::evaluation::Evaluation;
 use crate::table::Table;
 use crate::tuning::{INCIDENT_AFTER_MS, INCIDENT_CHECK_MS, MIN_INCIDENT_CLIENTS};
 
-/// The most hit clients that a group remembers. It bounds the memory.
-const MAX_VICTIMS: usize = 32;
 /// The shortest slice of calls, in milliseconds.
 const SLICE_MS: u64 = 5000;
 /// The fewest calls in a slice, so that its share of lost calls means something.
@@ -33,6 +32,9 @@ const MAX_OWN_PAUSE_MS: u64 = 10 * 60_000;
 /// The longest pause after which other clients continue an episode, such as the next run of a job,
 /// in milliseconds.
 const MAX_PAUSE_OF_OTHERS_MS: u64 = 2 * 60_000;
+/// A gap of over this many milliseconds before new clients are hit is a pause, in which their
+/// processes have started. The calls of healthy clients in it would hide the loss.
+const MAX_START_GAP_MS: u64 = 2000;
 /// The milliseconds after which a table knows the fleet. To a newer table, all clients are new.
 const KNOWS_FLEET_MS: u64 = 30_000;
 /// The milliseconds with few losses that end an incident.
@@ -51,6 +53,8 @@ pub(super) struct Group {
     state: State,
     /// The clients that were hit, and have neither succeeded nor left since. The last hit is last.
     victims: Vec<Victim>,
+    /// The service of the last victim. Only its new processes replace the victims.
+    victims_service: Option<Name>,
     /// When two clients were last hit at the same time.
     paired_at: Option<ClusterTime>,
     longest_pause_ms: u64,
@@ -87,7 +91,7 @@ struct Episode {
 /// A client that a suspension has hit.
 #[derive(Clone, Copy, Debug)]
 struct Victim {
-    session: u128,
+    client: ClientId,
     first_hit_at: ClusterTime,
     last_hit_at: ClusterTime,
 }
@@ -133,8 +137,9 @@ impl Calls {
 
 /// What one report says.
 #[derive(Clone, Copy)]
-pub(super) struct Report {
-    session: u128,
+pub(super) struct Report<'a> {
+    client: ClientId,
+    service: Option<&'a str>,
     at: ClusterTime,
     calls: Calls,
     status: ClientStatus,
@@ -154,10 +159,16 @@ enum ClientStatus {
     Unknown,
 }
 
-impl Report {
-    pub(super) fn new(session: u128, calls: &ReportedCalls, table: &Table, at: ClusterTime) -> Self {
+impl<'a> Report<'a> {
+    pub(super) fn new(
+        client: ClientId,
+        service: Option<&'a str>,
+        calls: &ReportedCalls,
+        table: &Table,
+        at: ClusterTime,
+    ) -> Self {
         let summary = &calls.summary;
-        let row = table.clients.get(&session);
+        let row = table.clients.get(&client.session);
         let suspension = row.and_then(|client| client.suspension.as_deref());
         // The state machine forgets the suspension of a client that pauses. The client does not.
         let is_obeyed = suspension.is_some() && row.is_some_and(|client| client.is_rejecting);
@@ -178,7 +189,8 @@ impl Report {
             .is_some_and(|began| began.plus_ms(KNOWS_FLEET_MS) <= at);
         let first_success_at = row.and_then(|client| Some(client.succeeded?.first));
         Self {
-            session,
+            client,
+            service,
             at,
             calls: Calls {
                 all: summary.successes as f64 + summary.failures as f64 + summary.rejected as f64,
@@ -204,6 +216,43 @@ impl Group {
         }
     }
 
+    /// Continues from what a controller has stored. The next slices measure the loss again.
+    pub(super) fn restored(loss: Loss) -> Self {
+        let victim = |client| Victim {
+            client,
+            first_hit_at: loss.paired_at,
+            last_hit_at: loss.paired_at,
+        };
+        Self {
+            victims: loss.victims.into_iter().map(victim).collect(),
+            victims_service: loss.victims_service,
+            paired_at: Some(loss.paired_at),
+            longest_pause_ms: loss.longest_pause_ms,
+            slice_began_at: loss.paired_at,
+            episode: loss.since.map(|since| Episode {
+                since,
+                calls: Calls::default(),
+            }),
+            ..Self::new(loss.service)
+        }
+    }
+
+    pub(super) fn to_store(&self) -> Loss {
+        Loss {
+            service: self.service.clone(),
+            since: self.losing_since(),
+            paired_at: self.paired_at.unwrap_or_default(),
+            longest_pause_ms: self.longest_pause_ms,
+            victims: self.victims.iter().map(|victim| victim.client).collect(),
+            victims_service: self.victims_service.clone(),
+        }
+    }
+
+    /// Since when most calls are lost. `None`: they are not.
+    pub(super) fn losing_since(&self) -> Option<ClusterTime> {
+        self.episode.map(|episode| episode.since)
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
         size_of::<Victim>() * self.victims.capacity()
     }
@@ -226,43 +275,49 @@ impl Group {
 
     /// Counts a report of one of the group's clients. Returns whether a slice has ended.
     pub(super) fn count(&mut self, report: &Report, stalls: &Stalls) -> bool {
-        let Report { session, at, .. } = *report;
+        let Report {
+            client, service, at, ..
+        } = *report;
+        let is_of_victims = self.victims_service.as_deref() == service;
         self.pending.add(report.calls, 1.0);
-        if report.is_first_success {
+        if report.is_first_success && is_of_victims {
             self.joined_at = at;
         }
         match report.status {
             ClientStatus::Hit { suspended_at } => {
+                if !is_of_victims {
+                    self.victims_service = service.map(Name::from);
+                }
                 let last = self.victims.last().copied();
-                let first_hit_at = self.add_victim(session, at);
+                let first_hit_at = self.add_victim(client, at);
                 let hit_since = suspended_at.min(first_hit_at);
-                match last.filter(|other| other.session != session && other.last_hit_at >= hit_since) {
+                match last.filter(|other| !other.client.is(client) && other.last_hit_at >= hit_since) {
                     Some(_) => self.count_pair(first_hit_at, stalls, at),
                     None => false,
                 }
             }
             ClientStatus::Works => {
-                self.cure(session, at);
+                self.cure(client, at);
                 false
             }
             ClientStatus::Unknown => false,
         }
     }
 
-    fn remove_victim(&mut self, session: u128) -> Option<Victim> {
-        let index = self.victims.iter().position(|victim| victim.session == session)?;
+    fn remove_victim(&mut self, client: ClientId) -> Option<Victim> {
+        let index = self.victims.iter().position(|victim| victim.client.is(client))?;
         Some(self.victims.remove(index))
     }
 
     /// Makes a client the last victim. Returns when it was first hit.
-    fn add_victim(&mut self, session: u128, at: ClusterTime) -> ClusterTime {
-        let known = self.remove_victim(session);
+    fn add_victim(&mut self, client: ClientId, at: ClusterTime) -> ClusterTime {
+        let known = self.remove_victim(client);
         if known.is_none() && self.victims.len() >= MAX_VICTIMS {
             self.victims.remove(0);
         }
         let first_hit_at = known.map_or(at, |own| own.first_hit_at);
         self.victims.push(Victim {
-            session,
+            client,
             first_hit_at,
             last_hit_at: at,
         });
@@ -270,8 +325,8 @@ impl Group {
     }
 
     /// Follows the success of a client.
-    fn cure(&mut self, session: u128, at: ClusterTime) {
-        if self.remove_victim(session).is_none() {
+    fn cure(&mut self, client: ClientId, at: ClusterTime) {
+        if self.remove_victim(client).is_none() {
             return;
         }
         self.cured_at = at;
@@ -286,9 +341,9 @@ impl Group {
         let pending = std::mem::take(&mut self.pending);
         let last_at = self.paired_at.replace(at);
         let pause_ms = last_at.map_or(u64::MAX, |last_at| stalls.ms_between(last_at, at));
-        let longest_ms = match Some(first_hit_at) <= last_at {
-            true => MAX_OWN_PAUSE_MS,
-            false => MAX_PAUSE_OF_OTHERS_MS,
+        let (longest_gap_ms, longest_ms) = match Some(first_hit_at) <= last_at {
+            true => (PAUSE_MS, MAX_OWN_PAUSE_MS),
+            false => (MAX_START_GAP_MS, MAX_PAUSE_OF_OTHERS_MS),
         };
         if pause_ms > longest_ms {
             self.episode = None;
@@ -296,7 +351,7 @@ impl Group {
             return false;
         }
         self.longest_pause_ms = self.longest_pause_ms.max(pause_ms);
-        if pause_ms <= PAUSE_MS || pending.lost == pending.all {
+        if pause_ms <= longest_gap_ms || pending.lost == pending.all {
             self.slice.add(pending, 1.0);
         } else if self.episode.is_none() && !self.slice.are_mostly_lost() {
             self.begin_slice(at);
@@ -339,15 +394,16 @@ impl Group {
         (is_current && lasts && calls.show_harm()).then_some(calls)
     }
 
-    /// The sessions of the victims that have not been hit for [`PAUSE_MS`].
-    pub(super) fn silent_victims(&self, now: ClusterTime) -> impl Iterator<Item = u128> {
+    /// The victims that have not been hit for [`PAUSE_MS`].
+    pub(super) fn silent_victims(&self, now: ClusterTime) -> impl Iterator<Item = ClientId> {
         let silent = (self.victims.iter()).filter(move |victim| victim.last_hit_at.plus_ms(PAUSE_MS) <= now);
-        silent.map(|victim| victim.session)
+        silent.map(|victim| victim.client)
     }
 
     /// Forgets clients that have left.
     pub(super) fn forget(&mut self, sessions: &[u128]) {
-        self.victims.retain(|victim| !sessions.contains(&victim.session));
+        self.victims
+            .retain(|victim| !sessions.contains(&victim.client.session));
     }
 
     /// Follows the incident of this group, and ends it if the harm is over.
@@ -366,8 +422,8 @@ impl Group {
         evaluation.act(Action::EndIncident(ending), reason);
     }
 
-    /// The transition to [`State::Incident`]. If the incident began before this controller, the
-    /// suspended clients become its victims.
+    /// The transition to [`State::Incident`]. If the incident began below feature level 13 and
+    /// before this controller, the suspended clients become its victims.
     fn enter_incident(&mut self, evaluation: &Evaluation) {
         self.state = State::Incident;
         if self.paired_at.is_some() {
@@ -375,7 +431,10 @@ impl Group {
         }
         let now = evaluation.now;
         let victim = |session: &u128| Victim {
-            session: *session,
+            client: ClientId {
+                session: *session,
+                instance: None,
+            },
             first_hit_at: now,
             last_hit_at: now,
         };

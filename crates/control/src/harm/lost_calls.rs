@@ -8,10 +8,11 @@
 //! | the incident ends | as |
 //! | --- | --- |
 //! | when the hit clients succeed, or few calls are lost | a recovery |
-//! | when they have left, and new processes succeed | a recovery |
+//! | when they have left, and new processes of their service succeed | a recovery |
 //! | when they have left | `silence` |
 
 use brama_core::controller::decision::Action;
+use brama_core::controller::memory::{ClientId, Loss};
 use brama_core::controller::observation::ReportedCalls;
 use brama_core::event::incident::Trigger;
 use brama_core::{ClusterTime, Machine, Name};
@@ -32,6 +33,28 @@ pub(crate) struct LostCalls {
 }
 
 impl LostCalls {
+    pub(super) fn restored(loss: Loss) -> Self {
+        Self {
+            groups: vec![Group::restored(loss)],
+        }
+    }
+
+    /// The group that has the incident, or else the one that will get it first.
+    pub(super) fn to_store(&self) -> Option<Loss> {
+        let groups = self
+            .groups
+            .iter()
+            .filter(|group| group.has_incident() || group.losing_since().is_some());
+        let first = groups.min_by_key(|group| {
+            (
+                !group.has_incident(),
+                group.losing_since(),
+                group.service.is_some(),
+            )
+        });
+        first.map(Group::to_store)
+    }
+
     /// An estimate of the memory of all groups, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
@@ -57,8 +80,8 @@ impl LostCalls {
         at: ClusterTime,
     ) -> bool {
         let Some(session) = calls.client else { return false };
-        let report = Report::new(session, calls, table, at);
         let service = machine.service_of(session);
+        let report = Report::new(machine.client_id(session), service, calls, table, at);
         if report.is_hit() {
             self.add_group(None);
             self.add_group(service.filter(|name| !name.is_empty()));
@@ -89,7 +112,7 @@ impl LostCalls {
     }
 
     /// The victims of the incident that have not reported for a while. They can have left.
-    pub(crate) fn silent_victims(&self, now: ClusterTime) -> impl Iterator<Item = u128> {
+    pub(crate) fn silent_victims(&self, now: ClusterTime) -> impl Iterator<Item = ClientId> {
         let groups = self.groups.iter().filter(|group| group.has_incident());
         groups.flat_map(move |group| group.silent_victims(now))
     }

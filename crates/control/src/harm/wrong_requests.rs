@@ -6,11 +6,14 @@
 
 use brama_core::ClusterTime;
 use brama_core::controller::decision::Action;
+use brama_core::controller::memory::{UsualAnswers, WrongRun};
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::event::incident::{Ending, Incident, Trigger};
+use brama_core::limits::SESSION_IDLE_MS;
+use brama_core::machine::ControlledCircuit;
 use brama_core::types::stalls::Stalls;
 
-use super::{PAUSE_MS, silence_ms};
+use super::{PAUSE_MS, STORED_TOLERANCE_MS, silence_ms};
 use crate::evaluation::Evaluation;
 use crate::tuning::{INCIDENT_AFTER_MS, INCIDENT_CHECK_MS};
 use crate::verdict::Verdict;
@@ -26,6 +29,15 @@ const ASSUMED_WRONG_PER_SUCCESS: f32 = 0.5;
 /// The counts are halved at this many successes, so that they follow a change.
 const REMEMBERED_SUCCESSES: f32 = 1000.0;
 
+/// The usual answers are stored again when their successes have grown by this factor. So a healthy
+/// circuit stores them about three times in its life.
+const STORED_GROWTH: f32 = 8.0;
+/// They are also stored again when the wrong requests for each success have changed by this factor.
+const STORED_SHARE_CHANGE: f32 = 2.0;
+/// After an outage that only a wrong request has ended, an incident needs this many milliseconds of
+/// wrong requests. A pager then takes both incidents as one.
+const AFTER_OUTAGE_MS: u64 = 10_000;
+
 /// The successes and the wrong requests of one circuit.
 #[derive(Debug, Default)]
 pub(crate) struct WrongRequests {
@@ -34,6 +46,10 @@ pub(crate) struct WrongRequests {
     /// The wrong requests between those successes.
     usual: f32,
     history: History,
+    /// The time of the last success that this controller has seen.
+    succeeded_at: ClusterTime,
+    /// What the circuit had stored when it was last read.
+    stored: UsualAnswers,
     /// Whether the last report with outcomes had a success or a routine answer.
     is_answered: bool,
     /// Whether an incident waited for such a report at the last evaluation.
@@ -93,6 +109,85 @@ struct Run {
     has_paged: bool,
 }
 
+/// The wrong requests that are expected beside so many successes.
+fn expected_wrong(successes: f32, wrong: f32) -> f32 {
+    wrong + successes * ASSUMED_WRONG_PER_SUCCESS + 1.0
+}
+
+// The replicated memory.
+impl WrongRequests {
+    pub(super) fn restored(stored: UsualAnswers, run: Option<WrongRun>) -> Self {
+        let run = run.map(|run| Run {
+            count: run.count,
+            active_ms: run.active_ms,
+            longest_pause_ms: run.longest_pause_ms,
+            last_at: run.last_at,
+            // Only a run that chance cannot explain is stored.
+            has_paged: run.active_ms >= INCIDENT_AFTER_MS,
+            ..Run::default()
+        });
+        Self {
+            successes: stored.successes.into(),
+            usual: stored.wrong_requests as f32,
+            history: match stored.are_regular {
+                true => History::Regular,
+                false => History::Irregular {
+                    first_at: ClusterTime::ZERO,
+                },
+            },
+            stored,
+            run: run.map(Box::new),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn may_have_news(&self) -> bool {
+        self.run.is_some() || self.has_new_answers()
+    }
+
+    /// Whether the stored answers would lead to other pages than the known ones.
+    fn has_new_answers(&self) -> bool {
+        let stored = self.stored;
+        let successes = f32::from(stored.successes);
+        if !self.has_regular_successes() {
+            return !stored.are_regular && self.successes.min(MIN_REGULAR_SUCCESSES) > successes;
+        }
+        let own_share = expected_wrong(self.successes, self.usual) / self.successes;
+        let stored_share = expected_wrong(successes, stored.wrong_requests as f32) / successes;
+        !stored.are_regular
+            || self.successes >= STORED_GROWTH * successes
+            || own_share.max(stored_share) >= STORED_SHARE_CHANGE * own_share.min(stored_share)
+    }
+
+    /// The answers that must replace `stored`. Irregular ones wait for a pause, because a busy
+    /// circuit soon has regular ones.
+    pub(super) fn answers_to_store(
+        &mut self,
+        stored: UsualAnswers,
+        now: ClusterTime,
+    ) -> Option<UsualAnswers> {
+        self.stored = stored;
+        let is_settled = self.has_regular_successes() || self.succeeded_at.plus_ms(PAUSE_MS) <= now;
+        (is_settled && self.has_new_answers()).then(|| UsualAnswers {
+            successes: self.successes as u16,
+            wrong_requests: self.usual as u32,
+            are_regular: self.has_regular_successes(),
+        })
+    }
+
+    /// The run, if it has an incident or can get one. A look-up with many misses stores none.
+    pub(super) fn run_to_store(&self, circuit: &ControlledCircuit, tuning: &Tuning) -> Option<WrongRun> {
+        let run = self.run.as_deref()?;
+        let is_near = run.active_ms >= STORED_TOLERANCE_MS && self.is_unusual(run, tuning);
+        (is_near || (run.has_paged && circuit.incident.is_some())).then_some(WrongRun {
+            count: run.count,
+            active_ms: run.active_ms,
+            longest_pause_ms: run.longest_pause_ms,
+            last_at: run.last_at,
+        })
+    }
+}
+
 impl WrongRequests {
     /// An estimate of the memory of these counts, in bytes.
     pub(crate) fn bytes(&self) -> usize {
@@ -130,9 +225,16 @@ impl WrongRequests {
                 ..Run::default()
             })
         });
-        let gap_ms = stalls.ms_between(std::mem::replace(&mut run.last_at, at), at);
+        let mut gap_ms = stalls.ms_between(std::mem::replace(&mut run.last_at, at), at);
+        // A table does not outlast such a silence, so the stored run must not either.
+        if gap_ms > SESSION_IDLE_MS && !self.is_awaited {
+            (run.count, run.active_ms, run.longest_pause_ms, gap_ms) = (0, 0, 0, 0);
+        }
         run.count = run.count.saturating_add(wrong);
         run.active_ms += gap_ms.min(PAUSE_MS);
+        if calls.is_probe {
+            run.active_ms = run.active_ms.max(INCIDENT_AFTER_MS - AFTER_OUTAGE_MS);
+        }
         run.longest_pause_ms = run.longest_pause_ms.max(gap_ms);
         run.only_client.take_if(|only| Some(*only) != calls.client);
         let is_due = run.active_ms >= INCIDENT_AFTER_MS && run.evaluate_at <= at;
@@ -150,8 +252,9 @@ impl WrongRequests {
             return;
         }
         self.successes += successes as f32;
+        self.succeeded_at = at;
         self.history = self.history.after_success(self.successes, tuning, at);
-        if self.successes >= REMEMBERED_SUCCESSES {
+        while self.successes >= REMEMBERED_SUCCESSES {
             self.successes /= 2.0;
             self.usual /= 2.0;
         }
@@ -160,8 +263,13 @@ impl WrongRequests {
     /// The probability of `count` wrong requests without a success: `(w / (w + count))^successes`.
     /// `w` is their usual number, raised by [`ASSUMED_WRONG_PER_SUCCESS`].
     fn chance_of(&self, count: u64) -> f64 {
-        let usual = f64::from(self.usual + self.successes * ASSUMED_WRONG_PER_SUCCESS + 1.0);
+        let usual = f64::from(expected_wrong(self.successes, self.usual));
         (usual / (usual + count as f64)).powf(self.successes.into())
+    }
+
+    /// Whether a run is too long to be chance.
+    fn is_unusual(&self, run: &Run, tuning: &Tuning) -> bool {
+        run.count >= MIN_WRONG_REQUESTS && self.chance_of(run.count) <= tuning.chance
     }
 
     /// Begins or ends the incident of wrong requests, or confirms the recovery from an outage.
@@ -190,10 +298,9 @@ impl WrongRequests {
             run.active_ms = 0;
         }
         let (count, only_client) = (run.count, run.only_client);
-        if run.active_ms < INCIDENT_AFTER_MS
-            || count < MIN_WRONG_REQUESTS
-            || self.chance_of(count) > evaluation.tuning.chance
-        {
+        let is_harm =
+            |run: &Run| run.active_ms >= INCIDENT_AFTER_MS && self.is_unusual(run, evaluation.tuning);
+        if !self.run.as_deref().is_some_and(is_harm) {
             return;
         }
         // One replica can send wrong requests while the others only call seldom.

@@ -12,6 +12,7 @@ use brama_core::command::{ClientName, PermitId, Register, ReportBatch, ReportIte
 use brama_core::controller::decision::Action;
 use brama_core::event::EventKind;
 use brama_core::event::incident::Incident;
+use brama_core::format::snapshot::Frozen;
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::Policy;
 use brama_core::report::meaning::{Facts, Group};
@@ -46,6 +47,12 @@ pub(crate) struct Fleet {
     pub(crate) facts: Option<Facts>,
     /// The service that each client states.
     pub(crate) service_of: fn(u128) -> &'static str,
+    /// The decisions that have updated the replicated memory. `actions` has all others.
+    pub(crate) updates: usize,
+    /// When the leader next reviews that memory.
+    review_at: ClusterTime,
+    /// Added to the number of a client, it gives its session. It rises when the sessions expire.
+    session_offset: u128,
     sequences: BTreeMap<u128, u64>,
 }
 
@@ -71,6 +78,9 @@ impl Fleet {
             name: CircuitName::new(None, "a").unwrap(),
             reason: None,
             service_of: |_| "",
+            updates: 0,
+            review_at: ClusterTime::ZERO,
+            session_offset: 0,
             sequences: BTreeMap::new(),
         };
         fleet.apply(Command::RaiseFeatureLevel { level });
@@ -105,6 +115,7 @@ impl Fleet {
 
     /// Proposes what is due. In every test, this checks that the leader comes to rest.
     fn lead(&mut self) {
+        self.review();
         for _ in 0..8 {
             let (circuits, due) = (
                 self.controller.due(&self.machine, self.now),
@@ -139,6 +150,30 @@ impl Fleet {
         panic!("the leader is in a busy loop: {:?}", self.actions.last());
     }
 
+    fn review(&mut self) {
+        if self.follows || self.now < self.review_at {
+            return;
+        }
+        self.review_at = self.now.plus_ms(1000);
+        for explained in self.controller.review(&self.machine, self.now) {
+            self.updates += 1;
+            self.apply(Command::Decide {
+                term: TERM,
+                decisions: vec![explained.decision],
+            });
+        }
+    }
+
+    /// Lets so much time pass that all sessions expire. The cleanup can remove the circuit, and the
+    /// clients then register it again.
+    pub(crate) fn pause(&mut self, ms: u64, policy: Policy) {
+        self.pass(ms);
+        self.session_offset += 1 << 32;
+        if self.machine.status(&self.name).is_none() {
+            self.register(&self.name.identifier.clone(), policy);
+        }
+    }
+
     /// Lets time pass without calls.
     pub(crate) fn pass(&mut self, ms: u64) {
         let end = self.now.plus_ms(ms);
@@ -147,7 +182,8 @@ impl Fleet {
                 .machine
                 .next_due()
                 .into_iter()
-                .chain(self.controller.next_due());
+                .chain(self.controller.next_due())
+                .chain((!self.follows && self.controller.bytes() > 0).then_some(self.review_at));
             let earliest = self.now.plus_ms(if self.follows { 100 } else { 0 });
             self.now = due.fold(end, ClusterTime::min).max(earliest);
             self.lead();
@@ -164,6 +200,16 @@ impl Fleet {
     pub(crate) fn restart(&mut self) {
         self.controller = Controller::default();
         self.controller.skip(&self.machine);
+    }
+
+    /// All nodes start again from a snapshot.
+    pub(crate) fn restart_from_snapshot(&mut self) {
+        let mut bytes = Vec::new();
+        self.machine.freeze().write_to(&mut bytes).unwrap();
+        self.machine = Machine::thaw(Frozen::read_from(&mut &bytes[..]).unwrap());
+        self.restart();
+        self.stall(1000);
+        self.review();
     }
 
     /// These clients are no longer connected, as the leader finds out.
@@ -192,11 +238,12 @@ impl Fleet {
 
     /// Returns whether the call is admitted.
     pub(crate) fn call(&mut self, client: u128, succeeds: bool) -> bool {
+        let session = client + self.session_offset;
         let available = self
             .machine
-            .available_to(&self.name, Some(client), self.now)
+            .available_to(&self.name, Some(session), self.now)
             .unwrap();
-        let suspension = self.machine.suspension(&self.name, &[client], self.now);
+        let suspension = self.machine.suspension(&self.name, &[session], self.now);
         if !available.available || suspension.is_some_and(|own| own.ends_at > Some(self.now)) {
             self.report(
                 client,
@@ -214,7 +261,7 @@ impl Fleet {
             let reply = self.apply(Command::Acquire {
                 name: self.name.clone(),
                 permit,
-                session: Some(client),
+                session: Some(session),
             });
             assert!(matches!(reply, Reply::Admission(admission) if admission.admitted));
             self.probes.push(client);
@@ -307,6 +354,7 @@ impl Fleet {
         summary: Summary,
         details: Option<Box<ReportDetails>>,
     ) {
+        let (client, id) = (id, id + self.session_offset);
         let sequence = *self.sequences.entry(id).and_modify(|n| *n += 1).or_insert(1);
         let item = ReportItem {
             permit,
@@ -318,14 +366,15 @@ impl Fleet {
             session: Some(SessionStamp { id, sequence }),
             items: vec![item],
             is_deciding: true,
-            client: Some((self.service_of)(id))
-                .filter(|service| !service.is_empty())
-                .map(|service| {
-                    Arc::new(ClientName {
-                        service: service.into(),
-                        ..ClientName::default()
-                    })
-                }),
+            client: Some(Arc::new(ClientName {
+                service: (self.service_of)(client).into(),
+                instance: self
+                    .machine
+                    .feature_level()
+                    .stores_memory()
+                    .then_some(client as u64),
+                ..ClientName::default()
+            })),
         }));
         self.lead();
     }

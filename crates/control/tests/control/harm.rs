@@ -7,7 +7,7 @@ use brama_core::report::meaning::Facts;
 use crate::fleet::Fleet;
 
 /// A fleet whose clients have succeeded for 40 s.
-fn fleet(clients: u128, adaptive: bool, service_of: fn(u128) -> &'static str) -> Fleet {
+pub(crate) fn fleet(clients: u128, adaptive: bool, service_of: fn(u128) -> &'static str) -> Fleet {
     let mut fleet = Fleet::new(clients, Policy::new().adaptive(adaptive));
     fleet.service_of = service_of;
     fleet.run(40_000, |_| true);
@@ -16,7 +16,7 @@ fn fleet(clients: u128, adaptive: bool, service_of: fn(u128) -> &'static str) ->
 
 /// Runs for `seconds`. `plan` gets the number of each quarter of a second, and returns the clients
 /// that call then. Those below 100 succeed.
-fn play(fleet: &mut Fleet, seconds: u64, plan: impl Fn(u64) -> Vec<u128>) {
+pub(crate) fn play(fleet: &mut Fleet, seconds: u64, plan: impl Fn(u64) -> Vec<u128>) {
     for step in 0..4 * seconds {
         fleet.pass(250);
         for client in plan(step) {
@@ -25,12 +25,12 @@ fn play(fleet: &mut Fleet, seconds: u64, plan: impl Fn(u64) -> Vec<u128>) {
     }
 }
 
-fn with_sick(clients: impl IntoIterator<Item = u128>) -> Vec<u128> {
+pub(crate) fn with_sick(clients: impl IntoIterator<Item = u128>) -> Vec<u128> {
     clients.into_iter().chain([1]).collect()
 }
 
 /// How each incident has ended. `None`: it lasts.
-fn ends(fleet: &Fleet) -> Vec<Option<Option<Ending>>> {
+pub(crate) fn ends(fleet: &Fleet) -> Vec<Option<Option<Ending>>> {
     let incidents = fleet.incidents().into_iter();
     incidents
         .map(|incident| incident.ended_at.map(|_| incident.ended_as))
@@ -38,7 +38,7 @@ fn ends(fleet: &Fleet) -> Vec<Option<Option<Ending>>> {
 }
 
 /// A fleet with an incident of three sick clients.
-fn paged(adaptive: bool) -> Fleet {
+pub(crate) fn paged(adaptive: bool) -> Fleet {
     let mut fleet = fleet(1, adaptive, |_| "");
     play(&mut fleet, 75, |_| with_sick(101..104));
     assert_eq!(ends(&fleet), [None]);
@@ -66,6 +66,18 @@ fn replaced_workers_and_bursts_page_once() {
             play(&mut fleet, 300, |step| plan(step + 240));
             assert_eq!(ends(&fleet), [None], "{number} {adaptive}");
         }
+    }
+}
+
+#[test]
+fn workers_that_start_slowly_page_too() {
+    for (gap, adaptive) in (0..=14).flat_map(|gap| [(gap, false), (gap, true)]) {
+        let mut fleet = fleet(1, adaptive, |_| "");
+        play(&mut fleet, 100, |step| {
+            let workers = (100..103).map(|sick| sick + u128::from(3 * (step / 140)));
+            with_sick(workers.filter(|_| step % 140 >= 4 * gap))
+        });
+        assert_eq!(ends(&fleet), [None], "{gap} s, {adaptive}");
     }
 }
 
@@ -131,6 +143,17 @@ fn clients_that_leave_end_it_by_silence_unless_their_successors_work() {
         play(&mut fleet, 15, |_| successors.clone());
         assert_eq!(ends(&fleet), [Some(ending)]);
         assert_eq!(fleet.controller.silent_clients(fleet.now), []);
+    }
+}
+
+#[test]
+fn a_new_process_of_another_service_replaces_no_victim() {
+    for (successor, ending) in [(2, Some(Ending::Silence)), (50, None)] {
+        let mut fleet = fleet(1, true, |client| if client < 50 { "web" } else { "billing" });
+        play(&mut fleet, 75, |_| with_sick(101..104));
+        fleet.leave(&[101, 102, 103]);
+        play(&mut fleet, 40, |_| vec![1, successor]);
+        assert_eq!(ends(&fleet), [Some(ending)]);
     }
 }
 

@@ -9,6 +9,7 @@ mod harm;
 mod incidents;
 mod memory;
 mod outage;
+mod pages;
 mod returns;
 mod search;
 mod single_client;

@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
+use brama_core::event::incident::Ending;
 use brama_core::policy::Policy;
 use brama_core::report::meaning::Facts;
 use brama_core::status::shedding::{Rejection, SheddingCause};
 
 use crate::fleet::Fleet;
+use crate::harm::ends;
 
 fn adaptive() -> Policy {
     Policy::new().adaptive(true)
 }
 
 /// Gives the next failures this status, and this time to retry.
-fn answer(fleet: &mut Fleet, status: &'static str, seconds: u64) {
+pub(crate) fn answer(fleet: &mut Fleet, status: &'static str, seconds: u64) {
     fleet.class = Some(status);
     fleet.facts = Some(Facts {
         status: status.parse().unwrap(),
@@ -91,4 +93,66 @@ fn a_503_with_a_time_to_retry_is_an_outage_also_after_throttling() {
         assert_eq!(cause(&fleet), SheddingCause::Outage);
         assert!(rejection(&fleet).unwrap().retry_after_ms <= 5000);
     }
+}
+
+#[test]
+fn a_job_that_ends_on_a_few_refusals_is_not_stopped_after_it_has_left() {
+    for (status, seconds, is_down) in [
+        ("429", 0, false),
+        ("429", 2, false),
+        ("429", 60, false),
+        ("503", 2, true),
+    ] {
+        let mut fleet = Fleet::established(3, adaptive());
+        fleet.run(25_000, |_| true);
+        answer(&mut fleet, status, seconds);
+        fleet.run(1500, |_| false);
+        fleet.pass(200_000);
+        let was_stopped = fleet
+            .reasons
+            .iter()
+            .any(|reason| reason.rule.name() == "nothing_succeeds");
+        let lasts = fleet.status().incident.is_some();
+        assert_eq!(
+            (was_stopped, lasts),
+            (is_down, is_down),
+            "{status} for {seconds} s"
+        );
+    }
+}
+
+#[test]
+fn throttling_ends_by_silence_after_its_stated_time() {
+    for mut fleet in [Fleet::established(3, adaptive()), Fleet::new(1, adaptive())] {
+        answer(&mut fleet, "429", 120);
+        fleet.run(10_000, |_| false);
+        fleet.pass(125_000);
+        assert_eq!(ends(&fleet), [None]);
+        fleet.pass(30_000);
+        assert_eq!(ends(&fleet), [Some(Some(Ending::Silence))]);
+        assert!(fleet.call(1, true) && fleet.call(2, true));
+    }
+}
+
+#[test]
+fn lasting_refusals_keep_one_incident_also_of_rare_callers() {
+    let mut fleet = Fleet::established(3, adaptive());
+    answer(&mut fleet, "429", 2);
+    fleet.run(10_000, |_| false);
+    for seconds in [1, 10, 25, 40, 60, 60, 90, 90] {
+        fleet.pass(1000 * seconds);
+        fleet.run(250, |_| false);
+    }
+    assert_eq!(ends(&fleet), [None]);
+}
+
+#[test]
+fn an_outage_after_throttling_stays_down() {
+    let mut fleet = Fleet::established(3, adaptive());
+    for status in ["429", "503"] {
+        answer(&mut fleet, status, 2);
+        fleet.run(10_000, |_| false);
+    }
+    fleet.pass(3_600_000);
+    assert_eq!(ends(&fleet), [None]);
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::fleet::suspended::Suspended;
 use crate::circuit::{MetRule, Reporter, level_8};
 use crate::controller::decision::{ProbeOrder, Shed};
+use crate::controller::memory::Memory;
 use crate::feature_level::coding_level;
 use crate::limits::SESSION_IDLE_MS;
 use crate::status::shedding::Shedding;
@@ -59,6 +60,8 @@ pub(crate) struct Controlled {
     /// The last stop's [`Shed::needs_success`]. It matters only while `outage` is set.
     #[serde(with = "crate::feature_level::since_12")]
     pub(crate) needs_success: bool,
+    #[serde(with = "crate::feature_level::since_13")]
+    pub(crate) memory: Memory,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use super::Circuit;
 use crate::event::incident::{BEFORE_INCIDENT_MS, Ending, Incident, LimitEffect, OngoingIncident, Trigger};
-use crate::event::{Cause, Event, EventSubkind};
+use crate::event::{Cause, Event, EventSubkind, RuleKind};
 use crate::feature_level::FeatureLevel;
+use crate::status::shedding::SheddingCause;
 use crate::status::state::StateName;
 use crate::types::ids::Name;
 use crate::types::time::ClusterTime;
@@ -34,16 +35,37 @@ impl Circuit {
         }
     }
 
-    /// Whether a limit ends with this event only because nobody calls.
+    /// Whether its incident is that of a rate limit: a shedding with that cause, or an opening for
+    /// a stated time.
+    pub(crate) fn is_throttled(&self) -> bool {
+        match self.shedding() {
+            Some(shedding) => shedding.cause == SheddingCause::Throttling,
+            None => self.was_opened_for_stated_time(),
+        }
+    }
+
+    fn was_opened_for_stated_time(&self) -> bool {
+        let rule = (self.ongoing_incident()).and_then(|ongoing| ongoing.at_start.trigger.rule());
+        rule.is_some_and(|rule| rule.kind == RuleKind::RetryAfter)
+    }
+
+    /// Whether a limit or a rate limit ends with this event only because nobody calls.
     fn ends_by_silence(&self, event: &Event, level: FeatureLevel) -> bool {
         let shedding = event
             .details
             .as_ref()
             .and_then(|details| details.shedding.as_deref());
+        let is_old = |at: ClusterTime| at.plus_ms(SILENT_LIMIT_MS) <= event.time;
+        let was_limited = shedding.is_some_and(|shedding| shedding.capacity.is_some());
+        let was_throttled = match shedding {
+            Some(shedding) => shedding.cause == SheddingCause::Throttling,
+            None => self.was_opened_for_stated_time() && event.cause == Cause::Expiry,
+        };
+        // A caller of the plain API can end it with a success, while the clients are silent.
+        let ends_throttling =
+            level.ends_throttling() && was_throttled && self.last_success_at.get().is_none_or(is_old);
         let reported_at = self.controlled().and_then(|fleet| fleet.adaptive_at);
-        level.pages_for_harm()
-            && shedding.is_some_and(|shedding| shedding.capacity.is_some())
-            && reported_at.is_some_and(|at| at.plus_ms(SILENT_LIMIT_MS) <= event.time)
+        level.pages_for_harm() && (was_limited || ends_throttling) && reported_at.is_some_and(is_old)
     }
 
     /// Sets [`Incident::limit_effect`], if an incident lasts.

@@ -65,11 +65,10 @@ impl Circuit {
         ramp.has_timer.then_some(ramp.ends_at)
     }
 
-    /// Whether a selector matches at `now`.
+    /// Whether a selector matches at `now`, apart from its idle time.
     pub(crate) fn matches_at(&self, selector: &Selector, now: ClusterTime) -> bool {
         self.matches(selector)
             && (selector.conditions.is_empty() || selector.conditions.contains(&self.condition_at(now)))
-            && self.active_at.ms_until(now) >= selector.idle_ms
             && (!selector.removable || self.is_removable())
     }
 

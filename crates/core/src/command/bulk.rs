@@ -71,6 +71,24 @@ pub enum BulkAction {
     },
 }
 
+impl BulkAction {
+    /// Whether it also concerns the settings that are kept of removed circuits.
+    pub fn changes_settings(&self) -> bool {
+        matches!(self, Self::Configure { .. } | Self::Unregister { .. })
+    }
+}
+
+/// What a bulk command does with the kept settings of removed circuits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptCounts {
+    /// The names that match.
+    pub matched: u64,
+    /// Those whose settings change, or are forgotten.
+    pub changed: u64,
+    /// Those whose other options do not fit the new ones.
+    pub refused: u64,
+}
+
 /// The progress or the result of a bulk command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BulkStatus {
@@ -85,6 +103,9 @@ pub struct BulkStatus {
     pub refused: u64,
     /// Whether all circuits were examined.
     pub is_done: bool,
+    /// The names with kept settings. The other numbers do not include them.
+    #[serde(with = "crate::feature_level::since_13")]
+    pub kept: KeptCounts,
 }
 
 /// A part of the circuits that a bulk command would change now.
@@ -96,6 +117,8 @@ pub struct Preview {
     pub matched: u64,
     /// The matched circuits that the action would skip: see [`BulkStatus::refused`].
     pub refused: u64,
+    /// The names of this part that have only kept settings.
+    pub kept: KeptCounts,
     /// Where the next part starts. `None`: this is the last one.
     pub next: Option<CircuitName>,
 }

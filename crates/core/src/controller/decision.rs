@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::memory::Memory;
 use crate::event::incident::{Ending, LimitEffect, SuspendedFleet, Trigger};
 use crate::event::{DecidingRule, RuleKind};
 use crate::feature_level::FeatureLevel;
@@ -111,6 +112,11 @@ pub enum Action {
     EndIncident(Option<Ending>),
     /// Ends the wait of an outage for a success, because a routine answer shows the recovery.
     ConfirmRecovery,
+    /// Replaces what the controller has stored of the circuit. It changes nothing else.
+    Remember(Memory),
+    /// Ends the incident of a rate limit as [`Ending::Silence`], because nobody has called after
+    /// the stated time. A half-open circuit closes.
+    EndThrottling,
 }
 
 impl Action {
@@ -123,6 +129,7 @@ impl Action {
             Self::BeginIncident { .. } | Self::EndIncident(_) | Self::ConfirmRecovery => {
                 FeatureLevel::TWELFTH
             }
+            Self::Remember(_) | Self::EndThrottling => FeatureLevel::THIRTEENTH,
             Self::Shed { shed, .. }
                 if shed.shedding.cause == SheddingCause::Throttling
                     || shed.retry_at.is_some()

@@ -111,9 +111,15 @@ impl Observations {
         self.kept.range(self.kept.len() - new as usize..)
     }
 
-    /// Continues the positions of a machine that a snapshot has replaced.
+    /// Whether all observations from a position on are kept.
+    pub fn is_complete_since(&self, position: u64) -> bool {
+        self.end.saturating_sub(position) <= self.kept.len() as u64
+    }
+
+    /// Continues the positions of a machine that a snapshot has replaced. It skips one, so that
+    /// readers know that they have missed something.
     pub(crate) fn continue_from(&mut self, replaced: &Self) {
-        self.end += replaced.end;
+        self.end += replaced.end + 1;
     }
 
     /// Drops the oldest observation if there is no room.

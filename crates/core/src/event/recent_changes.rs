@@ -9,6 +9,8 @@ use imbl::{OrdMap, Vector};
 
 use crate::event::{Cause, Event, EventKind, EventSubkind};
 use crate::types::ids::CircuitName;
+use crate::types::shared_metadata::SharedMetadata;
+use crate::types::time::ClusterTime;
 
 /// See [`Event::cost_bytes`]. Enough for about 20,000 events.
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
@@ -23,33 +25,39 @@ const NAME_OVERHEAD_BYTES: usize = 128;
 pub(crate) struct RecentChanges {
     events: Vector<Arc<Event>>,
     bytes: u64,
-    unregistered: RecentNames,
-    cleaned_up: RecentNames,
+    unregistered: RecentNames<()>,
+    cleaned_up: RecentNames<Cleanup>,
 }
 
-/// The names that were removed last.
+/// What a selector needs of a circuit that the cleanup has removed.
 #[derive(Clone, Debug, Default)]
-struct RecentNames {
+pub(crate) struct Cleanup {
+    pub(crate) at: ClusterTime,
+    pub(crate) metadata: SharedMetadata,
+}
+
+/// The names that were removed last, each with a value.
+#[derive(Clone, Debug, Default)]
+struct RecentNames<T: Clone> {
     /// The revision of the last removal of each name.
-    revisions: OrdMap<CircuitName, u64>,
-    /// The removals, the oldest first.
-    removals: Vector<(CircuitName, u64)>,
+    revisions: OrdMap<CircuitName, (u64, T)>,
+    /// The removals with their revisions and their bytes, the oldest first.
+    removals: Vector<(CircuitName, u64, usize)>,
     bytes: usize,
 }
 
-impl RecentNames {
-    fn push(&mut self, name: &CircuitName, revision: u64) {
-        let cost = |name: &CircuitName| {
-            NAME_OVERHEAD_BYTES + name.identifier.len() + name.scope.as_deref().map_or(0, str::len)
-        };
-        self.bytes += cost(name);
-        self.removals.push_back((name.clone(), revision));
-        self.revisions.insert(name.clone(), revision);
+impl<T: Clone> RecentNames<T> {
+    fn push(&mut self, name: &CircuitName, revision: u64, value: T, value_bytes: usize) {
+        let name_bytes = name.identifier.len() + name.scope.as_deref().map_or(0, str::len);
+        let bytes = NAME_OVERHEAD_BYTES + name_bytes + value_bytes;
+        self.bytes += bytes;
+        self.removals.push_back((name.clone(), revision, bytes));
+        self.revisions.insert(name.clone(), (revision, value));
         while self.bytes > MAX_NAME_BYTES
-            && let Some((oldest, revision)) = self.removals.pop_front()
+            && let Some((oldest, revision, bytes)) = self.removals.pop_front()
         {
-            self.bytes -= cost(&oldest);
-            if self.revisions.get(&oldest) == Some(&revision) {
+            self.bytes -= bytes;
+            if self.revisions.get(&oldest).is_some_and(|last| last.0 == revision) {
                 self.revisions.remove(&oldest);
             }
         }
@@ -63,7 +71,12 @@ impl RecentChanges {
         if event.is_audited() {
             self.push(event);
         } else if let (EventKind::ConnectionRemoved, Some(name)) = (event.kind, &event.name) {
-            self.cleaned_up.push(name, event.revision);
+            let cleanup = Cleanup {
+                at: event.time,
+                metadata: event.metadata.clone(),
+            };
+            self.cleaned_up
+                .push(name, event.revision, cleanup, event.metadata.bytes());
         }
     }
 
@@ -74,7 +87,7 @@ impl RecentChanges {
         let is_unregistered = event.kind == EventKind::ConnectionUnregistered
             || (event.subkind, event.cause) == (Some(EventSubkind::SettingsForgotten), Cause::Manual);
         if let Some(name) = event.name.as_ref().filter(|_| is_unregistered) {
-            self.unregistered.push(name, event.revision);
+            self.unregistered.push(name, event.revision, (), 0);
             self.forget_cleanup(name);
         }
         while self.bytes > MAX_BYTES
@@ -85,11 +98,19 @@ impl RecentChanges {
     }
 
     pub(crate) fn unregistered_at(&self, name: &CircuitName) -> Option<u64> {
-        self.unregistered.revisions.get(name).copied()
+        self.unregistered
+            .revisions
+            .get(name)
+            .map(|(revision, ())| *revision)
     }
 
-    pub(crate) fn was_cleaned_up(&self, name: &CircuitName) -> bool {
-        self.cleaned_up.revisions.contains_key(name)
+    /// The last removal of a name by the cleanup.
+    pub(crate) fn cleanup(&self, name: &CircuitName) -> Option<&Cleanup> {
+        self.cleaned_up.revisions.get(name).map(|(_, cleanup)| cleanup)
+    }
+
+    pub(crate) fn has_cleanups(&self) -> bool {
+        !self.cleaned_up.revisions.is_empty()
     }
 
     /// Somebody has unregistered the name.
@@ -122,7 +143,10 @@ impl Event {
             (
                 _,
                 Some(
-                    EventSubkind::ModeChanged | EventSubkind::EntryChanged | EventSubkind::SettingsForgotten,
+                    EventSubkind::ModeChanged
+                    | EventSubkind::EntryChanged
+                    | EventSubkind::SettingsForgotten
+                    | EventSubkind::SettingsChanged,
                 ),
             ) => true,
             _ => self.cause == Cause::Manual || self.name.is_none(),

@@ -11,6 +11,7 @@ mod layers;
 mod limits;
 mod ninth;
 mod seventh;
+mod thirteenth;
 mod twelfth;
 mod webhooks;
 
@@ -58,7 +59,7 @@ use crate::tables::session::Session;
 use crate::types::ids::{CircuitId, ClusterId, PermitId};
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 12] = [
+const LEVELS: [(FeatureLevel, &str); 13] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -71,6 +72,7 @@ const LEVELS: [(FeatureLevel, &str); 12] = [
     (FeatureLevel::TENTH, include_str!("pinned/level_10")),
     (FeatureLevel::ELEVENTH, include_str!("pinned/level_11")),
     (FeatureLevel::TWELFTH, include_str!("pinned/level_12")),
+    (FeatureLevel::THIRTEENTH, include_str!("pinned/level_13")),
 ];
 
 #[test]
@@ -239,6 +241,14 @@ fn lines(level: FeatureLevel) -> String {
         add("batch", bytes, &());
         add("snapshot", twelfth::snapshot(), &());
     }
+    if level >= FeatureLevel::THIRTEENTH {
+        let bytes = encode_batch(level, &thirteenth::batch());
+        assert_eq!(decode_batch(&bytes).unwrap(), thirteenth::batch());
+        add("batch", bytes, &());
+        for snapshot in thirteenth::snapshots() {
+            add("snapshot", snapshot, &());
+        }
+    }
     lines
 }
 
@@ -271,7 +281,12 @@ fn every_variant_is_pinned() {
     let layered = with_layers.apply(7, &layers);
     let of_layers = with_layers.events_after(0, usize::MAX).unwrap();
     let with_ninth = || with_limits().chain(ninth::batch(newest).commands);
-    check::<crate::controller::decision::Action>([ninth::batch(newest), eleventh::batch(), twelfth::batch()]);
+    check::<crate::controller::decision::Action>([
+        ninth::batch(newest),
+        eleventh::batch(),
+        twelfth::batch(),
+        thirteenth::batch(),
+    ]);
     check::<crate::command::Registrant>([twelfth::batch()]);
     check::<Command>(
         with_ninth()
@@ -835,6 +850,7 @@ fn commands_4() -> Vec<Command> {
 /// A command in progress, and the result of another one.
 fn bulk_queue() -> BulkQueue {
     let status = |id, is_done| BulkStatus {
+        kept: Default::default(),
         id,
         matched: 1000,
         changed: 301,
@@ -1021,6 +1037,7 @@ fn answers_4() -> Vec<Answer> {
             circuit: Box::new(status_4()),
         }),
         Ok(Reply::Bulk(BulkStatus {
+            kept: Default::default(),
             id: 300,
             matched: 1000,
             changed: 301,

@@ -21,8 +21,9 @@ impl Frozen {
     ///
     /// Sessions stay, so that a repeated batch counts once. Deadlines stay, so those that have
     /// passed end at once. Idle cleanup waits for one `inactive_threshold`: otherwise it would
-    /// remove all circuits of an old backup before their clients return. Webhooks are paused with
-    /// their backlogs: a copy of a cluster must not notify the receivers of the original.
+    /// remove all circuits of an old backup before their clients return. For the same reason, the
+    /// time since the state counts as a stall. Webhooks are paused with their backlogs: a copy of a
+    /// cluster must not notify the receivers of the original.
     #[must_use]
     pub fn restored(mut self, cluster: ClusterId, now: ClusterTime) -> Self {
         let state = &mut self.state;
@@ -30,6 +31,9 @@ impl Frozen {
             Arc::make_mut(bootstrap).cluster_id = cluster;
         }
         state.sweeps.oldest_circuit_activity = now.max(state.time);
+        if state.feature_level.selects_without_stalls() {
+            Arc::make_mut(&mut state.stalls).add(state.time, now.max(state.time));
+        }
         for webhook in state.webhooks.iter_mut() {
             webhook.restored(state.time, now.max(state.time), state.feature_level);
         }
@@ -97,6 +101,7 @@ impl Frozen {
 mod tests {
     use super::*;
     use crate::command::{Batch, Bootstrap, Caller, Command, Due, IfExists, Register};
+    use crate::selector::Selector;
     use crate::{CircuitName, FeatureLevel, Machine};
 
     #[test]
@@ -146,7 +151,10 @@ mod tests {
             registrant: Default::default(),
         };
         let commands = vec![
-            Command::Bootstrap(Box::<Bootstrap>::default()),
+            Command::Bootstrap(Box::new(Bootstrap {
+                feature_level: FeatureLevel::NEWEST,
+                ..Bootstrap::default()
+            })),
             Command::Register(Box::new(register)),
         ];
         let mut old = Machine::new();
@@ -163,6 +171,15 @@ mod tests {
         let new = Machine::thaw(old.freeze().restored(ClusterId(7), day(10)));
         assert_eq!((new.cluster_id(), new.circuit_count()), (Some(ClusterId(7)), 1));
         assert_eq!(new.due(day(10), 9), []);
-        assert_eq!(new.due(day(11), 9), [Due::Cleanup]);
+        assert_eq!(new.due(day(11).plus_ms(2000), 9), [Due::Cleanup]);
+        let (idle, circuit) = (
+            Selector {
+                idle_ms: DAY_MS,
+                ..Selector::default()
+            },
+            new.health_of_all().next().unwrap(),
+        );
+        let is_selected = |at| new.matches_at(circuit, &idle, at);
+        assert_eq!([day(10), day(12)].map(is_selected), [false, true]);
     }
 }

@@ -130,6 +130,8 @@ struct Head {
     kept: u64,
     #[serde(with = "crate::feature_level::since_12")]
     stalls: Arc<Stalls>,
+    #[serde(with = "crate::feature_level::since_13")]
+    answers: u64,
 }
 
 impl Frozen {
@@ -183,6 +185,7 @@ impl Frozen {
             entries: state.entries.len() as u64,
             kept: state.kept.len() as u64,
             stalls: state.stalls.clone(),
+            answers: state.answers.iter().len() as u64,
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -199,6 +202,9 @@ impl Frozen {
         }
         for kept in state.kept.after(None) {
             write_record(&mut out, level, &kept)?;
+        }
+        for answers in state.answers.iter() {
+            write_record(&mut out, level, &answers)?;
         }
         for (id, circuit) in circuits.iter() {
             write_record(&mut out, level, &(id, &**circuit))?;
@@ -270,6 +276,10 @@ impl Frozen {
         for _ in 0..head.kept {
             let (name, settings) = read_record(&mut input, level)?;
             state.kept.insert(&name, settings);
+        }
+        for _ in 0..head.answers {
+            let (name, answers) = read_record(&mut input, level)?;
+            state.answers.insert(&name, answers);
         }
         let mut circuits = Circuits::restore(head.next_circuit, head.generation_floor);
         let mut policies = PolicyInterner::default();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Machine;
 use super::modes::mode_setting;
 use crate::circuit::{Circuit, State};
-use crate::command::bulk::{Bulk, BulkAction, BulkStatus, Preview};
+use crate::command::bulk::{Bulk, BulkAction, BulkStatus, KeptCounts, Preview};
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::event::Cause;
 use crate::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
@@ -19,6 +19,8 @@ use crate::types::time::ClusterTime;
 const MAX_WORK: usize = 10_000;
 /// The work for a circuit, without its metadata and its profile.
 const EXAMINE: usize = 5;
+/// The work for kept settings that match.
+const CHANGE_KEPT: usize = 80;
 /// Bytes of metadata that are compared with a pattern in a unit of work, if nothing is slower.
 const BYTES: usize = 32;
 
@@ -31,6 +33,9 @@ struct Part {
     unchanged: Vec<CircuitId>,
     matched: u64,
     refused: u64,
+    /// The names whose kept settings change.
+    kept_names: Vec<CircuitName>,
+    kept: KeptCounts,
     /// The last name that was examined. `None`: there are no more.
     position: Option<CircuitName>,
 }
@@ -114,6 +119,9 @@ impl Machine {
         status.matched += part.matched;
         status.refused += part.refused;
         status.changed += part.circuits.len() as u64;
+        status.kept.matched += part.kept.matched;
+        status.kept.changed += part.kept.changed;
+        status.kept.refused += part.kept.refused;
         status.is_done = part.position.is_none();
         let mut circuits = part.circuits;
         if matches!(bulk.action, BulkAction::Configure { .. }) {
@@ -121,6 +129,9 @@ impl Machine {
             circuits.extend(part.unchanged);
         }
         self.apply_action(&bulk, started_at, circuits);
+        for name in &part.kept_names {
+            self.change_kept(&bulk, name);
+        }
         Arc::make_mut(&mut self.state.bulk).update_first(part.position, status);
     }
 
@@ -137,6 +148,7 @@ impl Machine {
             circuits: circuits.collect(),
             matched: part.matched,
             refused: part.refused,
+            kept: part.kept,
             next: part.position,
         }
     }
@@ -157,18 +169,28 @@ impl Machine {
             BulkAction::SetMode { .. } | BulkAction::Unregister { .. } => 0,
             _ => 2 * self.state.profiles.bindings(),
         };
-        for (name, id) in self.circuits.selected_names(&bulk.selector, after) {
+        for (name, id) in self.bulk_names(bulk, after) {
             if work >= max_work || part.circuits.len() == max_found {
                 part.position = last.cloned();
                 break;
             }
             last = Some(name);
             work += EXAMINE;
+            let Some(id) = id else {
+                let metadata = self.kept(name).map_or(0, |kept| kept.last_metadata().bytes());
+                work += bulk.selector.metadata.len() * metadata / BYTES;
+                let matched = part.kept.matched;
+                if self.examine_kept(bulk, name, &mut part.kept) {
+                    part.kept_names.push(name.clone());
+                }
+                work += usize::from(part.kept.matched > matched) * (CHANGE_KEPT + find_profile);
+                continue;
+            };
             let Some(circuit) = self.circuits.get(id).filter(|_| id < end) else {
                 continue;
             };
             work += bulk.selector.metadata.len() * circuit.metadata.bytes() / BYTES;
-            if !circuit.matches_at(&bulk.selector, self.state.time) {
+            if !self.selects(&bulk.selector, circuit, self.state.time) {
                 continue;
             }
             part.matched += 1;
@@ -180,6 +202,26 @@ impl Machine {
             }
         }
         part
+    }
+
+    /// The names that a bulk command can match, in their order. One without an id has kept settings.
+    fn bulk_names<'a>(
+        &'a self,
+        bulk: &'a Bulk,
+        after: Option<&'a CircuitName>,
+    ) -> impl Iterator<Item = (&'a CircuitName, Option<CircuitId>)> {
+        let mut registered = self.circuits.selected_names(&bulk.selector, after).peekable();
+        let kept = self
+            .reaches_kept(bulk)
+            .then(|| self.state.kept.selected(&bulk.selector, after));
+        let mut kept = kept.into_iter().flatten().peekable();
+        std::iter::from_fn(move || {
+            let next_registered = registered.peek().map(|(name, _)| *name);
+            match kept.next_if(|(name, _)| next_registered.is_none_or(|other| *name < other)) {
+                Some((name, _)) => Some((name, None)),
+                None => registered.next().map(|(name, id)| (name, Some(id))),
+            }
+        })
     }
 
     fn effect(&self, bulk: &Bulk, id: CircuitId, circuit: &Circuit) -> Effect {
@@ -196,7 +238,8 @@ impl Machine {
                 clear,
                 clear_added,
             } => {
-                let Ok(layers) = self.configured_layers(id, set, clear, clear_added, bulk.manual_only) else {
+                let Ok(layers) = self.configured_layers(circuit, set, clear, clear_added, bulk.manual_only)
+                else {
                     return Effect::Refused;
                 };
                 self.overrides(id) != layers.merged().policy
@@ -247,7 +290,9 @@ impl Machine {
                 clear_added,
             } => {
                 for id in circuits {
-                    if let Ok(layers) = self.configured_layers(id, set, clear, clear_added, bulk.manual_only)
+                    if let Some(circuit) = self.circuits.get(id)
+                        && let Ok(layers) =
+                            self.configured_layers(circuit, set, clear, clear_added, bulk.manual_only)
                     {
                         self.set_by_hand(id, &layers, set, reason, caller);
                     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::kept_settings::settings_forgotten;
 use super::{EventRecorder, Machine, PolicyResolver};
 use crate::circuit::rules::jitter::Draw;
 use crate::circuit::{Circuit, Rules, State, Transition};
@@ -25,16 +24,7 @@ impl Machine {
         caller: &Caller,
     ) -> Reply {
         let Some(id) = self.circuits.id(name) else {
-            self.state.events.changes.forget_cleanup(name);
-            let existed = self.state.kept.remove(name).is_some();
-            if existed {
-                let event = Event {
-                    reason,
-                    details: self.details_of(caller).boxed(),
-                    ..settings_forgotten(name.clone(), Cause::Manual)
-                };
-                self.events().record(event, None);
-            }
+            let existed = self.forget_kept(name, reason, caller);
             return Reply::Unregistered { existed };
         };
         self.remove_manually(id, reason, caller);
@@ -50,6 +40,9 @@ impl Machine {
             cause: Cause::Manual,
             ..Event::default()
         };
+        if let Some(circuit) = self.circuits.get(id) {
+            self.state.answers.remove(&circuit.name);
+        }
         self.remove(id, event);
     }
 
@@ -251,7 +244,7 @@ fn permits_in_use(permits: &BTreeMap<PermitId, ClusterTime>, requested: PermitId
     permits.len() as u64
 }
 
-fn not_found(name: &CircuitName) -> Refusal {
+pub(super) fn not_found(name: &CircuitName) -> Refusal {
     Refusal::CircuitNotFound {
         name: name.to_string(),
     }

@@ -98,6 +98,7 @@ impl Machine {
         let circuit = self.circuits.get(id);
         let kept = (circuit.filter(|_| self.state.feature_level.keeps_settings()))
             .map(|circuit| (circuit.name.clone(), self.settings_to_keep(id, circuit)));
+        self.keep_answers(id);
         self.remove(id, event);
         if let Some((name, settings)) = kept {
             self.keep_settings(&name, settings);

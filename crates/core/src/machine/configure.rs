@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Machine;
 use super::profiles::check_revision;
+use crate::circuit::Circuit;
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventKind};
@@ -20,14 +21,13 @@ impl Machine {
     }
 
     fn configure_circuit(&mut self, name: &CircuitName, configure: &Configure) -> Answer {
-        let id = self.require(name)?;
-        let revision = self
-            .circuits
-            .get(id)
-            .map_or(0, |circuit| circuit.policy_revision());
-        check_revision(configure.if_revision, revision)?;
+        if self.state.feature_level.changes_kept_settings() && self.kept(name).is_some() {
+            return self.configure_kept(name, configure);
+        }
+        let (id, circuit) = (self.require(name)?, self.find(name)?);
+        check_revision(configure.if_revision, circuit.policy_revision())?;
         let layers = self.configured_layers(
-            id,
+            &circuit,
             &configure.set,
             &configure.clear,
             &configure.clear_added,
@@ -51,13 +51,13 @@ impl Machine {
     /// The layers of a circuit after a change by hand.
     pub(super) fn configured_layers(
         &self,
-        id: CircuitId,
+        circuit: &Circuit,
         set: &Policy,
         clear: &[PolicyOption],
         clear_added: &[AddedOption],
         manual_only: bool,
     ) -> Result<Layers, Refusal> {
-        let mut layers = self.circuit_layers(id);
+        let mut layers = self.layers_of_circuit(circuit);
         let cleared = Settings::from(apply_to(
             &layers.code.policy,
             &Policy::default(),
@@ -71,7 +71,8 @@ impl Machine {
             false => cleared,
         };
         layers.hand.policy = apply_to(&layers.hand.policy, set, clear, clear_added);
-        self.check_overrides(self.profile_of(id), &self.overrides(id), &to_check(&layers, set))?;
+        let before = circuit.overrides().cloned().unwrap_or_default();
+        self.check_overrides(self.state.profiles.of(circuit), &before, &to_check(&layers, set))?;
         Ok(layers)
     }
 
@@ -89,7 +90,7 @@ impl Machine {
         let (level, before) = (self.state.feature_level, self.circuit_layers(id));
         let moves_layers = level.has_layers() && before != *layers;
         let details = EventDetails {
-            layer_change: LayerChange::hidden(LayerKind::Hand, [&before, layers], level),
+            layer_change: self.hidden_change_by_hand(&before, layers),
             ..self.details_of_change(caller, PolicyChange::of(&self.overrides(id), &after))
         };
         if changed || details.layer_change.is_some() {
@@ -110,6 +111,11 @@ impl Machine {
             self.change(id, |circuit, _| circuit.remember_layers(layers));
         }
         changed
+    }
+
+    /// The part of a change by hand that no value of the circuit shows, for its event.
+    pub(super) fn hidden_change_by_hand(&self, before: &Layers, after: &Layers) -> Option<Box<LayerChange>> {
+        LayerChange::hidden(LayerKind::Hand, [before, after], self.state.feature_level)
     }
 
     /// Remembers that an operator has set these options, also if they had these values already.
@@ -233,11 +239,6 @@ impl Machine {
         let circuit = self.circuits.get(id);
         let overrides = circuit.and_then(|circuit| circuit.overrides());
         overrides.cloned().unwrap_or_default()
-    }
-
-    /// The profile of a circuit.
-    pub(super) fn profile_of(&self, id: CircuitId) -> Option<usize> {
-        self.state.profiles.of(self.circuits.get(id)?)
     }
 
     /// Checks a change of a circuit's policy overrides together with what the circuit inherits.

@@ -60,6 +60,8 @@ pub struct ControlledCircuit<'a> {
     pub pages_for_harm: bool,
     /// Whether its outage goes on until a success: see [`Shed::needs_success`].
     pub needs_success: bool,
+    /// Whether its incident is that of a rate limit, and [`Action::EndThrottling`] can end it.
+    pub is_throttled: bool,
     /// The time of the last report with a success.
     pub last_success_at: Option<ClusterTime>,
     /// The times in which clients could not report.
@@ -128,6 +130,7 @@ impl Machine {
             has_mode: circuit.mode_setting().is_some(),
             pages_for_harm: self.state.feature_level.pages_for_harm(),
             needs_success: fleet.needs_success && fleet.outage.is_some(),
+            is_throttled: self.state.feature_level.ends_throttling() && circuit.is_throttled(),
             last_success_at: circuit.last_success_at.get(),
             stalls: &self.state.stalls,
             callers: &fleet.callers,
@@ -151,6 +154,7 @@ impl Machine {
         }
         match &decision.action {
             Action::FollowRelease(choice) => return self.follow_release(decision.circuit, choice),
+            Action::Remember(memory) => return self.remember(decision.circuit, memory),
             Action::BeginSuspensionIncident(fleet) => {
                 return self.begin_closed_incident(decision.circuit, Trigger::Suspension(*fleet), None);
             }

@@ -15,6 +15,7 @@ use crate::policy::layers::{Settings, Target};
 use crate::policy::{EffectivePolicy, ExpiryStrategy, OptionSet, Policy, PolicyChange};
 use crate::selector::Selector;
 use crate::tables::cluster_state::ClusterState;
+use crate::types::ids::CircuitName;
 use crate::types::metadata::Metadata;
 
 /// The number of comparisons that are remembered. Most circuits share a few policies.
@@ -37,6 +38,12 @@ impl Machine {
                     && is_within(&target, &apply.scopes)
                 {
                     outlook.add_circuit(&target, circuit);
+                }
+            }
+            for (name, _) in self.kept_settings(None) {
+                let target = Target::Circuit(name.clone());
+                if !named.contains(&target) && is_within(&target, &apply.scopes) {
+                    outlook.add_kept(&target, name);
                 }
             }
         }
@@ -126,6 +133,7 @@ impl<'a> Outlook<'a> {
         let (own, profile) = match target {
             Target::Circuit(name) => match machine.circuit(name) {
                 Some(circuit) => return self.add_circuit(target, circuit),
+                None if machine.kept(name).is_some() => return self.add_kept(target, name),
                 None => (
                     file().policy,
                     self.after.profiles.find(name, &Metadata::default()),
@@ -170,13 +178,38 @@ impl<'a> Outlook<'a> {
         if let Some(change) = &comparison.change {
             self.effects.changed_circuits += 1;
             self.effects.changes.add(change, target);
-        } else if !comparison.inherits && !self.named.contains(target) {
+        }
+        self.add_notes(target, circuit, profiles[1], &comparison);
+    }
+
+    /// Adds a name with kept settings. No circuit changes now, so it gets only its notes.
+    fn add_kept(&mut self, target: &Target, name: &CircuitName) {
+        let Ok(circuit) = self.machine.find(name) else {
+            return;
+        };
+        let profiles = [&self.machine.state, &self.after].map(|state| state.profiles.of(&circuit));
+        let before = circuit.overrides().cloned().unwrap_or_default();
+        let after = (self.changes.get(target)).map(|change| change.after().merged().policy);
+        let comparison = self.compare([&before, after.as_ref().unwrap_or(&before)], profiles);
+        self.add_notes(target, &circuit, profiles[1], &comparison);
+    }
+
+    /// Adds the warnings and the manual values of a circuit, if the request concerns it. `profile`:
+    /// its profile afterwards.
+    fn add_notes(
+        &mut self,
+        target: &Target,
+        circuit: &Circuit,
+        profile: Option<usize>,
+        comparison: &Comparison,
+    ) {
+        if comparison.change.is_none() && !comparison.inherits && !self.named.contains(target) {
             return;
         }
         for warning in &comparison.warnings {
             self.effects.warnings.add(warning, target);
         }
-        let own_of_all = self.inherited.entry(profiles[1]).or_insert(comparison.own);
+        let own_of_all = self.inherited.entry(profile).or_insert(comparison.own);
         *own_of_all = own_of_all.intersection(comparison.own);
         if circuit.configured().is_some() {
             self.add_manual_values(target, self.hand(target));

@@ -45,7 +45,7 @@ impl Machine {
             );
             return Err(Refusal::invalid("owner", problem));
         }
-        let before = self.layers_of(&entry.target);
+        let before = self.layers_for_entry(&entry.target);
         let hand = match adopt {
             true => before.hand.only(before.hand.differing(&entry.settings)),
             false => before.hand.clone(),
@@ -90,7 +90,7 @@ impl Machine {
             return Err(Refusal::invalid("prune", problem));
         }
         let changes = removed.into_iter().map(|(target, stored)| {
-            let before = self.layers_of(target);
+            let before = self.layers_for_entry(target);
             EntryChange {
                 target: target.clone(),
                 action: Action::Remove,

@@ -123,7 +123,13 @@ impl<'a> EventRecorder<'a> {
 
     /// The clients with these sessions, as far as they have stated who they are.
     pub(super) fn clients(&self, sessions: &[u128]) -> Vec<(u128, Arc<ClientName>)> {
-        let named = |id: &u128| Some((*id, self.sessions.get(id)?.client.clone()?));
+        let named = |id: &u128| {
+            let name = ClientName {
+                instance: None,
+                ..self.sessions.get(id)?.client.as_deref()?.clone()
+            };
+            Some((*id, Arc::new(name)))
+        };
         sessions.iter().filter_map(named).collect()
     }
 

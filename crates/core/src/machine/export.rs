@@ -39,7 +39,7 @@ impl Machine {
             .collect()
     }
 
-    /// The circuits that are registered or have an entry, by name.
+    /// The circuits that are registered, have an entry or have kept settings, by name.
     fn circuit_targets<'a>(&'a self, after: Option<&'a CircuitName>) -> impl Iterator<Item = Target> + 'a {
         static ALL: Selector = Selector {
             scope: None,
@@ -61,8 +61,13 @@ impl Machine {
         });
         let registered = self.circuits.selected_names(&ALL, after).map(|(name, _)| name);
         let (mut entries, mut registered) = (entries.peekable(), registered.peekable());
+        let mut kept = self.kept_settings(after).map(|(name, _)| name).peekable();
         std::iter::from_fn(move || {
-            let next = *entries.peek().into_iter().chain(registered.peek()).min()?;
+            let next = *[entries.peek(), registered.peek(), kept.peek()]
+                .into_iter()
+                .flatten()
+                .min()?;
+            kept.next_if_eq(&next);
             entries.next_if_eq(&next);
             registered.next_if_eq(&next);
             Some(Target::Circuit(next.clone()))

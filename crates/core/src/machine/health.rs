@@ -156,11 +156,6 @@ impl<'a> CircuitHealth<'a> {
         self.0.registered_at
     }
 
-    /// Whether a selector matches at `now`.
-    pub fn matches_at(self, selector: &Selector, now: ClusterTime) -> bool {
-        self.0.matches_at(selector, now)
-    }
-
     /// Whether a selector matches, apart from its `conditions` and its idle time.
     pub fn matches(self, selector: &Selector) -> bool {
         self.0.matches(selector)
@@ -171,6 +166,11 @@ impl Machine {
     /// The view of one circuit.
     pub fn health(&self, name: &CircuitName) -> Option<CircuitHealth<'_>> {
         self.circuit(name).map(|circuit| CircuitHealth(circuit))
+    }
+
+    /// Whether a selector matches a circuit of this machine at `now`.
+    pub fn matches_at(&self, circuit: CircuitHealth<'_>, selector: &Selector, now: ClusterTime) -> bool {
+        self.selects(selector, circuit.0, now)
     }
 
     /// The views of all circuits, in the order of their registration.

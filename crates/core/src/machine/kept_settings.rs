@@ -8,6 +8,11 @@
 //! | by an operator | the new ones over the kept ones |
 //! | with `if_exists = update` | the new ones. For an operator, they also replace `Configure` |
 //! | with a deployment | the new options, and the kept metadata |
+//!
+//! [`removed`](super::removed) looks such names up, and [`kept_changes`](super::kept_changes)
+//! changes their settings.
+
+use std::sync::Arc;
 
 use super::Machine;
 use crate::circuit::Circuit;
@@ -38,11 +43,11 @@ impl FirstSettings {
             hand: if is_update && is_operator {
                 Policy::default()
             } else {
-                kept.hand
+                Arc::unwrap_or_clone(kept.hand)
             },
             code: match (keeps_code, is_operator) {
                 (true, true) => kept.registered.overlaid(&register.policy),
-                (true, false) => kept.registered,
+                (true, false) => Arc::unwrap_or_clone(kept.registered),
                 (false, _) => register.policy.clone(),
             },
             metadata: match (keeps_metadata, is_operator) {
@@ -70,14 +75,6 @@ impl Machine {
         self.state.kept.after(after)
     }
 
-    /// Whether the cleanup has removed the last circuit of this name. A machine remembers about
-    /// 100,000 names; after a snapshot, those in the events that it keeps.
-    pub fn was_cleaned_up(&self, name: &CircuitName) -> bool {
-        self.state.feature_level.keeps_settings()
-            && self.circuits.id(name).is_none()
-            && self.state.events.changes.was_cleaned_up(name)
-    }
-
     /// Whether a manual command has brought the circuit back, and no program has registered it yet.
     pub fn awaits_registration(&self, name: &CircuitName) -> bool {
         (self.circuit(name)).is_some_and(|circuit| circuit.registration().is_pending)
@@ -89,11 +86,12 @@ impl Machine {
         name: &CircuitName,
         caller: &Caller,
     ) -> Result<CircuitId, Refusal> {
-        if self.state.kept.get(name).is_none() {
+        let Some(kept) = self.state.kept.get(name) else {
             return self.require(name);
-        }
+        };
         let register = Register {
             caller: caller.clone(),
+            metadata: kept.program_metadata.clone(),
             ..Register::placeholder(name.clone())
         };
         self.create_circuit(&register, None)
@@ -103,22 +101,29 @@ impl Machine {
     pub(super) fn settings_to_keep(&self, id: CircuitId, circuit: &Circuit) -> KeptSettings {
         let (layers, registration) = (self.circuit_layers(id), circuit.registration());
         let mut kept = KeptSettings {
-            hand: layers.hand.policy,
+            hand: layers.hand.policy.into(),
             removed_at: self.state.time,
             ..KeptSettings::default()
         };
         if registration.has_operator_options {
-            kept.registered = layers.code.policy;
+            kept.registered = layers.code.policy.into();
         }
         if registration.has_operator_metadata {
             kept.metadata = Metadata::clone(&circuit.metadata);
+        }
+        if self.state.feature_level.changes_kept_settings() {
+            kept.used_at = Some(circuit.active_at);
+            if !registration.has_operator_metadata {
+                kept.program_metadata = Metadata::clone(&circuit.metadata);
+            }
         }
         kept
     }
 
     /// Stores the settings of a removed circuit, and records which ones have no room.
     pub(super) fn keep_settings(&mut self, name: &CircuitName, settings: KeptSettings) {
-        for name in self.state.kept.keep(name, settings) {
+        let shares_room = self.state.feature_level.shares_kept_room();
+        for name in self.state.kept.keep(name, settings, shares_room) {
             let event = Event {
                 reason: Some("the limit for kept settings is reached".into()),
                 ..settings_forgotten(name, Cause::Cleanup)
@@ -130,6 +135,7 @@ impl Machine {
     /// Replaces the kept values of `Configure`, after a file has adopted some.
     pub(super) fn set_kept_hand(&mut self, name: &CircuitName, hand: Policy) {
         if let Some(kept) = self.state.kept.remove(name) {
+            let hand = hand.into();
             self.state.kept.insert(name, KeptSettings { hand, ..kept });
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Machine;
+use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;
 use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
@@ -14,12 +15,11 @@ use crate::types::ids::{CircuitId, CircuitName};
 impl Machine {
     /// The layers of a target, also of one that does not exist.
     pub(super) fn layers_of(&self, target: &Target) -> Layers {
-        let entry = self.state.entries.get(target);
-        let file = entry.map(|entry| entry.file.clone()).unwrap_or_default();
+        let (entry, file) = (self.state.entries.get(target), self.file_of(target));
         let hand = match (target, entry) {
-            (Target::Circuit(name), _) => match self.circuit(name) {
-                Some(circuit) => return circuit.layers(file),
-                None => self.state.kept.get(name).map(|kept| kept.hand.clone().into()),
+            (Target::Circuit(name), _) => match self.find(name) {
+                Ok(circuit) => return circuit.layers(file),
+                Err(_) => None,
             },
             (_, Some(entry)) => entry.hand.as_deref().cloned(),
             (Target::Profile(name), None) => {
@@ -37,12 +37,35 @@ impl Machine {
         }
     }
 
+    /// The values of the file's entry for a target.
+    pub(super) fn file_of(&self, target: &Target) -> Settings {
+        let entry = self.state.entries.get(target);
+        entry.map(|entry| entry.file.clone()).unwrap_or_default()
+    }
+
     pub(super) fn circuit_layers(&self, id: CircuitId) -> Layers {
-        let Some(circuit) = self.circuits.get(id) else {
-            return Layers::default();
+        (self.circuits.get(id)).map_or_else(Layers::default, |circuit| self.layers_of_circuit(circuit))
+    }
+
+    pub(super) fn layers_of_circuit(&self, circuit: &Circuit) -> Layers {
+        circuit.layers(self.file_of(&Target::Circuit(circuit.name.clone())))
+    }
+
+    /// The layers of a target for the change of an entry, which the state hash has. Below feature
+    /// level 13, a kept name has only its values of `Configure` there.
+    pub(super) fn layers_for_entry(&self, target: &Target) -> Layers {
+        let kept = match target {
+            Target::Circuit(name) if !self.state.feature_level.changes_kept_settings() => self.kept(name),
+            _ => None,
         };
-        let entry = self.state.entries.get(&Target::Circuit(circuit.name.clone()));
-        circuit.layers(entry.map(|entry| entry.file.clone()).unwrap_or_default())
+        match kept {
+            None => self.layers_of(target),
+            Some(kept) => Layers {
+                hand: (*kept.hand).clone().into(),
+                file: self.file_of(target),
+                code: Settings::default(),
+            },
+        }
     }
 
     /// Stores what is set by hand for a profile or the cluster, if a file sets values, too.
@@ -121,9 +144,7 @@ impl Machine {
 
     /// All layers from which a circuit has its options, in their order.
     pub fn all_layers(&self, name: &CircuitName) -> Vec<Layer> {
-        let profile = self
-            .circuit(name)
-            .and_then(|circuit| self.state.profiles.of(circuit));
+        let profile = (self.find(name).ok()).and_then(|circuit| self.state.profiles.of(&circuit));
         let profiles = self.state.profiles.with_bases(profile);
         let targets = [Target::Circuit(name.clone())]
             .into_iter()

@@ -114,7 +114,7 @@ impl Machine {
             .filter_map(|(_, id)| self.circuits.get(id))
             .filter(|circuit| query.states.is_empty() || query.states.contains(&circuit.shown_name()))
             .filter(|circuit| {
-                circuit.matches_at(&query.selector, self.state.time) && is_wanted(CircuitHealth(circuit))
+                self.selects(&query.selector, circuit, self.state.time) && is_wanted(CircuitHealth(circuit))
             })
             .take(query.limit)
             .map(|circuit| self.status_from(circuit))
@@ -164,10 +164,11 @@ impl Machine {
         self.state.events.changes.unregistered_at(name)
     }
 
-    /// The policy overrides of a circuit, and its effective policy.
+    /// The policy overrides of a circuit, and its effective policy. A name with kept settings has
+    /// those with which it would return.
     pub fn circuit_config(&self, name: &CircuitName) -> Option<(Policy, EffectivePolicy)> {
-        let circuit = self.circuit(name)?;
-        let effective = self.state.shown_policy(Some(circuit));
+        let circuit = self.find(name).ok()?;
+        let effective = self.state.shown_policy(Some(&circuit));
         Some((circuit.overrides().cloned().unwrap_or_default(), effective))
     }
 

@@ -1,7 +1,10 @@
 //! Registers circuits, and updates those that are registered again.
 
+use std::sync::Arc;
+
 use super::Machine;
 use super::kept_settings::FirstSettings;
+use crate::circuit::policy_source::PolicySource;
 use crate::circuit::{Circuit, State};
 use crate::command::reply::{Answer, Kept, Refusal, Reply};
 use crate::command::{IfExists, Register};
@@ -10,7 +13,8 @@ use crate::policy::deployment::Declarer;
 use crate::policy::layers::{LayerChange, LayerKind, Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
 use crate::report::Totals;
-use crate::types::ids::CircuitId;
+use crate::types::ids::{CircuitId, CircuitName};
+use crate::types::metadata::Metadata;
 use crate::types::time::OptionalTime;
 
 impl Machine {
@@ -39,6 +43,7 @@ impl Machine {
     ) -> Result<CircuitId, Refusal> {
         self.check_token_limit(&register.caller)?;
         let displaced = self.find_room()?;
+        self.finish_bulks_for(&register.name);
         let kept = self.state.kept.get(&register.name).cloned();
         let first = FirstSettings::new(kept.unwrap_or_default(), register, declarer.is_some());
         let profile = self.state.profiles.find(&register.name, &first.metadata);
@@ -47,34 +52,16 @@ impl Machine {
         if let Some(id) = displaced {
             self.remove_unused(id);
         }
-        let now = self.state.time;
         if self.circuits.is_empty() {
-            self.state.sweeps.oldest_circuit_activity = now;
+            self.state.sweeps.oldest_circuit_activity = self.state.time;
         }
         let layers = Layers {
             hand: first.hand.into(),
             code: first.code.into(),
             ..self.layers_of(&Target::Circuit(register.name.clone()))
         };
-        let mut circuit = Circuit {
-            name: register.name.clone(),
-            state: State::Closed,
-            generation: self.circuits.generation_floor().max(1),
-            failure_count: 0,
-            openings_in_a_row: 0,
-            policy_source: self.policies.intern(&layers.merged().policy),
-            metadata: first.metadata.into(),
-            totals: Totals::default(),
-            last_success_at: OptionalTime::NONE,
-            last_failure_at: OptionalTime::NONE,
-            last_reason: None,
-            registered_at: now,
-            changed_at: now,
-            active_at: now,
-            revision: 0,
-            rule_state: None,
-            controls: None,
-        };
+        let source = self.policies.intern(&layers.merged().policy);
+        let mut circuit = self.new_circuit(&register.name, source, first.metadata);
         circuit.set_registration(first.registration);
         if !layers.above_code().is_empty() {
             circuit.remember_layers(&layers);
@@ -91,6 +78,35 @@ impl Machine {
         let id = self.circuits.insert(circuit);
         self.changed.push(id);
         Ok(id)
+    }
+
+    /// A closed circuit that begins now. It is in no table yet.
+    pub(super) fn new_circuit(
+        &self,
+        name: &CircuitName,
+        policy_source: Option<Arc<PolicySource>>,
+        metadata: Metadata,
+    ) -> Circuit {
+        let now = self.state.time;
+        Circuit {
+            name: name.clone(),
+            state: State::Closed,
+            generation: self.circuits.generation_floor().max(1),
+            failure_count: 0,
+            openings_in_a_row: 0,
+            policy_source,
+            metadata: metadata.into(),
+            totals: Totals::default(),
+            last_success_at: OptionalTime::NONE,
+            last_failure_at: OptionalTime::NONE,
+            last_reason: None,
+            registered_at: now,
+            changed_at: now,
+            active_at: now,
+            revision: 0,
+            rule_state: None,
+            controls: None,
+        }
     }
 
     fn register_again(&mut self, id: CircuitId, register: &Register) -> Answer {

@@ -107,7 +107,7 @@ pub struct Finding {
 
 impl Finding {
     /// Whether it is a wrong request that a correct program can get for hours, as when it polls an
-    /// empty queue: a missing row, a cache miss, a violated constraint or a taken lock.
+    /// empty queue: a missing row, a cache miss, a duplicate key or a taken lock.
     pub(crate) fn is_routine(&self, class: Option<&str>) -> bool {
         let code = self.code.as_deref();
         self.meaning == Meaning::WrongRequest

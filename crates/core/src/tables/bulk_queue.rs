@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::bulk::{Bulk, BulkStatus};
+use crate::command::bulk::{Bulk, BulkStatus, KeptCounts};
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::time::ClusterTime;
 
@@ -43,6 +43,18 @@ impl BulkQueue {
     /// The command in progress.
     pub(crate) fn first(&self) -> Option<&PendingBulk> {
         self.pending.first()
+    }
+
+    /// All commands that are not done, in their order.
+    pub(crate) fn pending(&self) -> &[PendingBulk] {
+        &self.pending
+    }
+
+    /// Sets [`BulkStatus::kept`] of the command with this index in [`BulkQueue::pending`].
+    pub(crate) fn set_kept_counts(&mut self, index: usize, counts: KeptCounts) {
+        if let Some(pending) = self.pending.get_mut(index) {
+            pending.status.kept = counts;
+        }
     }
 
     /// Updates the command in progress. If it is done, the next one begins.

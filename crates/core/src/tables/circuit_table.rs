@@ -100,12 +100,9 @@ impl Circuits {
         selector: &Selector,
         after: Option<&CircuitName>,
     ) -> impl Iterator<Item = (&CircuitName, CircuitId)> {
-        let start = match (selector.first_name(), after) {
-            (Some(first), after) if after.is_none_or(|after| *after < first) => Bound::Included(first),
-            (_, Some(after)) => Bound::Excluded(after.clone()),
-            (_, None) => Bound::Unbounded,
-        };
-        let names = self.by_name.range((start, Bound::Unbounded));
+        let names = self
+            .by_name
+            .range((selector.start_after(after), Bound::Unbounded));
         names
             .take_while(|(name, _)| !selector.is_past(name))
             .map(|(name, id)| (name, *id))

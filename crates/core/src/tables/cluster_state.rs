@@ -11,6 +11,7 @@ use crate::event::event_log::EventLog;
 use crate::feature_level::FeatureLevel;
 use crate::limits::Limits;
 use crate::policy::{EffectivePolicy, GlobalOptions, Origin, Policy, inherited_options};
+use crate::tables::answers_table::AnswersTable;
 use crate::tables::bulk_queue::BulkQueue;
 use crate::tables::entry_table::EntryTable;
 use crate::tables::kept_table::KeptTable;
@@ -35,6 +36,7 @@ pub(crate) struct ClusterState {
     pub(crate) profiles: Arc<Profiles>,
     pub(crate) entries: EntryTable,
     pub(crate) kept: KeptTable,
+    pub(crate) answers: AnswersTable,
     pub(crate) stalls: Arc<Stalls>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) webhooks: Webhooks,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{MAX_KEPT_BYTES, MAX_KEPT_SCOPE_BYTES};
 use crate::policy::Policy;
+use crate::selector::Selector;
 use crate::types::ids::{CircuitName, Name};
 use crate::types::metadata::Metadata;
 use crate::types::time::ClusterTime;
@@ -23,13 +24,19 @@ const CLASS_BYTES: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KeptSettings {
     /// The values of `Configure`.
-    pub hand: Policy,
+    pub hand: Arc<Policy>,
     /// The options that an operator has registered.
-    pub registered: Policy,
+    pub registered: Arc<Policy>,
     /// The metadata that an operator has registered.
     pub metadata: Metadata,
     /// When the circuit was removed.
     pub removed_at: ClusterTime,
+    /// When the circuit was last used. `None`: it was removed below feature level 13.
+    #[serde(with = "crate::feature_level::since_13")]
+    pub used_at: Option<ClusterTime>,
+    /// The metadata that a program has registered. It does not return, but selectors match it.
+    #[serde(with = "crate::feature_level::since_13")]
+    pub program_metadata: Metadata,
 }
 
 /// The order in which a full scope forgets settings: those without values of `Configure` first, and
@@ -47,12 +54,29 @@ struct Scope {
 pub(crate) struct KeptTable {
     settings: OrdMap<CircuitName, Arc<KeptSettings>>,
     scopes: OrdMap<Option<Name>, Scope>,
+    /// Each scope, by its bytes.
+    sizes: OrdSet<(usize, Option<Name>)>,
+    /// The policies that were stored last. Many circuits have the same, and share its memory.
+    last_policies: [Arc<Policy>; 2],
     bytes: usize,
 }
 
 impl KeptSettings {
     pub(crate) fn is_empty(&self) -> bool {
         self.hand.is_empty() && self.registered.is_empty() && self.metadata.is_empty()
+    }
+
+    /// The metadata that the circuit had when it was removed, as far as it is known.
+    pub fn last_metadata(&self) -> &Metadata {
+        match self.metadata.is_empty() {
+            true => &self.program_metadata,
+            false => &self.metadata,
+        }
+    }
+
+    /// When the circuit was last used, or a later time if that is not known.
+    pub(crate) fn last_use(&self) -> ClusterTime {
+        self.used_at.unwrap_or(self.removed_at)
     }
 
     fn rank(&self, name: &CircuitName) -> Rank {
@@ -65,6 +89,7 @@ impl KeptSettings {
             + name.scope.as_deref().map_or(0, str::len)
             + name.identifier.len()
             + self.metadata.bytes()
+            + self.program_metadata.bytes()
             + classes.map(|(class, _)| class.len() + CLASS_BYTES).sum::<usize>()
     }
 }
@@ -72,6 +97,34 @@ impl KeptSettings {
 impl KeptTable {
     pub(crate) fn len(&self) -> usize {
         self.settings.len()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The first name of each scope, and the number of its names.
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = (&CircuitName, usize)> {
+        self.scopes.iter().filter_map(|(scope, content)| {
+            let start = CircuitName {
+                scope: scope.clone(),
+                identifier: Name::default(),
+            };
+            Some((self.settings.get_next(&start)?.0, content.ranks.len()))
+        })
+    }
+
+    /// The settings after this name, without most of those that the selector cannot match.
+    pub(crate) fn selected<'a>(
+        &'a self,
+        selector: &Selector,
+        after: Option<&CircuitName>,
+    ) -> impl Iterator<Item = (&'a CircuitName, &'a KeptSettings)> {
+        (self
+            .settings
+            .range((selector.start_after(after), Bound::Unbounded)))
+        .take_while(|(name, _)| !selector.is_past(name))
+        .map(|(name, settings)| (name, &**settings))
     }
 
     pub(crate) fn get(&self, name: &CircuitName) -> Option<&KeptSettings> {
@@ -88,50 +141,80 @@ impl KeptTable {
     }
 
     /// Adds or replaces settings, whatever the limits say. Empty ones are not stored.
-    pub(crate) fn insert(&mut self, name: &CircuitName, settings: KeptSettings) {
+    pub(crate) fn insert(&mut self, name: &CircuitName, mut settings: KeptSettings) {
         self.remove(name);
         if settings.is_empty() {
             return;
         }
-        let (scope, bytes) = (
-            self.scopes.entry(name.scope.clone()).or_default(),
-            settings.cost_bytes(name),
-        );
-        scope.bytes += bytes;
-        scope.ranks.insert(settings.rank(name));
+        let policies = [&mut settings.hand, &mut settings.registered];
+        for (policy, last) in policies.into_iter().zip(&mut self.last_policies) {
+            match policy == last {
+                true => *policy = last.clone(),
+                false => *last = policy.clone(),
+            }
+        }
+        let bytes = settings.cost_bytes(name);
+        self.change_scope(&name.scope, |scope| {
+            scope.bytes += bytes;
+            scope.ranks.insert(settings.rank(name));
+        });
         self.bytes += bytes;
         self.settings.insert(name.clone(), Arc::new(settings));
     }
 
     /// Adds settings. Returns the names that are forgotten for lack of room, which can include this
-    /// one. They all have its scope.
-    pub(crate) fn keep(&mut self, name: &CircuitName, settings: KeptSettings) -> Vec<CircuitName> {
+    /// one. A full scope forgets its own names. A full table forgets those of its largest scope,
+    /// or without `shares_room` those of the new name's scope.
+    pub(crate) fn keep(
+        &mut self,
+        name: &CircuitName,
+        settings: KeptSettings,
+        shares_room: bool,
+    ) -> Vec<CircuitName> {
         self.insert(name, settings);
         let mut forgotten = Vec::new();
-        while let Some(scope) = self.scopes.get(&name.scope)
-            && (scope.bytes > MAX_KEPT_SCOPE_BYTES || self.bytes > MAX_KEPT_BYTES)
-            && let Some((.., identifier)) = scope.ranks.get_min()
-        {
-            let first = CircuitName {
-                scope: name.scope.clone(),
-                identifier: identifier.clone(),
-            };
+        while let Some(first) = self.next_to_forget(&name.scope, shares_room) {
             self.remove(&first);
             forgotten.push(first);
         }
         forgotten
     }
 
+    /// `None`: the table and the scope that has grown are within their limits.
+    fn next_to_forget(&self, grown: &Option<Name>, shares_room: bool) -> Option<CircuitName> {
+        let is_scope_full = (self.scopes.get(grown)).is_some_and(|scope| scope.bytes > MAX_KEPT_SCOPE_BYTES);
+        let scope = match (is_scope_full, self.bytes > MAX_KEPT_BYTES) {
+            (false, false) => return None,
+            (false, true) if shares_room => &self.sizes.get_max()?.1,
+            _ => grown,
+        };
+        let (.., identifier) = self.scopes.get(scope)?.ranks.get_min()?;
+        Some(CircuitName {
+            scope: scope.clone(),
+            identifier: identifier.clone(),
+        })
+    }
+
     pub(crate) fn remove(&mut self, name: &CircuitName) -> Option<KeptSettings> {
         let settings = self.settings.remove(name)?;
-        let (scope, bytes) = (self.scopes.get_mut(&name.scope)?, settings.cost_bytes(name));
-        scope.bytes -= bytes;
-        scope.ranks.remove(&settings.rank(name));
-        if scope.ranks.is_empty() {
-            self.scopes.remove(&name.scope);
-        }
+        let bytes = settings.cost_bytes(name);
+        self.change_scope(&name.scope, |scope| {
+            scope.bytes -= bytes;
+            scope.ranks.remove(&settings.rank(name));
+        });
         self.bytes -= bytes;
         Some(Arc::unwrap_or_clone(settings))
+    }
+
+    fn change_scope(&mut self, name: &Option<Name>, change: impl FnOnce(&mut Scope)) {
+        let scope = self.scopes.entry(name.clone()).or_default();
+        self.sizes.remove(&(scope.bytes, name.clone()));
+        change(scope);
+        if scope.ranks.is_empty() {
+            self.scopes.remove(name);
+        } else {
+            self.sizes.insert((scope.bytes, name.clone()));
+        }
     }
 }
 
@@ -145,13 +228,16 @@ mod tests {
 
     /// Keeps settings of about 32 KiB.
     fn keep(table: &mut KeptTable, scope: &str, number: u64, hand: Policy) -> Vec<CircuitName> {
-        let settings = KeptSettings {
-            hand,
+        table.keep(&name(scope, number), settings(number, hand), true)
+    }
+
+    fn settings(number: u64, hand: Policy) -> KeptSettings {
+        KeptSettings {
+            hand: hand.into(),
             metadata: (0..32).map(|key| (key.to_string(), "x".repeat(1000))).collect(),
             removed_at: ClusterTime::from_micros(number),
             ..KeptSettings::default()
-        };
-        table.keep(&name(scope, number), settings)
+        }
     }
 
     #[test]
@@ -172,17 +258,32 @@ mod tests {
     }
 
     #[test]
-    fn in_a_full_table_no_scope_displaces_another() {
+    fn a_full_table_takes_room_from_its_largest_scope() {
         let mut table = KeptTable::default();
         for number in 0..3000 {
-            let scope = format!("scope{number}");
-            let forgotten = keep(&mut table, &scope, number, Policy::new());
-            assert!(forgotten.iter().all(|other| *other == name(&scope, number)));
+            keep(
+                &mut table,
+                &format!("crawler{}", number % 9),
+                number,
+                Policy::new(),
+            );
         }
-        assert!(table.bytes <= MAX_KEPT_BYTES && table.len() < 3000);
-        assert_eq!(
-            keep(&mut table, "scope0", 3000, Policy::new()),
-            [name("scope0", 0)]
+        for number in 0..200 {
+            let forgotten = keep(&mut table, "shop", number, Policy::new());
+            assert!(
+                forgotten
+                    .iter()
+                    .all(|other| other.scope.as_deref() != Some("shop"))
+            );
+        }
+        assert!(table.bytes <= MAX_KEPT_BYTES);
+        assert!(
+            table
+                .scopes()
+                .all(|(_, names)| names == 200 || (190..=210).contains(&names))
         );
+
+        let below_level_13 = table.keep(&name("new", 0), settings(0, Policy::new()), false);
+        assert_eq!(below_level_13, [name("new", 0)]);
     }
 }

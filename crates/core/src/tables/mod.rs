@@ -1,5 +1,6 @@
 //! The collections and indexes that hold the state of a machine.
 
+pub(crate) mod answers_table;
 pub(crate) mod bulk_queue;
 pub(crate) mod circuit_map;
 pub(crate) mod circuit_table;

@@ -3,6 +3,8 @@
 //! The silence of a client says nothing during such a time. So the cleanup and the controller ask
 //! [`Stalls::deadline`] when a silence is long enough.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::types::time::ClusterTime;
@@ -39,6 +41,11 @@ impl Stalls {
     pub fn ms_between(&self, from: ClusterTime, to: ClusterTime) -> u64 {
         let lost = (self.0.iter()).map(|stall| stall.from.max(from).ms_until(stall.until.min(to)));
         from.ms_until(to).saturating_sub(lost.sum())
+    }
+
+    /// Each stall, from its start until clients could report again. The oldest is first.
+    pub fn iter(&self) -> impl Iterator<Item = Range<ClusterTime>> {
+        self.0.iter().map(|stall| stall.from..stall.until)
     }
 
     /// When clients could report again after the last stall. `None`: there was none.

@@ -3,6 +3,7 @@
 use crate::command::reply::Refusal;
 use crate::command::{Caller, Command, Configure, Register, SetLimits};
 use crate::controller::decision::{Action, Decision, MAX_CLIENTS};
+use crate::controller::memory::MAX_VICTIMS;
 use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_FIRE};
 use crate::policy::deployment::MAX_RELEASES;
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
@@ -187,6 +188,10 @@ fn validate_decisions(decisions: &[Decision]) -> Result<(), Refusal> {
     decisions.iter().try_for_each(|decision| match &decision.action {
         Action::OrderProbes(order) => validate_length("delays_ms", order.delays_ms.len(), MAX_CLIENTS),
         Action::FollowRelease(choice) => validate_length("ended", choice.ended.len(), MAX_RELEASES),
+        Action::Remember(memory) => {
+            let loss = memory.trouble.as_ref().and_then(|trouble| trouble.loss.as_ref());
+            validate_length("victims", loss.map_or(0, |loss| loss.victims.len()), MAX_VICTIMS)
+        }
         _ => Ok(()),
     })
 }

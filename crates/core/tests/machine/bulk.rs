@@ -7,7 +7,7 @@ use brama_core::command::reply::{Refusal, Reply};
 use brama_core::format::codec::encode_command;
 use brama_core::format::snapshot::Frozen;
 use brama_core::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
-use brama_core::policy::Policy;
+use brama_core::policy::{Policy, PolicyOption};
 use brama_core::selector::Selector;
 use brama_core::status::mode::Mode;
 use brama_core::{Command, FeatureLevel, Machine};
@@ -200,4 +200,53 @@ fn the_results_of_the_last_64_commands_are_kept() {
     }
     assert_eq!(driver.machine.bulk_status(1), None);
     assert!(driver.machine.bulk_status(2).unwrap().is_done);
+}
+
+#[test]
+fn no_circuit_returns_with_the_old_value_while_an_undo_runs() {
+    let mut driver = Driver::newest();
+    let configure = |id, max_attempts: Option<u32>| Bulk {
+        action: BulkAction::Configure {
+            set: Box::new(Policy {
+                max_attempts,
+                ..Policy::default()
+            }),
+            clear: Vec::from_iter(max_attempts.is_none().then_some(PolicyOption::MaxAttempts)),
+            clear_added: Vec::new(),
+        },
+        ..force_open(id)
+    };
+    let names = 1000;
+    (0..names).for_each(|n| _ = driver.ok(register(&shop(n), Policy::default())));
+    start(&mut driver, configure(1, Some(99)));
+    driver.run(40 * 24 * 3600 * 1000);
+    assert_eq!(
+        (driver.machine.circuit_count(), driver.machine.kept_use().0),
+        (0, names)
+    );
+    let in_shop = configure(2, None).selector;
+    assert_eq!(driver.machine.count_kept(&in_shop, driver.now()).0, names);
+
+    let mut status = start(&mut driver, configure(2, None));
+    let mut returned = Vec::new();
+    while !status.is_done {
+        // One name that the command has passed, and one that it has not reached.
+        for n in [returned.len() as u64, names - 1 - returned.len() as u64] {
+            driver.ok(register(&shop(n), Policy::default()));
+            returned.push(n);
+        }
+        step(&mut driver);
+        status = driver.machine.bulk_status(2).unwrap();
+    }
+    assert!(returned.len() > 4, "the command needs several steps");
+    assert!(
+        returned
+            .iter()
+            .all(|n| driver.status(&shop(*n)).policy.max_attempts == 5)
+    );
+    assert_eq!((status.matched, status.kept.changed), (0, names));
+    assert_eq!(
+        (driver.machine.circuit_count(), driver.machine.kept_use().0),
+        (returned.len() as u64, 0)
+    );
 }

@@ -83,6 +83,7 @@ scripts! {
     idempotency_keys
     incidents_of_wrong_requests
     inheritance
+    kept_changes
     kept_settings
     last_calls
     lasting_suspension

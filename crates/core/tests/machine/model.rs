@@ -107,6 +107,7 @@ const NOT_IN_MODEL: [&str; 14] = [
     "wrong_requests_started",
     "wrong_requests_ended",
     "settings_forgotten",
+    "settings_changed",
     "suspension_started",
     "suspension_ended",
     "entry_changed",

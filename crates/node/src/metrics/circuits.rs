@@ -4,7 +4,7 @@ use std::fmt;
 
 use brama_core::FeatureLevel;
 use brama_core::circuit::circuit_counts::CircuitCounts;
-use brama_core::limits::Limits;
+use brama_core::limits::{Limits, MAX_KEPT_BYTES};
 use brama_core::machine::apply_counters::ApplyCounters;
 use brama_core::status::condition::Condition;
 use brama_raft::Replica;
@@ -22,6 +22,7 @@ pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica, conditions: &C
         apply_counters: machine.apply_counters().clone(),
         limits: machine.limits(),
         sessions: machine.session_count(),
+        kept: machine.kept_use(),
         newest: machine.revision(),
         oldest: machine.oldest_revision(),
         event_bytes: machine.event_bytes(),
@@ -29,6 +30,21 @@ pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica, conditions: &C
         overdue: machine.next_due().map(|due| now.since(due)).unwrap_or_default(),
     });
     state(encoder, &values)?;
+    encoder.gauge(
+        "brama_kept_settings",
+        "Removed circuits whose settings are kept",
+        values.kept.0,
+    )?;
+    encoder.gauge(
+        "brama_kept_settings_bytes",
+        "Size of the kept settings, as their limit counts it",
+        values.kept.1,
+    )?;
+    encoder.gauge(
+        "brama_kept_settings_limit_bytes",
+        "Size beyond which the largest scope forgets kept settings",
+        MAX_KEPT_BYTES as u64,
+    )?;
     encoder.gauge(
         "brama_conditions_incomplete",
         "1 while more circuits have calls than this node follows, so that failing ones can count as healthy",
@@ -66,6 +82,8 @@ struct Values {
     apply_counters: ApplyCounters,
     limits: Limits,
     sessions: u64,
+    /// The names with kept settings, and their bytes.
+    kept: (u64, u64),
     newest: u64,
     oldest: u64,
     event_bytes: u64,

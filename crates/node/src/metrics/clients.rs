@@ -61,6 +61,7 @@ pub(super) fn write(
         [
             (["limit"], connections.rejected()),
             (["silent"], connections.timed_out()),
+            (["evicted"], connections.evicted()),
         ],
     )?;
     let limits = [

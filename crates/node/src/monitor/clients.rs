@@ -14,6 +14,7 @@ use brama_core::access::Rights;
 use brama_core::command::{ReportBatch, ReportItem, SessionStamp};
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::policy::deployment::{SETTLED_MS, instance_hash};
+use brama_core::selector::Selector;
 use brama_core::types::text::cut;
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::{convert, v1};
@@ -116,6 +117,7 @@ pub(crate) struct ClientQuery {
     pub(crate) name: Option<CircuitName>,
     pub(crate) by_circuit: bool,
     pub(crate) by_instance: bool,
+    pub(crate) removed: Option<Selector>,
 }
 
 /// The client has a stream until this is dropped.
@@ -237,6 +239,24 @@ impl Clients {
         }
     }
 
+    /// The circuits that streams watch, as far as the query includes them and `is_wanted` holds.
+    /// Blocks for some milliseconds.
+    pub(crate) fn watched(
+        &self,
+        query: &ClientQuery,
+        is_wanted: impl Fn(&CircuitName) -> bool,
+    ) -> HashSet<Arc<CircuitName>> {
+        let mut found = HashSet::new();
+        for shard in self.shards.iter() {
+            let streams: Vec<_> = (shard.lock().clients.values())
+                .flat_map(|client| client.streams.clone())
+                .collect();
+            found.extend(streams.iter().flat_map(|names| names.iter()).cloned());
+        }
+        found.retain(|name| query.includes(name) && is_wanted(name));
+        found
+    }
+
     /// What this node knows. Blocks for some milliseconds. The response has no header.
     pub(crate) fn read(
         &self,
@@ -257,6 +277,9 @@ impl Clients {
                 if !query.by_circuit {
                     let message = client.message(*id, query, now);
                     response.incomplete |= client.lacks_circuits(query, message.is_some());
+                    let watches = |name| query.rights.is_empty() && is_watched(&client.streams, name);
+                    let is_watching = query.name.as_ref().is_some_and(watches);
+                    response.instances.extend(client.instance.filter(|_| is_watching));
                     response
                         .clients
                         .extend(message.map(|message| v1::Client { node_id, ..message }));

@@ -39,6 +39,10 @@ pub(crate) struct Traffic {
     revision: u64,
     /// Not in cluster time, which jumps from 0 when a new cluster has its first entry.
     lost_quorum_at: Option<Instant>,
+    /// The time of the last sample with a quorum.
+    in_touch_at: Option<ClusterTime>,
+    /// See [`Traffic::cut_off`].
+    cut_off: Vec<std::ops::Range<ClusterTime>>,
     /// The last step in which a circuit had no room.
     full_in: Option<u64>,
     /// Rises when a [`Start`] is added, or changes for another reason than a new step.
@@ -160,6 +164,9 @@ impl Traffic {
         let is_late = self.lost_quorum_at.is_some_and(|at| at.elapsed() > MAX_OUTAGE);
         self.lost_quorum_at =
             (!replica.has_quorum()).then(|| self.lost_quorum_at.unwrap_or_else(Instant::now));
+        if replica.has_quorum() {
+            self.follow_quorum(now);
+        }
         // At the start, the event log can have reports of the last moments.
         let last = std::mem::replace(&mut self.revision, revision);
         if last != revision {
@@ -183,6 +190,23 @@ impl Traffic {
         let oldest = step_of(now).saturating_sub(STEPS - 1);
         self.circuits.retain(|_, series| series.keep_from(oldest));
         self.full_in.take_if(|step| *step < oldest);
+    }
+
+    /// Notes a sample with a quorum, and the time before it that had none.
+    fn follow_quorum(&mut self, now: ClusterTime) {
+        let last = self.in_touch_at.replace(now);
+        self.cut_off.extend(
+            last.filter(|last| last.ms_until(now) > STEP_MS)
+                .map(|last| last..now),
+        );
+        self.cut_off
+            .retain(|time| step_of(time.end) + STEPS > step_of(now));
+    }
+
+    /// The times of the series in which this node was paused or had no quorum. Their calls count in
+    /// a later step.
+    pub(crate) fn cut_off(&self) -> impl Iterator<Item = std::ops::Range<ClusterTime>> {
+        self.cut_off.iter().cloned()
     }
 
     /// Begins to follow the circuits that have reports after `revisions.start`.

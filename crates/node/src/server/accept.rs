@@ -25,6 +25,8 @@ use crate::access::Peer;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The shortest time between two warnings about rejected connections.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for evicted ones. Their clients only connect again.
+const EVICTION_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The longest time for which a new connection waits until an idle one has closed.
 const EVICTION_TIMEOUT: Duration = Duration::from_millis(100);
@@ -71,6 +73,7 @@ pub(crate) fn connections(
         idle: IdleConnections::default(),
         precedence: Precedence::default(),
         last_warning: None,
+        last_eviction_warning: None,
     };
     futures::stream::unfold(acceptor, |mut acceptor| async move {
         Some((acceptor.next().await, acceptor))
@@ -89,6 +92,7 @@ struct Acceptor {
     precedence: Precedence,
     /// When the last warning about rejected connections was logged.
     last_warning: Option<Instant>,
+    last_eviction_warning: Option<Instant>,
 }
 
 /// Completes the handshake of a connection. `None`: it failed.
@@ -140,6 +144,7 @@ impl Acceptor {
             match accepted {
                 Ok((stream, from)) => {
                     if self.limit.is_reached() && self.idle.close_longest() {
+                        self.warn_of_eviction();
                         let _ = timeout(EVICTION_TIMEOUT, self.limit.room()).await;
                     }
                     if let Some(connection) = self.admit(stream, from) {
@@ -174,6 +179,21 @@ impl Acceptor {
             Some(spare) => async move { spare.handshake(handshake).await }.boxed(),
         });
         None
+    }
+
+    fn warn_of_eviction(&mut self) {
+        if self
+            .last_eviction_warning
+            .is_none_or(|at| at.elapsed() >= EVICTION_WARNING_INTERVAL)
+        {
+            self.last_eviction_warning = Some(Instant::now());
+            let limit = self.limit.max();
+            tracing::warn!(
+                limit,
+                "closing idle client connections to make room: {}",
+                self.limit.cause()
+            );
+        }
     }
 
     fn warn_of_limit(&mut self, from: SocketAddr) {

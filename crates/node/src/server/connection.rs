@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use brama_tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::connection_limit::ConnectionSlot;
@@ -20,6 +21,13 @@ use crate::access::Peer;
 /// 400 KiB. A stream would keep that buffer for as long as it lasts.
 const MAX_HTTP1_READ: usize = 8 * 1024 - 1;
 
+/// The time in which the client of an evicted connection must confirm its end: usually, and while a
+/// new connection waits for its slot.
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+const AWAITED_GOODBYE_TIMEOUT: Duration = Duration::from_millis(50);
+/// The time in which it must read the rest of a response.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A client connection. Dropping it frees its slot.
 pub(crate) struct Connection {
     stream: Stream,
@@ -29,6 +37,8 @@ pub(crate) struct Connection {
     protocol: DetectedProtocol,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     slot: ConnectionSlot,
+    /// Set after its eviction: the end of the time for its last response, and its next deadline.
+    eviction: Option<(Instant, Pin<Box<Sleep>>)>,
     peer: Option<Arc<Peer>>,
 }
 
@@ -51,6 +61,7 @@ impl Connection {
             protocol: DetectedProtocol::Undetermined(0),
             cut: Box::pin(cut.clone().cancelled_owned()),
             slot,
+            eviction: None,
             peer,
         }
     }
@@ -120,6 +131,26 @@ impl Connection {
         Poll::Ready(Err(self.time_out()))
     }
 
+    /// Called when there is nothing to read. Ready if the connection is evicted, and its time to
+    /// [close gracefully](super::graceful) is over.
+    fn poll_eviction(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.exchanges.poll_eviction(cx) && self.eviction.is_none() {
+            let time = match self.slot.evict() {
+                true => GOODBYE_TIMEOUT,
+                false => AWAITED_GOODBYE_TIMEOUT,
+            };
+            self.eviction = Some((Instant::now() + LAST_RESPONSE_TIMEOUT, Box::pin(sleep(time))));
+        }
+        let Some((latest, timer)) = &mut self.eviction else {
+            return Poll::Pending;
+        };
+        ready!(timer.as_mut().poll(cx));
+        if self.exchanges.may_be_responding() {
+            timer.as_mut().reset(*latest);
+        }
+        timer.as_mut().poll(cx)
+    }
+
     fn time_out(&mut self) -> io::Error {
         self.timers = None;
         self.slot.record_timeout();
@@ -156,8 +187,7 @@ impl AsyncRead for Connection {
             let text = "this node is stopping";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
         }
-        if self.exchanges.must_close(cx) {
-            self.slot.record_timeout();
+        if self.poll_eviction(cx).is_ready() {
             let text = "the node is full, and this connection has been idle for longest";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
         }

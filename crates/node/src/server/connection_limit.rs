@@ -6,7 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::spare::Spare;
+use super::stream_share::StreamShare;
 use crate::config::Config;
+
+/// Evicted connections can have one spare slot in this many. Health checks need the others.
+const EVICTED_ONE_IN: usize = 4;
 
 /// The limit, and the connections since the node started.
 #[derive(Debug)]
@@ -17,9 +21,13 @@ pub(crate) struct ConnectionLimit {
     slots: Arc<Semaphore>,
     max_spare: usize,
     spare_slots: Arc<Semaphore>,
+    /// Allows a part of the spare slots to evicted connections that have not ended yet.
+    evicted_slots: Arc<Semaphore>,
+    streams: Arc<StreamShare>,
     accepted: AtomicU64,
     rejected: AtomicU64,
     timed_out: AtomicU64,
+    evicted: AtomicU64,
 }
 
 /// The slot of an open connection. It is free again when this is dropped.
@@ -28,7 +36,9 @@ pub(super) struct ConnectionSlot {
     limit: Arc<ConnectionLimit>,
     /// Set if the connection is beyond the limit.
     pub(super) spare: Option<Arc<Spare>>,
-    _permit: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
+    /// Set if `permit` is a spare one, because the connection was evicted.
+    evicted_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ConnectionLimit {
@@ -41,6 +51,9 @@ impl ConnectionLimit {
             max_spare: budget.spare,
             spare_slots: Arc::new(Semaphore::new(budget.spare)),
             slots: Arc::new(Semaphore::new(max as usize)),
+            evicted_slots: Arc::new(Semaphore::new(budget.spare / EVICTED_ONE_IN)),
+            streams: Arc::new(StreamShare::new(max)),
+            evicted: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
             timed_out: AtomicU64::new(0),
@@ -61,7 +74,8 @@ impl ConnectionLimit {
         Some(ConnectionSlot {
             limit: self.clone(),
             spare,
-            _permit: permit,
+            permit,
+            evicted_permit: None,
         })
     }
 
@@ -107,10 +121,18 @@ impl ConnectionLimit {
         self.rejected.load(Relaxed)
     }
 
-    /// Connections that were closed because the client was idle or read no response. A full node
-    /// closes idle ones early.
+    /// Connections that were closed because the client was idle or read no response.
     pub(crate) fn timed_out(&self) -> u64 {
         self.timed_out.load(Relaxed)
+    }
+
+    /// Idle connections that were closed to make room for new ones.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.evicted.load(Relaxed)
+    }
+
+    pub(super) fn streams(&self) -> &Arc<StreamShare> {
+        &self.streams
     }
 }
 
@@ -118,6 +140,19 @@ impl ConnectionSlot {
     /// Counts the connection as closed for being idle.
     pub(super) fn record_timeout(&self) {
         self.limit.timed_out.fetch_add(1, Relaxed);
+    }
+
+    /// Counts the connection as evicted. Returns whether its slot is free already, because a spare
+    /// one lets it finish.
+    pub(super) fn evict(&mut self) -> bool {
+        self.limit.evicted.fetch_add(1, Relaxed);
+        let take = |slots: &Arc<Semaphore>| slots.clone().try_acquire_owned().ok();
+        let Some((evicted, spare)) = take(&self.limit.evicted_slots).zip(take(&self.limit.spare_slots))
+        else {
+            return false;
+        };
+        (self.permit, self.evicted_permit) = (spare, Some(evicted));
+        true
     }
 }
 

@@ -1,6 +1,7 @@
 //! Makes room on a full node: the connection that has been idle for longest is closed.
 //!
-//! A connection with a request or a stream is never closed.
+//! A connection with a request or a stream is never chosen. The chosen one
+//! [closes gracefully](super::graceful), because its client can still be reading a response.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -24,7 +24,11 @@ use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
 
+use super::stream_share::StreamGuard;
+
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The buffers of any client take a response of this size at once.
+const MAX_SMALL_RESPONSE_BYTES: usize = 16 * 1024;
 
 /// A connection counts as idle this long after its handshake, after one of its first requests, and
 /// after a later one. Before that, its next request is probably on the way.
@@ -40,6 +44,9 @@ pub(super) struct Exchanges {
     /// The milliseconds from `opened_at` to the end of the last exchange.
     ended_after_ms: AtomicU64,
     is_asked_to_close: AtomicBool,
+    is_evicted: AtomicBool,
+    /// Whether a response was so large that its client may still be reading it.
+    has_large_response: AtomicBool,
     /// Wakes the task that reads the connection.
     reader: AtomicWaker,
     /// Whether a stream of views has begun, and the connection does not know it yet.
@@ -54,12 +61,15 @@ impl Exchanges {
             opened_at: Instant::now(),
             ended_after_ms: AtomicU64::new(0),
             is_asked_to_close: AtomicBool::new(false),
+            is_evicted: AtomicBool::new(false),
+            has_large_response: AtomicBool::new(false),
             reader: AtomicWaker::new(),
             expects_reads: AtomicBool::new(false),
         }
     }
 
     /// Since when the connection has had neither a request nor a stream. `None`: it is in use.
+    /// An evicted connection is not idle, because it has no slot to give.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         let ended = self.ended.load(Relaxed);
         let since = self.opened_at + Duration::from_millis(self.ended_after_ms.load(Relaxed));
@@ -68,7 +78,7 @@ impl Exchanges {
             1 | 2 => IDLE_IF_SELDOM_USED,
             _ => IDLE_IF_OFTEN_USED,
         };
-        (self.begun.load(Relaxed) == ended && since.elapsed() >= least).then_some(since)
+        (self.begun.load(Relaxed) == ended && since.elapsed() >= least && !self.is_evicted()).then_some(since)
     }
 
     /// The connection closes, unless its client sends something first.
@@ -86,10 +96,29 @@ impl Exchanges {
         self.is_asked_to_close.store(false, Relaxed);
     }
 
-    /// Called when there is nothing to read. Returns whether the connection must close now.
-    pub(super) fn must_close(&self, cx: &Context<'_>) -> bool {
+    /// Called when there is nothing to read. Returns whether the connection is evicted.
+    pub(super) fn poll_eviction(&self, cx: &Context<'_>) -> bool {
         self.reader.register(cx.waker());
-        self.is_asked_to_close() && self.idle_since().is_some()
+        if self.is_asked_to_close() && self.idle_since().is_some() {
+            self.is_evicted.store(true, Relaxed);
+        }
+        self.is_evicted()
+    }
+
+    /// Closes the connection after its responses, whether or not it is idle.
+    pub(super) fn evict(&self) {
+        self.is_evicted.store(true, Relaxed);
+        self.reader.wake();
+    }
+
+    pub(super) fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Relaxed)
+    }
+
+    /// Whether a response runs, or can still be on its way to a slow client. An exchange ends when
+    /// hyper has the whole response, which it buffers.
+    pub(super) fn may_be_responding(&self) -> bool {
+        self.has_large_response.load(Relaxed) || self.begun.load(Relaxed) != self.ended.load(Relaxed)
     }
 
     pub(super) fn begin(self: &Arc<Self>) -> Exchange {
@@ -107,11 +136,13 @@ impl Exchanges {
 pub(super) struct Exchange(Arc<Exchanges>);
 
 impl Exchange {
-    /// Lets the exchange end with the body of its response.
-    pub(super) fn end_with(self, body: Body) -> Body {
+    /// Lets the exchange end with the body of its response. So does its `stream`.
+    pub(super) fn end_with(self, body: Body, stream: Option<StreamGuard>) -> Body {
         Body::new(ResponseBody {
             body,
-            _exchange: self,
+            bytes: 0,
+            exchange: self,
+            _stream: stream,
         })
     }
 }
@@ -126,7 +157,10 @@ impl Drop for Exchange {
 
 struct ResponseBody {
     body: Body,
-    _exchange: Exchange,
+    /// The data so far.
+    bytes: usize,
+    exchange: Exchange,
+    _stream: Option<StreamGuard>,
 }
 
 impl http_body::Body for ResponseBody {
@@ -137,7 +171,14 @@ impl http_body::Body for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            self.bytes = self.bytes.saturating_add(frame.data_ref().map_or(0, Bytes::len));
+            if self.bytes > MAX_SMALL_RESPONSE_BYTES {
+                self.exchange.0.has_large_response.store(true, Relaxed);
+            }
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

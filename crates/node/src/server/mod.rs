@@ -13,6 +13,7 @@ mod connection;
 pub(crate) mod connection_limit;
 pub(crate) mod cost;
 mod eviction;
+mod graceful;
 mod idle;
 mod large_response;
 mod load_limit;
@@ -23,6 +24,7 @@ mod protocol;
 pub(crate) mod request_body;
 pub(crate) mod request_stats;
 mod spare;
+mod stream_share;
 pub(crate) mod test_timers;
 pub(crate) mod upload;
 mod write_coalescing;
@@ -34,10 +36,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::IntoResponse as _;
+use brama_proto::reason::ErrorReason;
 use brama_proto::v1::fleet_server;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
-use http::{Request, Response, Version};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response, Version};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -52,13 +57,17 @@ use tonic::server::NamedService;
 use self::backpressure::{CallExecutor, StreamKind};
 use self::batches::Intake;
 use self::connection::Connection;
+use self::connection_limit::ConnectionLimit;
+use self::graceful::Graceful;
 use self::idle::Exchanges;
 use self::messages::Messages;
 use self::request_body::{RequestBody, Timeout};
 use self::request_stats::{RequestStats, TrackedResponse};
 use self::spare::Spare;
+use self::stream_share::OwnStreams;
 use self::write_coalescing::{CoalescedWrites, PendingCall, PendingCalls};
 use crate::access::{AccessControl, Peer, run_from};
+use crate::errors::{self, problem::Problem};
 
 type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -104,6 +113,8 @@ struct ConnectionService<S> {
     peer: Option<Arc<Peer>>,
     address: Option<IpAddr>,
     spare: Option<Arc<Spare>>,
+    limit: Arc<ConnectionLimit>,
+    streams: OwnStreams,
 }
 
 impl<S: GrpcService> Services<S> {
@@ -170,28 +181,66 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
         let is_http1 = request.version() < Version::HTTP_2;
         let exchange = self.exchanges.begin();
         let stream = StreamKind::of(request.uri().path());
-        if is_http1 && stream == Some(StreamKind::Views) {
+        let has_own_connection = is_http1 && stream == Some(StreamKind::Views);
+        if has_own_connection {
             self.exchanges.expect_reads();
         }
         let (services, spare) = (self.services.clone(), self.spare.clone());
         spare.as_deref().inspect(|spare| spare.on_request(is_http1));
-        let respond = move |request| match spare {
-            None => services.respond(request),
-            Some(spare) => services.respond_if_spared(spare, request),
+        let needs_share = stream.is_some() && spare.is_none();
+        let held = needs_share
+            .then(|| self.limit.streams().admit(&self.streams, has_own_connection))
+            .flatten();
+        let no_room = (needs_share && held.is_none()).then(|| self.refuse_stream(request.uri().path()));
+        // The few slots that streams leave must serve the reports of all clients in turn.
+        let takes_turns = is_http1 && self.limit.is_reached() && request.uri().path() == "/v1/client/sync";
+        let respond = move |request| match (spare, no_room) {
+            (None, None) => services.respond(request),
+            (None, Some(refusal)) => std::future::ready(Ok(refusal)).boxed(),
+            (Some(spare), _) => services.respond_if_spared(spare, request),
         };
         let response = match &self.services.access {
             None => run_from(self.address, respond(request)).boxed(),
             Some(access) => access.respond(self.peer.as_ref(), request, respond),
         };
         let response = response.map_ok(move |response| {
-            let response = match stream {
+            let mut response = match stream {
                 None => response,
                 Some(kind) => kind.limit(response, is_http1),
             };
-            response.map(|body| exchange.end_with(body))
+            if takes_turns {
+                response
+                    .headers_mut()
+                    .insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            response.map(|body| exchange.end_with(body, held))
         });
         let response = response.boxed();
         self.pending_calls.track(TrackedResponse::new(response, call))
+    }
+}
+
+impl<S> ConnectionService<S> {
+    /// The response to a stream that would take a connection which reports need. The connection
+    /// then closes, because its client would keep it in use with further attempts.
+    fn refuse_stream(&self, path: &str) -> Response<Body> {
+        self.exchanges.evict();
+        let text = format!(
+            "this node keeps its other connections for reports, because {}: try another node",
+            self.limit.cause()
+        );
+        error_response(
+            path,
+            errors::limit_reached(ErrorReason::TooManySubscribers, self.limit.max().into(), text),
+        )
+    }
+}
+
+/// The response with an error, in the protocol of a path.
+fn error_response(path: &str, status: tonic::Status) -> Response<Body> {
+    match is_grpc(path) {
+        true => status.into_http(),
+        false => Problem::from(status).into_response().map(Body::new),
     }
 }
 
@@ -211,12 +260,13 @@ fn is_method_of(service: &str, path: &str) -> bool {
 /// returns when all have ended.
 pub(crate) async fn serve<S: GrpcService>(
     incoming: impl Stream<Item = Connection>,
+    limit: Arc<ConnectionLimit>,
     services: Services<S>,
     idle_timeout: Duration,
     closing: CancellationToken,
 ) {
     let builder = builder();
-    let graceful = GracefulShutdown::new();
+    let (graceful, stopping) = (GracefulShutdown::new(), CancellationToken::new());
     let services = Arc::new(services);
     {
         // The port is closed at the end of this block, so nobody connects to a node that is
@@ -226,8 +276,11 @@ pub(crate) async fn serve<S: GrpcService>(
             let pending_calls = PendingCalls::default();
             let spare = connection.spare();
             connection.close_when_idle(idle_timeout);
+            let exchanges = connection.exchanges().clone();
             let service = ConnectionService {
-                exchanges: connection.exchanges().clone(),
+                exchanges: exchanges.clone(),
+                limit: limit.clone(),
+                streams: OwnStreams::default(),
                 services: services.clone(),
                 pending_calls: pending_calls.clone(),
                 peer: connection.peer(),
@@ -246,7 +299,8 @@ pub(crate) async fn serve<S: GrpcService>(
                 });
                 continue;
             }
-            let served = CoalescedWrites::new(graceful.watch(served), pending_calls);
+            let served = Graceful::new(served, exchanges, &stopping, graceful.watcher());
+            let served = CoalescedWrites::new(served, pending_calls);
             // `graceful` tracks the connection, so the task needs no handle. An async block would
             // take twice the memory: it stores the connection once as a capture and once for the
             // await.
@@ -257,6 +311,7 @@ pub(crate) async fn serve<S: GrpcService>(
             }));
         }
     }
+    stopping.cancel();
     graceful.shutdown().await;
 }
 

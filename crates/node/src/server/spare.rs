@@ -9,14 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use axum::response::IntoResponse as _;
 use http::{Request, Response};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
 use super::backpressure::StreamKind;
-use crate::errors::problem::Problem;
 use crate::{access, errors};
 
 /// The paths that a full node serves to everybody. Other nodes ask for the last one.
@@ -73,11 +71,7 @@ impl Spare {
             self.has_served.store(true, Relaxed);
             return None;
         }
-        let status = errors::node_is_full(self.cause);
-        Some(match super::is_grpc(path) {
-            true => status.into_http(),
-            false => Problem::from(status).into_response().map(Body::new),
-        })
+        Some(super::error_response(path, errors::node_is_full(self.cause)))
     }
 
     pub(super) fn has_served(&self) -> bool {

@@ -16,10 +16,12 @@ pub use brama_control::Tuning;
 use brama_control::{Controller, Explained};
 use brama_core::command::{CircuitId, Due, ReportBatch};
 use brama_core::controller::decision::Action;
+use brama_core::controller::memory::ClientId;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_raft::{ProposeError, Replica};
 
 use self::reasons::Reasons;
+use crate::server::blocking;
 
 /// The time between two feedings on a follower. The state machine keeps the observations of that
 /// time for 160,000 report items a second.
@@ -27,6 +29,8 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time for which the answer to a report waits for a decision. The numbers of the
 /// leader's controller can differ, so the decision may never come.
 const MAX_ANSWER_DELAY: Duration = Duration::from_millis(200);
+/// The time between two reviews of what the controller has stored.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// A command gets no further decision when it names this many clients.
 const MAX_NAMED_CLIENTS: usize = 200;
 
@@ -86,7 +90,7 @@ impl Control {
     }
 
     /// See [`Controller::silent_clients`]. It has the names of the circuits too.
-    pub(crate) fn silent_clients(&self) -> Vec<(CircuitId, CircuitName, Vec<u128>)> {
+    pub(crate) fn silent_clients(&self) -> Vec<(CircuitId, CircuitName, Vec<ClientId>)> {
         self.with(|controller, machine, now| {
             let silent = controller.silent_clients(now).into_iter();
             let named =
@@ -170,6 +174,27 @@ impl Control {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
             if self.next_due().is_none() {
                 let _ = applied.changed().await;
+            }
+        }
+    }
+
+    /// Stores what begins and ends pages, while this node is the leader. Never returns.
+    pub(crate) async fn remember(self) {
+        loop {
+            tokio::time::sleep(REVIEW_INTERVAL).await;
+            let term = self.replica.leadership().borrow().term;
+            let Some(term) = term.filter(|_| self.replica.has_quorum()) else {
+                continue;
+            };
+            let control = self.clone();
+            let updates = blocking::run(move || control.with(Controller::review)).await;
+            for part in updates.unwrap_or_default().chunks(MAX_NAMED_CLIENTS) {
+                part.iter().for_each(|explained| self.explain(explained));
+                let decisions = part.iter().map(|explained| explained.decision.clone());
+                if let Err(error) = self.replica.decide(term, decisions.collect()).await {
+                    tracing::debug!(term, %error, "cannot store what the controller has measured; retrying");
+                    break;
+                }
             }
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use brama_core::CircuitName;
+use brama_core::controller::memory::ClientId;
 use brama_proto::v1;
 use brama_raft::Replica;
 
@@ -18,6 +19,21 @@ use crate::server::blocking;
 
 /// The time between two questions. A client has left if it is missing twice in a row.
 const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The connected clients of a circuit.
+struct Connected {
+    /// A node learns a session only from a report, which a client that pauses does not send.
+    sessions: HashSet<u128>,
+    /// Those of the clients that have a stream.
+    instances: HashSet<u64>,
+}
+
+impl Connected {
+    fn has(&self, client: ClientId) -> bool {
+        self.sessions.contains(&client.session)
+            || client.instance.is_some_and(|own| self.instances.contains(&own))
+    }
+}
 
 /// The task of a node that finds the clients that have left.
 pub(crate) struct Departures<A> {
@@ -42,11 +58,12 @@ where
             if !is_leader || !self.replica.has_quorum() {
                 continue;
             }
-            for (circuit, name, mut sessions) in self.control.silent_clients() {
+            for (circuit, name, silent) in self.control.silent_clients() {
                 let Some(connected) = self.connected(&name).await else {
                     continue;
                 };
-                sessions.retain(|session| !connected.contains(session));
+                let absent = silent.into_iter().filter(|client| !connected.has(*client));
+                let mut sessions: Vec<_> = absent.map(|client| client.session).collect();
                 missing.extend(sessions.iter().copied());
                 sessions.retain(|session| earlier.contains(session));
                 self.control.forget(circuit, &sessions);
@@ -54,9 +71,9 @@ where
         }
     }
 
-    /// The sessions of the connected clients of a circuit. `None`: a member has not answered. The
-    /// clients of a node that is away connect to another one.
-    async fn connected(&self, name: &CircuitName) -> Option<HashSet<u128>> {
+    /// The connected clients of a circuit. `None`: a member has not answered. The clients of a node
+    /// that is away connect to another one.
+    async fn connected(&self, name: &CircuitName) -> Option<Connected> {
         let question = v1::NodeClientsRequest {
             name: Some(name.into()),
             ..Default::default()
@@ -71,15 +88,17 @@ where
             return None;
         }
         let now = self.replica.now();
-        let sessions = move || {
+        let connected = move || {
             let clients = merge::clients(known.clients, now).into_iter();
             let sessions = clients
                 .filter(|client| !client.gone)
                 .flat_map(|client| client.sessions);
-            sessions
-                .filter_map(|id| Some(u128::from_be_bytes(id[..].try_into().ok()?)))
-                .collect()
+            let sessions = sessions.filter_map(|id| Some(u128::from_be_bytes(id[..].try_into().ok()?)));
+            Connected {
+                sessions: sessions.collect(),
+                instances: known.instances.into_iter().collect(),
+            }
         };
-        blocking::run(sessions).await.ok()
+        blocking::run(connected).await.ok()
     }
 }

@@ -65,6 +65,7 @@ fn report(session: u128, sequence: u64, items: Vec<ReportItem>) -> Command {
         items,
         is_deciding: true,
         client: Some(Arc::new(ClientName {
+            instance: Some(u64::MAX),
             service: text(0, MAX_CALLER_BYTES).into(),
             host: text(0, MAX_CALLER_BYTES).into(),
         })),

@@ -13,6 +13,7 @@ mod deployments;
 mod elixir_defects;
 mod errors;
 mod fleet;
+mod full_node;
 mod http;
 mod http_clients;
 mod http_examples;

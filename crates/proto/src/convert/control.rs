@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use brama_core::command::bulk::{Bulk, BulkAction};
+use brama_core::command::bulk::{Bulk, BulkAction, KeptCounts};
 use brama_core::command::{Command, PutProfile, RemoveProfile, SetLimits, SetMode};
 use brama_core::limits::NewLimits;
 use brama_core::policy::profile::{Profile, ProfileStatus};
@@ -100,6 +100,17 @@ fn bulk_action(message: Option<Action>) -> Result<BulkAction, Refusal> {
                 clear,
                 clear_added,
             })
+        }
+    }
+}
+
+impl From<KeptCounts> for v1::RemovedCircuits {
+    fn from(kept: KeptCounts) -> Self {
+        Self {
+            matched: kept.matched,
+            changed: kept.changed,
+            refused: kept.refused,
+            ..Self::default()
         }
     }
 }

@@ -110,6 +110,7 @@ impl From<&Event> for v1::Event {
 
 fn suspect_client(message: &v1::SuspectClient) -> Option<(u128, Arc<ClientName>)> {
     let name = ClientName {
+        instance: None,
         service: message.service().into(),
         host: message.host().into(),
     };

@@ -1,5 +1,6 @@
 //! Says where values come from, and what they hide.
 
+use brama_core::machine::KeptSettings;
 use brama_core::policy::layers::{
     Field, FieldValue, Hiding, Layer, LayerChange, LayerKind, Settings, Target,
 };
@@ -190,8 +191,21 @@ pub fn config(machine: &Machine, name: Option<&CircuitName>) -> Option<v1::GetCo
         origins: origins(&layers, &policy.all_values().into()),
         service: machine.followed_service(name).map(Into::into),
         owner: owner_of(&layers, &Target::Circuit(name.clone())),
+        removed_at: machine.kept(name).map(|kept| super::timestamp(kept.removed_at)),
         ..Default::default()
     })
+}
+
+/// The settings that are kept of a removed circuit.
+pub fn kept_settings(name: &CircuitName, kept: &KeptSettings) -> v1::KeptSettings {
+    v1::KeptSettings {
+        name: Some(name.into()),
+        configured: Some((&*kept.hand).into()),
+        registered: Some((&*kept.registered).into()),
+        metadata: super::metadata_message(&kept.metadata),
+        removed_at: Some(super::timestamp(kept.removed_at)),
+        program_metadata: super::metadata_message(&kept.program_metadata),
+    }
 }
 
 /// A profile with its owner and its origins.

@@ -1228,6 +1228,9 @@ pub struct GetConfigResponse {
     /// The owner of the file's entry for the circuit, or for the defaults.
     #[prost(string, optional, tag = "8")]
     pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// Set if the cleanup has removed the circuit. The response then has its kept settings.
+    #[prost(message, optional, tag = "9")]
+    pub removed_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// The limits of the cluster. Control.SetLimits changes them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3415,6 +3418,11 @@ pub struct Event {
     /// * wrong_requests_ended: that incident has ended.
     /// * settings_forgotten: the kept settings of a removed circuit are gone, by Unregister or for
     ///   lack of room. The event has no states.
+    ///
+    /// From feature level 13 on:
+    ///
+    /// * settings_changed: Configure has changed the kept settings of a removed circuit. The event
+    ///   has no states.
     #[prost(string, optional, tag = "36")]
     pub subtype: ::core::option::Option<::prost::alloc::string::String>,
     /// The shedding after such an event.
@@ -5673,6 +5681,33 @@ pub struct BulkResponse {
     /// the circuit. unregister without force: the circuit is not closed, or has a mode.
     #[prost(uint64, tag = "5")]
     pub refused: u64,
+    /// The circuits that the cleanup has removed. The numbers above do not include them.
+    #[prost(message, optional, tag = "6")]
+    pub removed: ::core::option::Option<RemovedCircuits>,
+}
+/// What a bulk command does with the circuits that the cleanup has removed. A selector matches such
+/// a circuit as it would after its return: closed, healthy, and without a mode.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovedCircuits {
+    /// configure and unregister: the names with kept settings that match. From feature level 13 on.
+    #[prost(uint64, tag = "1")]
+    pub matched: u64,
+    /// Those whose kept settings have changed, or are forgotten.
+    #[prost(uint64, tag = "2")]
+    pub changed: u64,
+    /// Those whose other options do not fit the new ones.
+    #[prost(uint64, tag = "3")]
+    pub refused: u64,
+    /// open and set_mode: the circuits that a connected client watches. The command has registered
+    /// them again, and has changed them.
+    #[prost(uint64, tag = "4")]
+    pub restored: u64,
+    /// The names that match, and that the command has left out.
+    #[prost(uint64, tag = "5")]
+    pub skipped: u64,
+    /// One of those.
+    #[prost(message, optional, tag = "6")]
+    pub skipped_example: ::core::option::Option<CircuitName>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PreviewBulkRequest {
@@ -5705,6 +5740,9 @@ pub struct PreviewBulkResponse {
     /// Empty on the last page.
     #[prost(string, tag = "5")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// See BulkResponse. Only the first page has `restored` and `skipped`.
+    #[prost(message, optional, tag = "6")]
+    pub removed: ::core::option::Option<RemovedCircuits>,
 }
 /// A named policy for many circuits. A circuit has at most one profile. If several match, it has the
 /// one with the highest priority, and of those the first by name.
@@ -6963,6 +7001,12 @@ pub struct KeptSettings {
     >,
     #[prost(message, optional, tag = "5")]
     pub removed_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The metadata that a program had registered. It does not return, but selectors match it.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub program_metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Generated client implementations.
 pub mod policies_client {
@@ -8398,6 +8442,10 @@ pub struct ReadHistoryResponse {
     /// What no node has. It is not known whether anything happened then.
     #[prost(message, repeated, tag = "8")]
     pub gaps: ::prost::alloc::vec::Vec<HistoryGap>,
+    /// Times in which the cluster took no reports. Their calls count later, or not at all. The
+    /// cluster remembers its newest stall and the seven longest others.
+    #[prost(message, repeated, tag = "9")]
+    pub stalls: ::prost::alloc::vec::Vec<HistoryGap>,
 }
 /// The calls that were reported in a period.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9095,6 +9143,9 @@ pub struct ListTrafficResponse {
     /// The length of each step of `series`.
     #[prost(uint32, tag = "5")]
     pub step_ms: u32,
+    /// See ReadHistoryResponse. It also has the times in which this node had no quorum.
+    #[prost(message, repeated, tag = "6")]
+    pub stalls: ::prost::alloc::vec::Vec<HistoryGap>,
 }
 /// The rates are those of the last 30 seconds.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9396,7 +9447,7 @@ pub struct GetIdentityResponse {
     #[prost(string, repeated, tag = "4")]
     pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeClientsRequest {
     /// Only circuits with these scopes, as in CreateTokenRequest.
     #[prost(string, repeated, tag = "1")]
@@ -9414,6 +9465,10 @@ pub struct NodeClientsRequest {
     /// With `by_circuit`: only running clients that state an instance. Its hash is their id.
     #[prost(bool, tag = "6")]
     pub by_instance: bool,
+    /// Return only `uses`, with the names that match, that a stream watches, and that the cleanup has
+    /// removed.
+    #[prost(message, optional, tag = "7")]
+    pub removed: ::core::option::Option<Selector>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeClientsResponse {
@@ -9425,7 +9480,8 @@ pub struct NodeClientsResponse {
     pub uses: ::prost::alloc::vec::Vec<CircuitUse>,
     #[prost(bool, tag = "4")]
     pub incomplete: bool,
-    /// With `by_instance`: the ids of the clients, also of those without circuits.
+    /// With `by_instance`: the ids of the clients, also of those without circuits. With `name`:
+    /// the hashes of the instances of the clients that watch it.
     #[prost(uint64, repeated, tag = "5")]
     pub instances: ::prost::alloc::vec::Vec<u64>,
     /// Those of `instances` that have been in contact with the node for a minute.

@@ -111,22 +111,13 @@ impl Selection {
         caller: CallerArgs,
     ) -> CommandResult {
         let changes_state = matches!(action, Action::Open(_) | Action::Close(_) | Action::Reset(_));
-        let stops_calls = matches!(action, Action::Open(_) | Action::SetMode(_));
         let changes_policy = matches!(action, Action::Configure(_));
         let command = v1::BulkRequest {
             action: Some(action),
             reason,
             ..Default::default()
         };
-        let result = self.send(connection, command, caller).await;
-        if stops_calls
-            && !result
-                .as_ref()
-                .is_err_and(|error| error.code != ExitCode::NotFound)
-        {
-            kept::note_skipped(connection, &self.selector).await;
-        }
-        let result = result?;
+        let result = self.send(connection, command, caller).await?;
         if !connection.json {
             writeln!(std::io::stdout(), "{}", result.text(self.dry_run))?;
         }
@@ -174,6 +165,11 @@ impl Selection {
         caller: CallerArgs,
     ) -> Result<BulkResult, CommandError> {
         let id = self.command_id.unwrap_or_else(rand::random);
+        let verb = if command.unregister.is_some() {
+            "forgotten"
+        } else {
+            "changed"
+        };
         let command = v1::BulkRequest {
             selector: Some(self.selector.clone()),
             command_id: id.to_vec(),
@@ -193,9 +189,11 @@ impl Selection {
                 matched: response.matched,
                 changed: response.changed,
                 refused: response.refused,
+                removed: response.removed.unwrap_or_default(),
             }
         };
-        if result.matched == 0 {
+        kept::note(&result.removed, verb, self.dry_run);
+        if result.matched + result.removed.matched + result.removed.restored == 0 {
             return Err(no_match(&self.selector));
         }
         Ok(result)
@@ -273,6 +271,7 @@ async fn preview(connection: &Connection, command: v1::BulkRequest) -> Result<Bu
         result.matched += page.matched;
         result.changed += page.circuits.len() as u64;
         result.refused += page.refused;
+        result.add_removed(page.removed.clone().unwrap_or_default());
         if connection.json {
             print_json(&page)?;
         } else {
@@ -295,9 +294,20 @@ struct BulkResult {
     matched: u64,
     changed: u64,
     refused: u64,
+    removed: v1::RemovedCircuits,
 }
 
 impl BulkResult {
+    fn add_removed(&mut self, page: v1::RemovedCircuits) {
+        let sum = &mut self.removed;
+        sum.matched += page.matched;
+        sum.changed += page.changed;
+        sum.refused += page.refused;
+        sum.restored += page.restored;
+        sum.skipped += page.skipped;
+        sum.skipped_example = sum.skipped_example.take().or(page.skipped_example);
+    }
+
     /// "5 circuits matched, 3 changed, 1 already as requested, 1 refused".
     fn text(&self, dry_run: bool) -> String {
         self.text_with(
@@ -312,6 +322,7 @@ impl BulkResult {
             matched,
             changed,
             refused,
+            ..
         } = *self;
         let [prefix, change, refuse] = match dry_run {
             true => ["dry run: ", verbs[1], verbs[3]],
@@ -331,10 +342,11 @@ impl BulkResult {
 
     /// An error if the options do not fit all circuits.
     fn check(&self) -> CommandResult {
-        if self.refused == 0 {
+        let refused = self.refused + self.removed.refused;
+        if refused == 0 {
             return Ok(());
         }
-        let circuits = format::count(self.refused, "circuit");
+        let circuits = format::count(refused, "circuit");
         let text = format!("the new options do not fit the other options of {circuits}");
         Err(CommandError::new(ExitCode::General, text)
             .with_hint("`brama configure NAME` with the same options says why"))
@@ -352,6 +364,7 @@ mod tests {
                 matched,
                 changed,
                 refused,
+                ..BulkResult::default()
             };
             result.text(dry_run)
         };

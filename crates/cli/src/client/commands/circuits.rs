@@ -330,6 +330,12 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
         }
         None => (None, read(None).await?),
     };
+    if let Some(removed_at) = &response.removed_at {
+        let ago = format::ago(Some(removed_at), format::cluster_time(response.header.as_ref()));
+        eprint_line(&format!(
+            "note: the cleanup removed this idle circuit {ago}; these settings return with it"
+        ));
+    }
     if args.connection.json {
         return print_json(&response);
     }

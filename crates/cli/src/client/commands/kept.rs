@@ -25,7 +25,12 @@ pub(crate) async fn list(
     if all.circuits.is_empty() {
         return Ok(writeln!(std::io::stdout(), "no kept settings")?);
     }
-    let now = format::cluster_time(all.header.as_ref());
+    print(&all.circuits, all.header.as_ref())
+}
+
+/// Prints a table of kept settings. Times are relative to that of the header.
+pub(crate) fn print(circuits: &[v1::KeptSettings], header: Option<&v1::ResponseHeader>) -> CommandResult {
+    let now = format::cluster_time(header);
     let row = |kept: &v1::KeptSettings| {
         [
             format::circuit_name(kept.name.as_ref()),
@@ -37,23 +42,36 @@ pub(crate) async fn list(
     };
     print_table(
         ["CIRCUIT", "REMOVED", "CONFIGURED", "REGISTERED", "METADATA"],
-        all.circuits.iter().map(row),
+        circuits.iter().map(row),
     )
 }
 
-/// Says that a command for several circuits has left out removed ones, whose clients can return.
-pub(crate) async fn note_skipped(connection: &Connection, selector: &v1::Selector) {
-    let found = read(connection, v1::ListKeptRequest::default(), |kept| {
-        matches(selector, kept)
-    })
-    .await;
-    // The change is made already, and older nodes keep nothing.
-    let skipped = found.map(|all| all.circuits).unwrap_or_default();
-    if let Some(first) = skipped.first() {
+/// Says what a command for several circuits has done with removed ones, whose clients can return.
+/// `verb`: what it does with their settings.
+pub(crate) fn note(removed: &v1::RemovedCircuits, verb: &str, dry_run: bool) {
+    let idle = |count| format::count(count, "idle circuit");
+    let tense = if dry_run { "would be " } else { "" };
+    if removed.matched > 0 {
         eprint_line(&format!(
-            "note: --select leaves out {} that the cleanup has removed, such as {}; the command works with each name of `brama list --kept`",
-            format::count(skipped.len() as u64, "idle circuit"),
-            format::circuit_name(first.name.as_ref())
+            "note: kept settings of {} that the cleanup has removed matched, {} {tense}{verb}",
+            idle(removed.matched),
+            removed.changed
+        ));
+    }
+    if removed.restored > 0 {
+        eprint_line(&format!(
+            "note: connected clients watch {} that the cleanup has removed; each {} registered again and changed",
+            idle(removed.restored),
+            if dry_run { "would be" } else { "is" }
+        ));
+    }
+    if removed.skipped > 0 {
+        let example = (removed.skipped_example.as_ref())
+            .map(|name| format!(", such as {}", format::circuit_name(Some(name))));
+        eprint_line(&format!(
+            "note: --select leaves out {} that the cleanup has removed{}; `brama list --kept` shows those with kept settings",
+            idle(removed.skipped),
+            example.unwrap_or_default()
         ));
     }
 }
@@ -62,7 +80,9 @@ pub(crate) async fn note_skipped(connection: &Connection, selector: &v1::Selecto
 pub(crate) fn matches(selector: &v1::Selector, kept: &v1::KeptSettings) -> bool {
     let circuit = v1::Circuit {
         name: kept.name.clone(),
-        metadata: kept.metadata.clone(),
+        metadata: (kept.metadata.clone().into_iter())
+            .chain(kept.program_metadata.clone())
+            .collect(),
         state: v1::State::Closed.into(),
         ..Default::default()
     };

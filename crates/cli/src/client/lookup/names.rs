@@ -24,7 +24,7 @@ const MAX_SCOPES: usize = 10;
 const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads something about the circuit that the user means, and also returns its name. If there is
-/// none, the error names the scopes that have such a circuit.
+/// none, the error mentions its kept settings, or the scopes that have such a circuit.
 pub(crate) async fn look_up<T>(
     connection: &Connection,
     typed: v1::CircuitName,
@@ -32,7 +32,7 @@ pub(crate) async fn look_up<T>(
 ) -> Result<(v1::CircuitName, T), CommandError> {
     match find(&typed, read).await? {
         Ok(found) => Ok(found),
-        Err(error) if error.code == ExitCode::NotFound => Err(match other_scopes(connection, &typed).await {
+        Err(error) if error.code == ExitCode::NotFound => Err(match hint(connection, &typed).await {
             Some(hint) => error.with_hint(hint),
             None => error,
         }),
@@ -49,10 +49,35 @@ pub(crate) async fn resolve(
         return Ok(typed);
     }
     let found = find(&typed, async |name| {
-        status(connection, name, ConsistencyArg::Linearizable).await
+        settings(connection, name, ConsistencyArg::Linearizable).await
     })
     .await?;
-    Ok(found.map_or(typed, |(name, ())| name))
+    Ok(found.map_or(typed, |(name, _)| name))
+}
+
+/// The settings of a circuit that is registered, or whose settings are kept.
+async fn settings(
+    connection: &Connection,
+    name: v1::CircuitName,
+    consistency: ConsistencyArg,
+) -> Result<v1::GetConfigResponse, CommandError> {
+    let request = v1::GetConfigRequest {
+        name: Some(name),
+        consistency: Some(consistency.to_proto()),
+    };
+    connection.call(request).await
+}
+
+/// What to tell a user who has typed a name that is not registered.
+async fn hint(connection: &Connection, typed: &v1::CircuitName) -> Option<String> {
+    let read = async |name| settings(connection, name, ConsistencyArg::Local).await;
+    match timeout(HINT_TIMEOUT, find(typed, read)).await {
+        Ok(Ok(Ok((name, found)))) if found.removed_at.is_some() => Some(format!(
+            "the cleanup has removed this idle circuit, and its settings are kept: `brama policy {}` shows them",
+            shell_args(&name)
+        )),
+        _ => other_scopes(connection, typed).await,
+    }
 }
 
 /// The name of a circuit whose events a command follows. That circuit need not exist yet.

@@ -209,7 +209,8 @@ pub(crate) fn admitted(circuit: &v1::Circuit) -> Option<String> {
         circuit.admitted_share,
         is_stopped(circuit),
     );
-    let Some(limit) = circuit.limit else {
+    // The limit of a stop is only the pace of its probes.
+    let Some(limit) = circuit.limit.filter(|_| !is_stopped(circuit)) else {
         return Some(share);
     };
     let rate = match limit.rate {

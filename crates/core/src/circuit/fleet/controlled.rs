@@ -48,7 +48,7 @@ impl Circuit {
         }
     }
 
-    pub(in crate::circuit) fn controlled_mut(&mut self) -> Option<&mut Controlled> {
+    pub(crate) fn controlled_mut(&mut self) -> Option<&mut Controlled> {
         match self.fleet_mut()? {
             FleetState::Controlled(fleet) => Some(fleet),
             FleetState::Level8(_) => None,

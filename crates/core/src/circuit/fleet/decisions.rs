@@ -3,7 +3,7 @@
 use crate::circuit::rules::{MetRule, RuleEffect};
 use crate::circuit::{Circuit, Rules, State, Transition};
 use crate::controller::decision::{Action, Waiting};
-use crate::event::{DecidingRule, RuleKind};
+use crate::event::{Cause, DecidingRule, RuleKind};
 use crate::policy::Expiry;
 
 impl Circuit {
@@ -54,8 +54,27 @@ impl Circuit {
             (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
             (Action::EndShedding, true) => self.end_shedding(rules, effect),
             (Action::ConfirmRecovery, true) => effect.get_or_insert_default().shedding = self.end_outage(),
+            (Action::EndThrottling, _) => return self.end_throttling(rules, effect),
             (Action::Measure(effect), _) => self.set_limit_effect(*effect),
             _ => {}
+        }
+        None
+    }
+
+    fn end_throttling(
+        &mut self,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) -> Option<Transition> {
+        if !self.is_throttled() || !rules.policy.adaptive {
+            return None;
+        }
+        match self.state {
+            State::HalfOpen { .. } => return Some(self.close(Cause::Expiry, rules)),
+            State::Closed if self.shed().is_none() => {
+                effect.get_or_insert_default().shedding = self.end_outage()
+            }
+            State::Closed | State::Open { .. } => {}
         }
         None
     }

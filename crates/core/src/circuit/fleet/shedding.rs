@@ -2,7 +2,8 @@
 //! and ends that with its lease. While deciding clients report, `max_attempts` opens nothing here.
 //!
 //! Silence is no recovery: after a stop for an outage or for throttling, only an answer ends the
-//! incident. Until then, the end of the shedding only lets all calls pass.
+//! incident. Until then, the end of the shedding only lets all calls pass. A rate limit states
+//! its own end, so the controller can also end its incident when nobody calls after that time.
 
 use super::{Controlled, FleetState};
 use crate::circuit::rule_input::RuleInput;

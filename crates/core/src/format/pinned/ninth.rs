@@ -88,6 +88,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             items: vec![item("open"), item("wait"), item("wait"), with_load],
             is_deciding: true,
             client: Some(Arc::new(ClientName {
+                instance: None,
                 service: "shop".into(),
                 host: "web-1".into(),
             })),

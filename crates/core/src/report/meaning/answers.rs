@@ -11,7 +11,7 @@ pub(super) struct Answer {
     pub sqlstates: &'static [&'static str],
     /// The error numbers of MySQL and MariaDB.
     pub mysql: &'static [u32],
-    /// The primary result codes of SQLite.
+    /// The result codes of SQLite. A primary one stands for the extended ones that are not listed.
     pub sqlite: &'static [u32],
     pub mongodb: &'static [u32],
     pub sql_server: &'static [u32],
@@ -24,6 +24,8 @@ pub(super) struct Answer {
 pub(super) const ANSWERS: &[Answer] = &[
     MISSING_ROW,
     CACHE_MISS,
+    // Its SQLSTATEs are within the class of the next one.
+    INVALID_ROW,
     VIOLATED_CONSTRAINT,
     INVALID_VALUE,
     CONFLICT,
@@ -112,25 +114,46 @@ const CACHE_MISS: Answer = Answer {
     ],
 };
 
+/// A row lacks a value, or fails a check. Unlike a duplicate key, that is no answer which a correct
+/// program gets for hours. It hits all inserts after a wrong migration, or without a partition.
+pub(super) const INVALID_ROW: Answer = Answer {
+    name: Some("invalid_row"),
+    meaning: Meaning::WrongRequest,
+    sqlstates: &["23502", "23513", "23514", "44000"],
+    mysql: &[1048, 1364, 1369, 3819, 4025],
+    sqlite: &[275, 1299],
+    mongodb: &[121],
+    sql_server: &[515],
+    codes: &[
+        "ER_CHECK_CONSTRAINT_VIOLATED",
+        "ER_NO_DEFAULT_FOR_FIELD",
+        "P2004",
+        "P2011",
+        "SQLITE_CONSTRAINT_CHECK",
+        "SQLITE_CONSTRAINT_NOTNULL",
+    ],
+    types: &[
+        "DriverAdapterError.NullConstraintViolation",
+        "gorm.ErrCheckConstraintViolated",
+        "org.hibernate.PropertyValueException",
+    ],
+};
+
 const VIOLATED_CONSTRAINT: Answer = Answer {
     name: Some("violated_constraint"),
     meaning: Meaning::WrongRequest,
-    sqlstates: &["23", "40002", "44000"],
+    sqlstates: &["23", "40002"],
     mysql: &[
-        1022, 1048, 1062, 1169, 1216, 1217, 1364, 1369, 1451, 1452, 1557, 1586, 1761, 1762, 1859, 3819, 4025,
+        1022, 1062, 1169, 1216, 1217, 1451, 1452, 1557, 1586, 1761, 1762, 1859,
     ],
     sqlite: &[19],
-    mongodb: &[121, 11000, 11001, 12582],
-    sql_server: &[515, 547, 2601, 2627],
+    mongodb: &[11000, 11001, 12582],
+    sql_server: &[547, 2601, 2627],
     codes: &[
         "BUSYGROUP",
         "BUSYKEY",
-        "ER_CHECK_CONSTRAINT_VIOLATED",
-        "ER_NO_DEFAULT_FOR_FIELD",
         "P2002",
         "P2003",
-        "P2004",
-        "P2011",
         "P2014",
         "SQLITE_CONSTRAINT",
     ],
@@ -147,14 +170,12 @@ const VIOLATED_CONSTRAINT: Answer = Answer {
         "tortoise.exceptions.IntegrityError",
         // TypeScript
         "DriverAdapterError.ForeignKeyConstraintViolation",
-        "DriverAdapterError.NullConstraintViolation",
         "DriverAdapterError.UniqueConstraintViolation",
         "SequelizeExclusionConstraintError",
         "SequelizeForeignKeyConstraintError",
         "SequelizeUniqueConstraintError",
         // Go
         "ent.ConstraintError",
-        "gorm.ErrCheckConstraintViolated",
         "gorm.ErrDuplicatedKey",
         "gorm.ErrForeignKeyViolated",
         "memcache.ErrNotStored",
@@ -163,7 +184,6 @@ const VIOLATED_CONSTRAINT: Answer = Answer {
         "jakarta.persistence.EntityExistsException",
         "javax.persistence.EntityExistsException",
         "java.sql.SQLIntegrityConstraintViolationException",
-        "org.hibernate.PropertyValueException",
         "org.hibernate.exception.ConstraintViolationException",
         "org.springframework.dao.DuplicateKeyException",
         // Elixir

@@ -1,7 +1,7 @@
 //! Looks up the facts of a database's error in the table of answers.
 
 use super::answers::{
-    ANSWERS, Answer, CONNECT_TYPES, INVALID_VALUE, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES,
+    ANSWERS, Answer, CONNECT_TYPES, INVALID_ROW, INVALID_VALUE, MONGODB_TYPES, MYSQL_TYPES, SHARED_TYPES,
     SQL_SERVER_TYPES, SQLITE_TYPES, VAGUE_SQLSTATES,
 };
 use super::{Facts, Finding, Meaning};
@@ -52,7 +52,7 @@ impl Database {
         ANSWERS.iter().find(|answer| match self {
             Self::MySql => answer.mysql.contains(&number),
             // The low byte of an extended result code is the primary one.
-            Self::Sqlite => answer.sqlite.contains(&(number & 0xff)),
+            Self::Sqlite => answer.sqlite.contains(&number) || answer.sqlite.contains(&(number & 0xff)),
             Self::MongoDb => answer.mongodb.contains(&number),
             Self::SqlServer => answer.sql_server.contains(&number),
         })
@@ -99,7 +99,7 @@ fn find_sqlstate(sqlstate: &str) -> Option<Finding> {
 
 /// The finding for a known code.
 pub(super) fn find_code(code: &str) -> Option<Finding> {
-    let is_extended = code.starts_with("SQLITE_CONSTRAINT_");
+    let is_extended = code.starts_with("SQLITE_CONSTRAINT_") && !INVALID_ROW.codes.contains(&code);
     let code = if is_extended { "SQLITE_CONSTRAINT" } else { code };
     ANSWERS.iter().find_map(|answer| {
         let known = answer.codes.iter().find(|known| **known == code)?;
@@ -120,9 +120,9 @@ pub(super) fn knows(code: &str) -> bool {
     answer_with(code).is_some()
 }
 
-/// Whether the code of a wrong request is that of a database, and says more than "invalid value".
+/// Whether the code of a wrong request is that of a database, and blames neither a value nor a row.
 pub(super) fn is_routine(code: &str) -> bool {
-    answer_with(code).is_some_and(|answer| answer.name != INVALID_VALUE.name)
+    answer_with(code).is_some_and(|answer| ![INVALID_VALUE.name, INVALID_ROW.name].contains(&answer.name))
 }
 
 fn answer_with(code: &str) -> Option<&'static Answer> {

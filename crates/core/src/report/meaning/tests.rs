@@ -190,10 +190,7 @@ fn no_outage_of_a_database_is_a_wrong_request() {
             "state=22000 number=1366 type=java.sql.SQLException",
             "wrong_request invalid_value",
         ),
-        (
-            &format!("{MARIADB} number=1364"),
-            "wrong_request violated_constraint",
-        ),
+        (&format!("{MARIADB} number=1364"), "wrong_request invalid_row"),
     ]);
     for sqlstate in ["22001", "22003", "22007", "22012", "22P02"] {
         assert_judged(&[(&format!("state={sqlstate}"), &format!("wrong_request {sqlstate}"))]);
@@ -256,21 +253,57 @@ fn only_wrong_requests_of_databases_can_quote_stored_values() {
 
 #[test]
 fn clients_hide_the_texts_of_exactly_the_wrong_requests() {
-    fn wrong<T: Clone + Into<Value> + 'static>(entries: fn(&Answer) -> &'static [T]) -> Value {
+    fn wrong<T: Display + 'static>(entries: fn(&Answer) -> &'static [T]) -> BTreeSet<String> {
         let answers = ANSWERS
             .iter()
             .filter(|answer| answer.meaning == Meaning::WrongRequest);
-        answers.flat_map(entries).cloned().collect()
+        answers.flat_map(entries).map(T::to_string).collect()
     }
     let shared: Value = serde_json::from_str(&read("tests/conformance/wrong-requests.json")).unwrap();
-    assert_eq!(shared["sqlstates"], wrong(|answer| answer.sqlstates));
-    assert_eq!(shared["mysql"], wrong(|answer| answer.mysql));
-    assert_eq!(shared["sqlite"], wrong(|answer| answer.sqlite));
-    assert_eq!(shared["mongodb"], wrong(|answer| answer.mongodb));
-    assert_eq!(shared["sql_server"], wrong(|answer| answer.sql_server));
+    let listed = |name: &str| -> BTreeSet<String> {
+        let entries = shared[name].as_array().unwrap().iter();
+        entries.map(|entry| entry.to_string().replace('"', "")).collect()
+    };
+    // For clients, a class and a primary code stand for their members.
+    let (mut sqlstates, mut sqlite) = (wrong(|answer| answer.sqlstates), wrong(|answer| answer.sqlite));
+    sqlstates.retain(|state| state.len() == 2 || !listed("sqlstates").contains(&state[..2]));
+    sqlite = (sqlite.iter())
+        .map(|code| (code.parse::<u32>().unwrap() & 0xff).to_string())
+        .collect();
+    assert_eq!(listed("sqlstates"), sqlstates);
+    assert_eq!(listed("mysql"), wrong(|answer| answer.mysql));
+    assert_eq!(listed("sqlite"), sqlite);
+    assert_eq!(listed("mongodb"), wrong(|answer| answer.mongodb));
+    assert_eq!(listed("sql_server"), wrong(|answer| answer.sql_server));
     for sqlstate in shared["other_sqlstates"].as_array().unwrap() {
         let text = format!("state={}", sqlstate.as_str().unwrap());
         assert_eq!(facts(&text).judge().meaning, Meaning::Failure);
+    }
+}
+
+#[test]
+fn a_duplicate_key_is_routine_and_an_invalid_row_is_not() {
+    for (text, is_routine) in [
+        ("state=23505", true),
+        ("state=23503", true),
+        ("number=1062 type=MyXQL.Error", true),
+        ("number=2067 type=sqlite3.Error", true),
+        ("SQLITE_CONSTRAINT_UNIQUE", true),
+        ("state=23502", false),
+        ("state=23514", false),
+        ("number=1048 type=MyXQL.Error", false),
+        ("number=1364 type=MyXQL.Error", false),
+        ("number=1299 type=sqlite3.Error", false),
+        ("SQLITE_CONSTRAINT_CHECK", false),
+        ("number=121 type=Mongo.Error", false),
+        ("P2011", false),
+    ] {
+        let finding = facts(text).judge();
+        assert_eq!(
+            (finding.meaning, finding.is_routine(None)),
+            (Meaning::WrongRequest, is_routine),
+            "{text}"
+        );
     }
 }
 

@@ -67,6 +67,7 @@ fn action(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Action> {
             service: None,
         },
         "silence" => Action::EndIncident(Some(Ending::Silence)),
+        "end_throttling" => Action::EndThrottling,
         "confirm_recovery" => Action::ConfirmRecovery,
         other => return Err(format!("unknown action {other}").into()),
     })

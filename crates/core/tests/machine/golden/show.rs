@@ -64,9 +64,19 @@ pub(crate) fn bulk(status: &BulkStatus) -> String {
         changed,
         refused,
         is_done,
+        kept,
     } = status;
     let state = if *is_done { "done" } else { "in progress" };
-    format!("bulk {id} {state}: matched={matched} changed={changed} refused={refused}")
+    let of_kept = (kept.matched > 0).then(|| {
+        format!(
+            ", kept: matched={} changed={} refused={}",
+            kept.matched, kept.changed, kept.refused
+        )
+    });
+    format!(
+        "bulk {id} {state}: matched={matched} changed={changed} refused={refused}{}",
+        of_kept.unwrap_or_default()
+    )
 }
 
 pub(crate) fn profile(profile: &ProfileStatus) -> String {

@@ -1,11 +1,12 @@
 //! The service `brama.v1.Control`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
-use brama_core::command::bulk::BulkStatus;
+use brama_core::command::bulk::{Bulk, BulkStatus, KeptCounts};
 use brama_core::command::reply::Reply;
 use brama_core::policy::layers::{Settings, Target};
 use brama_core::policy::profile::Profile;
@@ -43,11 +44,36 @@ impl Control for Api {
 
     async fn bulk(&self, request: Request<v1::BulkRequest>) -> Result<Response<v1::BulkResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let command = convert::bulk(message, rand::random()).map(|bulk| Command::Bulk(Box::new(bulk)));
-        let (status, revision) = match self.apply(command, deadline).await? {
-            (Reply::Bulk(status), revision) if status.is_done => (status, revision),
-            (Reply::Bulk(status), _) => self.bulk_result(status.id, deadline).await?,
-            (reply, _) => return Err(unexpected(&reply)),
+        let bulk = convert::bulk(message, rand::random()).map_err(errors::refusal)?;
+        let mut command = Command::Bulk(Box::new(bulk.clone()));
+        access::authorize(&mut command)?;
+        command.check_values().map_err(errors::refusal)?;
+        // The registered circuits do not wait for the answers of the other nodes.
+        let (result, watched) = tokio::join!(
+            self.run_bulk(&bulk, deadline),
+            self.watched_removed(&bulk, deadline)
+        );
+        let (status, revision) = result?;
+        let unfinished = |error: Status| {
+            let problem = format!(
+                "has changed the registered circuits, but perhaps not the removed ones ({}): send it again with this command_id",
+                error.message()
+            );
+            unknown_result(status.id, &problem)
+        };
+        let watched = watched.map_err(unfinished)?;
+        let restored = self.restore_watched(&bulk, watched, deadline).await;
+        let mut removed = restored.map_err(unfinished)?;
+        let skipped = self.add_skipped(&bulk, BTreeSet::new(), &mut removed).await;
+        skipped.map_err(unfinished)?;
+        let KeptCounts {
+            matched,
+            changed,
+            refused,
+        } = status.kept;
+        let revision = match removed.restored {
+            0 => revision,
+            _ => self.replica.read(Machine::revision).max(revision),
         };
         Ok(Response::new(v1::BulkResponse {
             header: self.header(revision),
@@ -55,6 +81,12 @@ impl Control for Api {
             matched: status.matched,
             changed: status.changed,
             refused: status.refused,
+            removed: Some(v1::RemovedCircuits {
+                matched,
+                changed,
+                refused,
+                ..removed
+            }),
         }))
     }
 
@@ -75,6 +107,12 @@ impl Control for Api {
         self.replica
             .read(|machine| machine.precheck(&command))
             .map_err(refused)?;
+        let mut removed = v1::RemovedCircuits::default();
+        if after.is_none() {
+            let watched = self.watched_removed(&bulk, deadline).await?;
+            removed.restored = watched.len() as u64;
+            self.add_skipped(&bulk, watched, &mut removed).await?;
+        }
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let frozen = self
             .replica
@@ -95,12 +133,23 @@ impl Control for Api {
             (circuits, preview, machine.revision())
         };
         let (circuits, preview, revision) = read_frozen(frozen, preview).await?;
+        let KeptCounts {
+            matched,
+            changed,
+            refused,
+        } = preview.kept;
         let next = preview.next.as_ref().map(Into::into);
         Ok(Response::new(v1::PreviewBulkResponse {
             header: self.header(revision),
             circuits,
             matched: preview.matched,
             refused: preview.refused,
+            removed: Some(v1::RemovedCircuits {
+                matched,
+                changed,
+                refused,
+                ..removed
+            }),
             next_page_token: next.as_ref().map(pagination::encode_token).unwrap_or_default(),
         }))
     }
@@ -195,6 +244,18 @@ impl Control for Api {
 }
 
 impl Api {
+    /// Applies a bulk command, and waits until it is done. See [`Api::bulk_result`].
+    async fn run_bulk(&self, bulk: &Bulk, deadline: Instant) -> Result<(BulkStatus, u64), Status> {
+        match self
+            .apply(Ok(Command::Bulk(Box::new(bulk.clone()))), deadline)
+            .await?
+        {
+            (Reply::Bulk(status), revision) if status.is_done => Ok((status, revision)),
+            (Reply::Bulk(status), _) => self.bulk_result(status.id, deadline).await,
+            (reply, _) => Err(unexpected(&reply)),
+        }
+    }
+
     /// Waits until a bulk command is done on this node. Returns its result, and the revision of the
     /// state that contains it.
     async fn bulk_result(&self, id: u128, deadline: Instant) -> Result<(BulkStatus, u64), Status> {

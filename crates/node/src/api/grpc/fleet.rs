@@ -10,9 +10,11 @@ use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
+use brama_core::FeatureLevel;
 use brama_core::command::reply::Reply;
 use brama_core::command::{ClientName, ReportBatch, ReportItem};
 use brama_core::limits::{MAX_CALLER_BYTES, MAX_REASON_BYTES, MAX_REPORT_ITEMS};
+use brama_core::policy::deployment::instance_hash;
 use brama_core::types::text::cut;
 use brama_core::{CircuitName, Machine, Refusal};
 use brama_proto::json::Repairs;
@@ -340,7 +342,13 @@ impl Api {
             session,
             items,
             is_deciding: info.is_some() || reads_views,
-            client: client.map(|info| Arc::new(client_name(info, &origin))),
+            client: client.map(|info| {
+                Arc::new(client_name(
+                    info,
+                    &origin,
+                    self.replica.read(Machine::feature_level),
+                ))
+            }),
         };
         self.monitor.clients.record(&origin, info, Some(&batch), now);
         let settles = session.filter(|_| reads_views && !request.can_wait);
@@ -400,7 +408,7 @@ impl Api {
     }
 }
 
-fn client_name(info: &v1::ClientInfo, origin: &Origin) -> ClientName {
+fn client_name(info: &v1::ClientInfo, origin: &Origin, level: FeatureLevel) -> ClientName {
     let host = match origin.address.filter(|_| info.host.is_empty()) {
         Some(address) => address.to_string().into(),
         None => cut(&info.host, MAX_CALLER_BYTES).into(),
@@ -408,6 +416,7 @@ fn client_name(info: &v1::ClientInfo, origin: &Origin) -> ClientName {
     ClientName {
         service: cut(&info.service, MAX_CALLER_BYTES).into(),
         host,
+        instance: instance_hash(cut(&info.instance, MAX_CALLER_BYTES)).filter(|_| level.stores_memory()),
     }
 }
 

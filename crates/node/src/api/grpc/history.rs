@@ -1,11 +1,13 @@
 //! The service `brama.v1.History`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
+use brama_core::Machine;
 use brama_core::access::Rights;
 use brama_core::policy::EffectivePolicy;
 use brama_core::{CircuitName, ClusterTime, Refusal};
@@ -80,6 +82,7 @@ impl History for Api {
         }
         let too_many = timeline.events.len().saturating_sub(max_events as usize);
         let events = timeline.events.split_off(too_many);
+        let now = self.replica.now();
         let not_stored = timeline.minutes.iter().map(|(_, minute)| minute.events_left_out);
         Ok(Response::new(v1::ReadHistoryResponse {
             header: self.header(self.replica.read(|machine| machine.revision())),
@@ -90,6 +93,7 @@ impl History for Api {
             events,
             events_left_out: too_many as u64 + not_stored.sum::<u64>(),
             gaps: gaps(&timeline.gaps),
+            stalls: self.replica.read(|machine| stalls(machine, [], now)),
         }))
     }
 
@@ -263,6 +267,21 @@ fn periods(minutes: &[(u32, CircuitMinute)], step: u64) -> Vec<v1::HistoryPeriod
         }
     }
     periods.into_values().collect()
+}
+
+/// The stalls that the cluster has recorded, the times in `others`, and the stall that lasts.
+pub(super) fn stalls(
+    machine: &Machine,
+    others: impl IntoIterator<Item = Range<ClusterTime>>,
+    now: ClusterTime,
+) -> Vec<v1::HistoryGap> {
+    let lasting = machine.resumption(now, false).map(|_| machine.time()..now);
+    let all = machine.stalls().iter().chain(others).chain(lasting);
+    all.map(|stall| v1::HistoryGap {
+        from: Some(convert::timestamp(stall.start)),
+        to: Some(convert::timestamp(stall.end)),
+    })
+    .collect()
 }
 
 pub(super) fn gaps(gaps: &[Gap]) -> Vec<v1::HistoryGap> {

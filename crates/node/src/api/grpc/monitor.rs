@@ -11,6 +11,7 @@ use v1::consistency::Level;
 
 use brama_core::access::Rights;
 use brama_core::circuit::StateName;
+use brama_core::command::Caller;
 use brama_core::limits::MAX_TOKEN_SCOPES;
 use brama_core::machine::CircuitHealth;
 use brama_core::selector::Pattern;
@@ -81,7 +82,7 @@ impl Monitor for Api {
                 let (now, machine) = (replica.now(), replica.read(Machine::freeze).reader());
                 let conditions = monitor.conditions();
                 let is_wanted = |circuit: CircuitHealth<'_>| {
-                    circuit.matches_at(&selector, now)
+                    machine.matches_at(circuit, &selector, now)
                         && (wanted.is_empty() || wanted.contains(&conditions.of(circuit, now)))
                 };
                 let mut found: Vec<_> = traffic
@@ -100,6 +101,7 @@ impl Monitor for Api {
                     total: found.len() as u64,
                     incomplete: traffic.is_incomplete(),
                     step_ms: STEP_MS as u32,
+                    stalls: super::history::stalls(&machine, traffic.cut_off(), now),
                     ..Default::default()
                 };
                 let status = |name| Some(conditions.describe(&machine.status(name)?, &machine, now));
@@ -306,7 +308,30 @@ impl Api {
             self.replica.node_id(),
             self.replica.now(),
         );
-        let mut response = blocking(move || clients.read(&query, node_id, now)).await?;
+        let frozen = self.replica.read(Machine::freeze);
+        let read = move || {
+            let Some(selector) = &query.removed else {
+                return clients.read(&query, node_id, now);
+            };
+            let machine = frozen.reader();
+            let is_removed = |name: &CircuitName| {
+                machine
+                    .restoration(name, selector, &Caller::default(), now)
+                    .is_some()
+            };
+            let uses = clients
+                .watched(&query, is_removed)
+                .into_iter()
+                .map(|name| v1::CircuitUse {
+                    name: Some((&*name).into()),
+                    ..Default::default()
+                });
+            v1::NodeClientsResponse {
+                uses: uses.collect(),
+                ..Default::default()
+            }
+        };
+        let mut response = blocking(read).await?;
         response.header = self.current_header();
         Ok(response)
     }
@@ -399,6 +424,9 @@ fn client_query(question: &v1::NodeClientsRequest) -> Result<ClientQuery, Status
             .transpose()?,
         by_circuit: question.by_circuit,
         by_instance: question.by_instance,
+        removed: (question.removed.clone())
+            .map(|removed| selector(Some(removed)))
+            .transpose()?,
     })
 }
 

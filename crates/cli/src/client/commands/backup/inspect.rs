@@ -13,7 +13,7 @@ use super::listing;
 use super::messages::{failed, progress_bar};
 use super::source::{check_input, is_standard_input, warn_without_majority};
 use super::summary::Summary;
-use crate::client::commands::{profiles, tokens};
+use crate::client::commands::{kept, profiles, tokens};
 use crate::client::output::{CircuitTable, json, print_policy};
 use crate::exit::{CommandError, CommandResult};
 
@@ -29,7 +29,7 @@ pub(crate) struct Inspect {
     /// Verify everything, but print only the summary
     #[arg(long)]
     summary: bool,
-    /// Print JSON: the summary, and then one line for each token, profile and circuit
+    /// Print JSON: the summary, and then one line for each token, profile, circuit and kept name
     #[arg(long)]
     json: bool,
 }
@@ -91,7 +91,12 @@ fn print_lines(machine: &Machine) -> CommandResult {
     json::print_wrapped("policy", [&v1::EffectivePolicy::from(&machine.global_config().1)])?;
     json::print_wrapped("token", &tokens)?;
     json::print_wrapped("profile", &profiles)?;
-    pages(machine).try_for_each(|page| json::print_wrapped("circuit", &page))
+    pages(machine).try_for_each(|page| json::print_wrapped("circuit", &page))?;
+    kept_settings(machine).try_for_each(|kept| json::print_wrapped("kept", [&kept]))
+}
+
+fn kept_settings(machine: &Machine) -> impl Iterator<Item = v1::KeptSettings> {
+    (machine.kept_settings(None)).map(|(name, kept)| convert::kept_settings(name, kept))
 }
 
 /// Times are relative to that of the state.
@@ -115,11 +120,16 @@ fn print_tables(machine: &Machine) -> CommandResult {
             profiles,
         })?;
     }
-    if machine.circuit_count() == 0 {
+    if machine.circuit_count() > 0 {
+        writeln!(out)?;
+        let mut table = CircuitTable::default();
+        pages(machine).for_each(|page| table.add(&page, header.as_ref()));
+        table.print()?;
+    }
+    let kept: Vec<_> = kept_settings(machine).collect();
+    if kept.is_empty() {
         return Ok(());
     }
-    writeln!(out)?;
-    let mut table = CircuitTable::default();
-    pages(machine).for_each(|page| table.add(&page, header.as_ref()));
-    table.print()
+    writeln!(out, "\nkept settings of removed circuits")?;
+    kept::print(&kept, header.as_ref())
 }
