@@ -212,11 +212,14 @@ impl Session {
         let mut values = BTreeMap::from(paths);
         values.insert("receiver_url".to_owned(), start_receiver());
         values.insert("backup_dir".to_owned(), files.path().display().to_string());
+        // The transcripts need three nodes: they list the members and transfer leadership.
+        // A short interval, because some metrics appear only after the first comparison.
+        let cluster = DevCluster::start(&["--log-level", "error", "--set", "raft.compare_interval=1s"]);
+        // A method has metrics from its first call on. `mode --select` of 0.12.0 called this one.
+        cluster.run(&["list", "--kept"]).expect(0);
         Self {
             folder: release.to_owned(),
-            // The transcripts need three nodes: they list the members and transfer leadership.
-            // A short interval, because some metrics appear only after the first comparison.
-            cluster: DevCluster::start(&["--log-level", "error", "--set", "raft.compare_interval=1s"]),
+            cluster,
             values,
             files,
             peer: Port::reserve().expect("a port"),

@@ -1,7 +1,7 @@
 //! Measures the [lost calls](super::lost_calls) of one group of clients: a service, or the fleet.
 
 use brama_core::controller::decision::Action;
-use brama_core::controller::memory::{ClientId, Loss, MAX_VICTIMS};
+use brama_core::controller::memory::{ClientId, Loss, LostCalls, MAX_VICTIMS};
 use brama_core::controller::observation::ReportedCalls;
 use brama_core::event::incident::Ending;
 use brama_core::types::stalls::Stalls;
@@ -216,7 +216,7 @@ impl Group {
         }
     }
 
-    /// Continues from what a controller has stored. The next slices measure the loss again.
+    /// Continues from what a controller has stored.
     pub(super) fn restored(loss: Loss) -> Self {
         let victim = |client| Victim {
             client,
@@ -231,14 +231,24 @@ impl Group {
             slice_began_at: loss.paired_at,
             episode: loss.since.map(|since| Episode {
                 since,
-                calls: Calls::default(),
+                calls: Calls {
+                    all: loss.calls.all.into(),
+                    lost: loss.calls.lost.into(),
+                    rejected: loss.calls.rejected.into(),
+                },
             }),
             ..Self::new(loss.service)
         }
     }
 
     pub(super) fn to_store(&self) -> Loss {
+        let calls = self.episode.map(|episode| episode.calls).unwrap_or_default();
         Loss {
+            calls: LostCalls {
+                all: calls.all as u32,
+                lost: calls.lost as u32,
+                rejected: calls.rejected as u32,
+            },
             service: self.service.clone(),
             since: self.losing_since(),
             paired_at: self.paired_at.unwrap_or_default(),

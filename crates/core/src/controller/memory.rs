@@ -65,6 +65,8 @@ pub struct Loss {
     pub service: Option<Name>,
     /// Since when most calls are lost. `None`: they no longer are.
     pub since: Option<ClusterTime>,
+    /// The calls since then, in which the earlier ones weigh less.
+    pub calls: LostCalls,
     /// When two clients last lost calls at the same time.
     pub paired_at: ClusterTime,
     /// The longest time between two such moments, in milliseconds.
@@ -73,6 +75,17 @@ pub struct Loss {
     pub victims: Vec<ClientId>,
     /// The service of the last of them.
     pub victims_service: Option<Name>,
+}
+
+/// Numbers of calls, of which each is a part of the one before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostCalls {
+    /// All calls.
+    pub all: u32,
+    /// Those that suspended clients have rejected or failed.
+    pub lost: u32,
+    /// Those that they have rejected.
+    pub rejected: u32,
 }
 
 /// Identifies a client across sessions and nodes.

@@ -1228,6 +1228,7 @@ fn events(level: FeatureLevel) -> Vec<Event> {
         _ if level < FeatureLevel::EIGHTH => &EventSubkind::ALL[..14],
         _ if level < FeatureLevel::ELEVENTH => &EventSubkind::ALL[..18],
         FeatureLevel::ELEVENTH => &EventSubkind::ALL[..21],
+        FeatureLevel::TWELFTH => &EventSubkind::ALL[..24],
         _ => &EventSubkind::ALL,
     };
     let new = subkinds.iter().map(|subkind| Event {

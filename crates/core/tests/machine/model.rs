@@ -103,7 +103,7 @@ fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), Tes
 }
 
 /// Events of the cluster, and those that are counted by rule.
-const NOT_IN_MODEL: [&str; 14] = [
+const NOT_IN_MODEL: [&str; 15] = [
     "wrong_requests_started",
     "wrong_requests_ended",
     "settings_forgotten",

@@ -8,7 +8,9 @@ use crate::command::{
     Batch, Caller, ClientName, Command, Configure, Due, Register, ReportBatch, ReportItem, SessionStamp,
 };
 use crate::controller::decision::{Action, Decision};
-use crate::controller::memory::{ClientId, Loss, Memory, Throttling, Trouble, UsualAnswers, WrongRun};
+use crate::controller::memory::{
+    ClientId, Loss, LostCalls, Memory, Throttling, Trouble, UsualAnswers, WrongRun,
+};
 use crate::policy::Policy;
 use crate::report::{Outcome, Summary};
 use crate::selector::Selector;
@@ -26,6 +28,11 @@ fn memory() -> Memory {
         loss: Some(Loss {
             service: Some("billing".into()),
             since: Some(TIME),
+            calls: LostCalls {
+                all: 90,
+                lost: 80,
+                rejected: 70,
+            },
             paired_at: TIME.plus_ms(1),
             longest_pause_ms: 800,
             victims: vec![ClientId {

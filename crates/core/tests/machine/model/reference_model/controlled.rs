@@ -160,6 +160,8 @@ impl ReferenceModel {
             | Action::BeginIncident { .. }
             | Action::EndIncident(_)
             | Action::ConfirmRecovery
+            | Action::Remember(_)
+            | Action::EndThrottling
             | Action::Measure(_) => {}
             Action::Resume { client } => drop(fleet.stops.remove(&client)),
             Action::OrderProbes(order) => fleet.order = Some(order).filter(|_| !is_closed),
