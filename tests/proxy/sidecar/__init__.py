@@ -1,0 +1,1 @@
+"""Real programs through `brama proxy`. See ../README.md."""

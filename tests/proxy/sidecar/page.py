@@ -1,0 +1,28 @@
+"""The examples of the proxy's page."""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+TEXT = Path("docs/service/proxy.md").read_text("utf-8")
+
+
+def example(language: str, containing: str = "") -> str:
+    """The only block of this language that contains the text."""
+    blocks: list[str] = re.findall(rf"```{language}\n(.*?)```", TEXT, re.DOTALL)
+    [block] = [block for block in blocks if containing in block]
+    return block
+
+
+def command_of(circuit: str) -> list[str]:
+    """The arguments with which the page starts the proxy of this circuit."""
+    [line] = re.findall(rf"^brama (proxy {circuit} .*)", TEXT, re.MULTILINE)
+    return list(line.split())
+
+
+def relocate(text: str, addresses: Mapping[str, object]) -> str:
+    """Replaces addresses, which must all occur. Fails if a URL of another machine remains."""
+    assert all(old in text for old in addresses), (list(addresses), text)
+    text = re.sub("|".join(map(re.escape, addresses)), lambda old: str(addresses[old[0]]), text)
+    assert set(re.findall(r"https?://([\w.-]+)", text)) <= {"127.0.0.1", "localhost"}, text
+    return text
