@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -17,6 +18,8 @@ const (
 	// The call that shows whether a server is ready: its seconds, and its timeout.
 	trialTakes, trialTimeout = 0.001, 10 * time.Second
 )
+
+var errRejected = errors.New("the sidecar has not made the call")
 
 // A dependency makes calls to one server.
 type dependency interface {
@@ -33,16 +36,18 @@ func tryCall(d dependency) error {
 
 type webServer struct {
 	transport *http.Transport
-	port      int
+	address   string
+	// nil unless the address is that of a sidecar.
+	rejects func(*http.Response) bool
 }
 
-func newWebServer(port int) *webServer {
-	return &webServer{&http.Transport{MaxIdleConnsPerHost: idleConnections}, port}
+func newWebServer(address string) *webServer {
+	return &webServer{transport: &http.Transport{MaxIdleConnsPerHost: idleConnections}, address: address}
 }
 
 // call describes a failed response as brama.Transport does.
 func (w *webServer) call(ctx context.Context, takes float64) error {
-	url := fmt.Sprintf("http://%s/?%.3f", address(w.port), takes)
+	url := fmt.Sprintf("http://%s/?%.3f", w.address, takes)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
@@ -54,6 +59,9 @@ func (w *webServer) call(ctx context.Context, takes float64) error {
 	defer response.Body.Close()
 	if _, err = io.Copy(io.Discard, response.Body); response.StatusCode == http.StatusOK {
 		return err
+	}
+	if w.rejects != nil && w.rejects(response) {
+		return errRejected
 	}
 	// Without the header, this is 0.
 	wait, _ := time.ParseDuration(response.Header.Get("Retry-After") + "s")

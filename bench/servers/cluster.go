@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,6 +17,7 @@ import (
 // A cluster is three nodes in one process.
 type cluster struct {
 	*process
+	program   string
 	endpoints []string
 }
 
@@ -34,8 +36,14 @@ func startCluster(children *processes, port int) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{process: child}
+	c := &cluster{process: child, program: program}
 	return c, child.await(c.readEndpoints)
+}
+
+// variablesFor gives the environment of a client. The user's own settings of Brama are left out.
+func (c *cluster) variablesFor(service string) []string {
+	others := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "BRAMA_") })
+	return append(others, "BRAMA_ENDPOINTS="+strings.Join(c.endpoints, ","), "BRAMA_SERVICE="+service)
 }
 
 func (c *cluster) readEndpoints() error {

@@ -20,11 +20,17 @@ type lane struct {
 
 	serving    *process
 	dependency dependency
-	// The guard of each replica.
-	fleet    []guard
-	start    time.Time
-	score    score
-	cleanups []func()
+	sidecars   []*process
+	fleet      []member
+	start      time.Time
+	score      score
+	cleanups   []func()
+}
+
+// A member is one replica. Its route leads to the server, or to its sidecar.
+type member struct {
+	guard guard
+	route dependency
 }
 
 func (l *lane) now() float64          { return time.Since(l.start).Seconds() }
@@ -42,12 +48,8 @@ func (l *lane) run() error {
 	if err := l.startDependency(); err != nil {
 		return err
 	}
-	for replica := range l.replicas + min(jobReplicas, l.workers) {
-		guard, err := l.newGuard(replica)
-		if err != nil {
-			return err
-		}
-		l.fleet = append(l.fleet, guard)
+	if err := l.startFleet(); err != nil {
+		return err
 	}
 	l.start = time.Now().Add(warmUp)
 	outageEnded := make(chan error)
@@ -59,12 +61,26 @@ func (l *lane) run() error {
 	if l.score.possible == 0 {
 		return errors.New("the server could have answered no request; a longer -length may help")
 	}
-	return l.serving.checkRunning()
+	return checkAllRunning(append(l.sidecars, l.serving))
+}
+
+func (l *lane) startFleet() error {
+	if l.kind.sidecars != nil {
+		return l.useSidecars()
+	}
+	for replica := range l.fleetSize() {
+		guard, err := l.newGuard(replica)
+		if err != nil {
+			return err
+		}
+		l.fleet = append(l.fleet, member{guard, l.dependency})
+	}
+	return nil
 }
 
 func (l *lane) startDependency() (err error) {
 	if l.server != pgbouncer {
-		l.dependency = newWebServer(l.port)
+		l.dependency = newWebServer(address(l.port))
 	} else if l.dependency, err = newDatabase(l.port); err != nil {
 		return err
 	}

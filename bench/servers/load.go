@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"sync"
@@ -50,11 +51,11 @@ func (l *lane) request(replica int, takes float64) {
 	var calls tally
 	for attempt := 0; attempt <= l.retries && calls.wasted == attempt; attempt++ {
 		ctx, cancel := context.WithTimeout(context.Background(), duration(l.timeoutOf(replica)))
-		l.fleet[replica](ctx, func() error {
-			err := l.dependency.call(ctx, takes)
+		l.fleet[replica].guard(ctx, func() error {
+			err := l.fleet[replica].route.call(ctx, takes)
 			if err == nil {
 				calls.good++
-			} else {
+			} else if !errors.Is(err, errRejected) {
 				calls.wasted++
 			}
 			return err

@@ -47,7 +47,7 @@ func run(o *options) error {
 	}
 	summary := summarize(figures.runs, o.scenarios, o.guards)
 	if len(summary.rows) == 0 {
-		return errors.New("the files have no run of these scenarios and guards")
+		return errors.New("there is no run of these scenarios and guards; sidecars do not guard a database")
 	}
 	fmt.Print(table(summary))
 	return errors.Join(

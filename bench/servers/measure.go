@@ -19,12 +19,13 @@ type stage struct {
 	options   *options
 	children  *processes
 	scenarios []scenario
-	endpoints []string
+	// nil unless a guard needs it.
+	cluster *cluster
 	// The cluster and PostgreSQL, if a lane needs them.
 	shared []*process
 }
 
-// A finished scenario has a lane for each guard.
+// A finished scenario has a lane for each guard that suits it.
 type finished struct {
 	lanes []*lane
 	err   error
@@ -48,7 +49,7 @@ func measure(ctx context.Context, o *options, children *processes) (*results, er
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		case next := <-done:
-			if err := errors.Join(next.err, s.checkShared()); err != nil {
+			if err := errors.Join(next.err, checkAllRunning(s.shared)); err != nil {
 				return nil, err
 			}
 			for _, l := range next.lanes {
@@ -94,7 +95,7 @@ func (s *stage) startShared() error {
 		if err != nil {
 			return err
 		}
-		s.endpoints, s.shared = nodes.endpoints, append(s.shared, nodes.process)
+		s.cluster, s.shared = nodes, append(s.shared, nodes.process)
 	}
 	if !slices.ContainsFunc(s.scenarios, func(c scenario) bool { return c.server == pgbouncer }) {
 		return nil
@@ -112,9 +113,9 @@ func (s *stage) startShared() error {
 	return server.await(func() error { return tryCall(direct) })
 }
 
-// checkShared finds a loss that would spoil the figures without failing a lane.
-func (s *stage) checkShared() error {
-	for _, child := range s.shared {
+// checkAllRunning finds a loss that would spoil the figures without an error of the load.
+func checkAllRunning(children []*process) error {
+	for _, child := range children {
 		if err := child.checkRunning(); err != nil {
 			return err
 		}
@@ -127,6 +128,9 @@ func (s *stage) runScenario(index int, seed uint64) finished {
 	var lanes []*lane
 	var group errgroup.Group
 	for column, name := range s.options.guards {
+		if !guardNamed(name).suits(s.scenarios[index]) {
+			continue
+		}
 		port := s.options.port + lanesOffset + portsPerLane*(index*len(s.options.guards)+column)
 		l := &lane{stage: s, scenario: s.scenarios[index], kind: guardNamed(name), seed: seed, port: port}
 		lanes = append(lanes, l)

@@ -34,7 +34,7 @@ func parseOptions() (*options, error) {
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed of the load")
 	flag.IntVar(&o.seeds, "seeds", 3, "run so many seeds, one after the other, and print their mean")
 	flag.IntVar(&o.parallel, "parallel", 1, "scenarios side by side, besides the light ones")
-	flag.IntVar(&o.port, "port", 22500, "the first of up to 290 ports on 127.0.0.1")
+	flag.IntVar(&o.port, "port", 22500, "the first of up to 440 ports on 127.0.0.1")
 	flag.BoolVar(&o.series, "series", false, "also print good/wasted for each second")
 	flag.StringVar(&o.save, "save", "", "write the figures of each run to this `file`")
 	flag.StringVar(&o.chart, "chart", "", "draw the good requests into this SVG `file`")
@@ -64,7 +64,26 @@ func parseOptions() (*options, error) {
 	if o.timeline != "" && len(o.read) > 0 {
 		return nil, errors.New("-timeline needs a measurement, because the files of -read lack the seconds")
 	}
-	return o, o.parameters.validate()
+	named := false
+	flag.Visit(func(f *flag.Flag) { named = named || f.Name == "guards" })
+	return o, errors.Join(o.parameters.validate(), o.keepInstalledGuards(named))
+}
+
+// keepInstalledGuards leaves out those whose program is missing. If the user has named one, it fails.
+func (o *options) keepInstalledGuards(named bool) error {
+	if len(o.read) > 0 {
+		return nil
+	}
+	var installed []string
+	for _, name := range o.guards {
+		if err := guardNamed(name).checkInstalled(); err == nil {
+			installed = append(installed, name)
+		} else if named {
+			return err
+		}
+	}
+	o.guards = installed
+	return nil
 }
 
 // declareChoice declares a flag that selects some of the known names. The default is all.
@@ -96,7 +115,7 @@ func (p *parameters) declare(flags *flag.FlagSet) {
 	flags.Float64Var(&p.added, "added", 0.55, "added latency of a far dependency, as a share of the timeout")
 	flags.Float64Var(&p.pause, "pause", 0.02, "seconds before each retry")
 	flags.Float64Var(&p.long, "long", 6, "mean seconds of a long call; its timeout is five times that")
-	flags.Float64Var(&p.expiry, "expiry", 3, "open period of the guard gobreaker, in seconds")
+	flags.Float64Var(&p.expiry, "expiry", 3, "open period of gobreaker and of Envoy, in seconds")
 	flags.Float64Var(&p.from, "from", 10, "second at which the fault starts")
 	flags.Float64Var(&p.lasts, "lasts", 30, "seconds of the fault")
 	flags.Float64Var(&p.length, "length", 48, "seconds of a scenario")

@@ -88,7 +88,7 @@ func (p *processes) start(
 	}
 	defer log.Close()
 	command.Stdout, command.Stderr = log, log
-	command.Env = append(os.Environ(), "TMPDIR="+command.Dir)
+	command.Env = append(command.Environ(), "TMPDIR="+command.Dir)
 	// Pdeathsig is for the case that this program is killed.
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM, Credential: owner}
 	if err := command.Start(); errors.Is(err, os.ErrPermission) && owner != nil {

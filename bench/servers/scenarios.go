@@ -69,6 +69,7 @@ func scenarios(p *parameters) []scenario {
 			server: pgbouncer, outage: lockOutage},
 		{name: "restart", fault: "PgBouncer is down", server: pgbouncer, outage: restartOutage,
 			story: "Outage: a database is down"},
+		{name: "down", fault: "nginx is down", server: nginx, outage: restartOutage},
 		{name: "quota", fault: "nginx: 429 at " + busier, server: nginxQuota, spike: p.factor},
 		{name: "retry-after", fault: "nginx: 429 with Retry-After",
 			server: nginxRetryAfter, spike: p.factor},
@@ -118,6 +119,8 @@ func (s *scenario) possibleShare(headroom float64) float64 {
 	}
 	return min(1, headroom/s.slowdown/s.spike)
 }
+
+func (s *scenario) fleetSize() int { return s.replicas + min(jobReplicas, s.workers) }
 
 func (s *scenario) isPatient(replica int) bool { return replica < s.patient }
 func (s *scenario) isJob(replica int) bool     { return replica >= s.replicas }
