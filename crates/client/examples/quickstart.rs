@@ -94,7 +94,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         registered.created
     );
 
-    // When the fleet starts and stops rejecting calls, from now on.
+    // When the fleet starts and stops rejecting calls, from now on. This is for people and
+    // dashboards. A consumer pauses by `wait_ready`.
     let mut events = client
         .subscribe(
             Subscription::new()

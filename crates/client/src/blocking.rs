@@ -231,6 +231,17 @@ impl Circuit {
         }
     }
 
+    /// As [`Circuit::ready_in`](crate::Circuit::ready_in). It never blocks.
+    pub fn ready_in(&self) -> Duration {
+        self.circuit.ready_in()
+    }
+
+    /// As [`Circuit::wait_ready`](crate::Circuit::wait_ready). To end the wait from another thread,
+    /// close a clone of the client.
+    pub fn wait_ready(&self, timeout: Duration) -> bool {
+        self.ready_in().is_zero() || self.runtime.block_on(self.circuit.wait_ready(timeout))
+    }
+
     /// As [`Circuit::set_drop_limit`](crate::Circuit::set_drop_limit). It applies to permits: a
     /// closure always returns or panics.
     ///

@@ -15,6 +15,8 @@
 mod added_by_0_10;
 #[path = "released_api/added_by_0_11.rs"]
 mod added_by_0_11;
+#[path = "released_api/added_by_0_13.rs"]
+mod added_by_0_13;
 #[path = "released_api/added_by_0_6.rs"]
 mod added_by_0_6;
 #[path = "released_api/added_by_0_7.rs"]

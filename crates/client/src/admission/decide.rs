@@ -423,8 +423,8 @@ impl Gate {
         }
     }
 
-    /// The first call creates the breaker.
-    fn by_offline_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+    /// Creates the breaker for the first call, or for the first question about readiness.
+    pub(super) fn prepare_offline_breaker(&mut self, now: Instant) {
         let overdue_at = self.holds.current().map(|hold| hold.until.min(now));
         let hold = self.holds.current().map(|hold| (None, hold.reason.clone()));
         // If the circuit is closed without a hold, the cluster decides again since a moment ago.
@@ -434,6 +434,10 @@ impl Gate {
                 self.follow_own_breaker(at, now);
             }
         }
+    }
+
+    fn by_offline_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+        self.prepare_offline_breaker(now);
         let Some(admission) = self.offline.breaker(now).and_then(|breaker| breaker.acquire()) else {
             return Ok(Ok(self.admit(self.generation, HeldPermit::None, now)));
         };
@@ -478,6 +482,7 @@ impl Gate {
             self.advise(&mut rejection, now);
         }
         self.count_rejection(&rejection, began);
+        self.back_off(&rejection, now);
         Ok(Err(rejection))
     }
 
@@ -489,6 +494,7 @@ impl Gate {
             self.advise(&mut rejection, now);
         }
         self.count_rejection(&rejection, now);
+        self.back_off(&rejection, now);
         rejection
     }
 

@@ -20,6 +20,7 @@ use super::offline_calls::LastOfflineCalls;
 use super::outcomes::PendingOutcomes;
 use super::own_breaker::OwnBreaker;
 use super::probes::Probes;
+use super::ready::Backoff;
 use super::recorder::Counted;
 use super::recorder::own_rate::OwnRate;
 use super::recorder::sampler::Sampler;
@@ -156,6 +157,7 @@ pub struct Gate {
     pub(super) load: LoadMeter,
     pub(super) backlog: Backlog,
     pub(super) advice: Advice,
+    pub(super) backoff: Option<Backoff>,
     pub(super) watched_calls: WatchedCalls,
 }
 
@@ -196,6 +198,7 @@ impl Gate {
             load: LoadMeter::default(),
             backlog: Backlog::default(),
             advice: Advice::new(seed),
+            backoff: None,
             own_rate: OwnRate::default(),
             watched_calls: WatchedCalls::default(),
         }

@@ -38,6 +38,7 @@ mod offline_calls;
 pub(crate) mod outcomes;
 mod own_breaker;
 mod probes;
+mod ready;
 mod recorder;
 mod registration;
 mod schedule;

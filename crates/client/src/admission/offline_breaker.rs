@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
-use brama_core::command::query::CircuitStatus;
+use brama_core::command::query::{Availability, CircuitStatus};
 use brama_core::command::reply::{Admission, Reply};
 use brama_core::command::{
     Batch, Bootstrap, Caller, Command, Due, IfExists, PermitId, Register, ReportBatch, SetMode,
@@ -340,13 +340,28 @@ impl OfflineBreaker {
         }
     }
 
-    /// Asks whether a call is allowed. In half-open, an admitted call gets a permit.
-    pub(super) fn acquire(&mut self) -> Option<Admission> {
+    /// What a call would find now. `None`: the circuit is closed, and has no mode.
+    pub(super) fn unless_closed(&mut self) -> Option<Availability> {
+        let now = self.catch_up();
+        match self.closed {
+            Some(_) => None,
+            None => self.machine.available(&self.name, now),
+        }
+    }
+
+    /// Applies the timers that are due, and returns the machine's time.
+    fn catch_up(&mut self) -> ClusterTime {
         let now = self.time();
         let may_be_due = |closed: &Closed| closed.due_at.is_some_and(|at| at <= now);
         if self.closed.as_ref().is_none_or(may_be_due) && self.fire_timers() {
             self.update_closed();
         }
+        now
+    }
+
+    /// Asks whether a call is allowed. In half-open, an admitted call gets a permit.
+    pub(super) fn acquire(&mut self) -> Option<Admission> {
+        let now = self.catch_up();
         if let Some(closed) = &self.closed {
             return Some(closed.admit(self.random.random(), now));
         }

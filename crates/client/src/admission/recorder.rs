@@ -292,6 +292,7 @@ impl Gate {
             self.obeyed_state = Some(breaker.state());
             self.probes.on_transition(transition == Transition::Closed);
             self.advice.reset();
+            self.backoff = None;
         }
         if transition == Transition::Opened && !has_retry_after {
             self.follow_own_breaker(now, now);

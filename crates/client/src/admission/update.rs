@@ -291,6 +291,7 @@ impl Gate {
         if !self.probes.is_offline(now) {
             self.end_offline_calls();
         }
+        self.review_backoff(now);
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod guarded;
 #[cfg(feature = "tower")]
 pub(crate) mod layer;
 pub(crate) mod permit;
+mod ready;
 pub(crate) mod running;
 pub(crate) mod unseen;
 mod waiting;

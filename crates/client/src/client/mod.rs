@@ -67,6 +67,8 @@ struct Parts {
     unstarted_sync: Mutex<Option<CacheSync>>,
     /// Stops the cache sync when the last clone is dropped.
     stop: CancellationToken,
+    /// Ends the waits for ready circuits.
+    closed: CancellationToken,
 }
 
 impl Drop for Parts {
@@ -109,6 +111,7 @@ impl Client {
 
             unstarted_sync: Mutex::new(Some(cache_sync)),
             stop: CancellationToken::new(),
+            closed: CancellationToken::new(),
         };
         Ok(Self {
             parts: Arc::new(parts),
@@ -281,8 +284,10 @@ impl Client {
     /// time. Call it before the process ends.
     ///
     /// It returns at once if every node refuses a connection. Outcomes that are not reported are
-    /// logged, and count as [dropped](ReportStats::dropped).
+    /// logged, and count as [dropped](ReportStats::dropped). From now on, [`Circuit::wait_ready`]
+    /// does not wait.
     pub async fn close(self) -> bool {
+        self.parts.closed.cancel();
         self.parts
             .registry
             .change_all(|gate, now| gate.return_spare_permit(now));
@@ -341,6 +346,10 @@ impl Client {
 
     pub(crate) fn state(&self) -> &ClientState {
         &self.parts.state
+    }
+
+    pub(crate) fn closed(&self) -> &CancellationToken {
+        &self.parts.closed
     }
 
     pub(crate) fn registry(&self) -> &Registry {

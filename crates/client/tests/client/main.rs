@@ -31,6 +31,7 @@ mod own_delay;
 mod parallel;
 mod peer_bugs;
 mod rates;
+mod ready;
 mod reasons;
 mod recovery;
 mod rules;

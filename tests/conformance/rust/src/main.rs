@@ -30,6 +30,8 @@ enum Command {
     FanOut(FanOut),
     Begin { name: CircuitName, call: String },
     End(Ending),
+    ReadyIn { name: CircuitName },
+    WaitReady { name: CircuitName, timeout_ms: u64 },
     Flush,
     Subscribe { name: CircuitName },
     Events,
@@ -116,6 +118,14 @@ impl Driver {
             Command::FanOut(calls) => return Ok(calls.make(self.client()?).await),
             Command::Begin { name, call } => return self.begin(name, call).await,
             Command::End(ending) => self.end(ending)?,
+            Command::ReadyIn { name } => {
+                let left = self.client()?.named(name).ready_in();
+                return Ok(json!({ "ready_in_ms": u64::try_from(left.as_nanos().div_ceil(1_000_000))? }));
+            }
+            Command::WaitReady { name, timeout_ms } => {
+                let (circuit, timeout) = (self.client()?.named(name), Duration::from_millis(timeout_ms));
+                return Ok(json!({ "ready": circuit.wait_ready(timeout).await }));
+            }
             Command::Flush => self.client()?.flush().await?,
             Command::Status { name } => {
                 self.client()?.flush().await?;

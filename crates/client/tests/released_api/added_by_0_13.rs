@@ -1,0 +1,19 @@
+//! A program that was written against 0.13.0, and uses the public items that 0.12.0 did not have.
+//! Nothing here is changed to fit a newer client.
+
+use std::time::Duration;
+
+use brama_client::{Circuit, Client, blocking};
+
+#[tokio::test]
+async fn readiness() {
+    let circuit: Circuit = Client::builder()
+        .standalone(true)
+        .connect_lazy()
+        .unwrap()
+        .circuit("a");
+    let left: Duration = circuit.ready_in();
+    assert!(left.is_zero() && circuit.wait_ready(Duration::from_secs(1)).await);
+    let _: fn(&blocking::Circuit) -> Duration = blocking::Circuit::ready_in;
+    let _: fn(&blocking::Circuit, Duration) -> bool = blocking::Circuit::wait_ready;
+}
