@@ -157,12 +157,14 @@ impl PendingOutcomes {
         let is_stale =
             |item: &PendingItem| item.permit.is_none() && item.generation == Some(STALE_GENERATION);
         let mut joined: VecDeque<PendingItem> = VecDeque::new();
+        let is_crowded = self.items.len() >= MAX_SEPARATE;
         for item in self.items.drain(..) {
             if let Some(last) = joined.back_mut()
                 && is_stale(last)
                 && is_stale(&item)
                 && last.has_room(&item.calls.summary)
                 && last.has_room(&item.results.summary)
+                && (is_crowded || last.keeps_details_of(&item))
             {
                 last.add_stale(item);
             } else {
@@ -175,11 +177,12 @@ impl PendingOutcomes {
 
 #[cfg(test)]
 mod tests {
-    use brama_core::Name;
     use brama_core::circuit::StateName;
+    use brama_core::command::ReportItem;
     use brama_core::limits::MAX_CLASSES;
     use brama_core::policy::ClassRule;
     use brama_core::report::Outcome;
+    use brama_core::{CircuitName, Name};
 
     use super::*;
     use crate::admission::tests::{start, status, view};
@@ -310,6 +313,47 @@ mod tests {
         }
         let items = test.items();
         assert_eq!((items.len(), items[0].0.len(), items[0].1), (1, MAX_CLASSES, 20));
+    }
+
+    /// The items after a failure of each of these classes, each in a window of its own.
+    fn old_items(classes: impl Iterator<Item = String>) -> Vec<ReportItem> {
+        let mut test = Test::new();
+        test.policy.failure_count_threshold = 50;
+        let mut now = start();
+        test.pending.end_window(&test.policy, now);
+        for class in classes {
+            test.add(Outcomes {
+                facts: Some(Box::default()),
+                ..Outcomes::failure("boom", Some(Name::new(class)), None)
+            });
+            now += Duration::from_secs(60);
+            test.pending.end_window(&test.policy, now);
+        }
+        let name = CircuitName::new(None, "a").unwrap();
+        let items = test.pending.items.into_iter();
+        items.map(|item| item.into_item(&name)).collect()
+    }
+
+    #[test]
+    fn old_failures_keep_their_classes_and_facts() {
+        let items = old_items(["400", "503", "400"].map(str::to_owned).into_iter());
+        assert_eq!((items.len(), items[0].generation), (1, Some(STALE_GENERATION)));
+        let details = items[0].details.as_ref().unwrap();
+        assert_eq!(details.classes, [("400".into(), 2), ("503".into(), 1)]);
+        let facts: Vec<_> = details.facts.iter().map(|group| group.failures).collect();
+        assert_eq!(facts, [1, 2]);
+    }
+
+    #[test]
+    fn old_failures_lose_classes_only_to_keep_the_queue_short() {
+        for (count, keeps_all) in [(40, true), (3000, false)] {
+            let items = old_items((0..count).map(|n| format!("c{n}")));
+            let details = items.iter().filter_map(|item| item.details.as_ref());
+            let named: usize = details.map(|details| details.classes.len()).sum();
+            let failures: u64 = items.iter().map(|item| item.summary.failures).sum();
+            assert_eq!((named == count, failures), (keeps_all, count as u64));
+            assert!(items.len() <= MAX_SEPARATE);
+        }
     }
 
     #[test]

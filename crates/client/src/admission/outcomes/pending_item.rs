@@ -57,16 +57,11 @@ impl PendingItem {
             add(&mut self.results, &outcomes, keeps_order);
         }
         if let Some(facts) = outcomes.facts {
-            let earlier = self
-                .group_of(outcomes.class.as_ref(), &facts)
-                .map_or(0, |at| self.facts.remove(at).failures);
-            if self.facts.len() < MAX_FACTS {
-                self.facts.push(Group {
-                    class: outcomes.class,
-                    failures: earlier + outcomes.summary.failures,
-                    shared: *facts,
-                });
-            }
+            self.add_facts(Group {
+                class: outcomes.class,
+                failures: outcomes.summary.failures,
+                shared: *facts,
+            });
         }
         // The reason of a slow call does not replace that of a failure.
         if outcomes.reason.is_some() && (outcomes.summary.failures > 0 || !has_failures) {
@@ -75,16 +70,48 @@ impl PendingItem {
         self.retry_after_ms = self.retry_after_ms.max(outcomes.retry_after_ms);
     }
 
-    /// Appends an item. Both count in the totals only.
+    /// Appends an item. Both count in the totals only, so their order is dropped. Classes and facts
+    /// stay as far as they fit, because they say whether a failure was a wrong request.
     pub(in crate::admission) fn add_stale(&mut self, later: Self) {
         for (own, later) in [(&mut self.calls, later.calls), (&mut self.results, later.results)] {
             *own = CallResults {
                 summary: own.summary.then(&later.summary),
+                classes: std::mem::take(&mut own.classes),
                 ..CallResults::default()
             };
+            for (class, failures) in &later.classes {
+                add_class(own, class, *failures);
+            }
+        }
+        for group in later.facts {
+            if group.class.is_none() || self.names(group.class.as_ref()) {
+                self.add_facts(group);
+            }
         }
         self.reason = later.reason.or(self.reason.take());
-        (self.retry_after_ms, self.facts) = (None, Vec::new());
+        self.retry_after_ms = None;
+    }
+
+    /// Whether [`PendingItem::add_stale`] would keep all classes and facts of `later`.
+    pub(in crate::admission) fn keeps_details_of(&self, later: &Self) -> bool {
+        let classes = later.results.classes.iter();
+        let new_classes = classes.filter(|(class, _)| !self.names(Some(class))).count();
+        let is_new = |group: &&Group<Facts>| self.group_of(group.class.as_ref(), &group.shared).is_none();
+        self.results.classes.len() + new_classes <= MAX_CLASSES
+            && self.facts.len() + later.facts.iter().filter(is_new).count() <= MAX_FACTS
+    }
+
+    fn add_facts(&mut self, mut group: Group<Facts>) {
+        if let Some(at) = self.group_of(group.class.as_ref(), &group.shared) {
+            group.failures += self.facts.remove(at).failures;
+        }
+        if self.facts.len() < MAX_FACTS {
+            self.facts.push(group);
+        }
+    }
+
+    fn names(&self, class: Option<&Name>) -> bool {
+        self.results.classes.iter().any(|(known, _)| Some(known) == class)
     }
 
     /// Whether the cluster accepts the item with these outcomes added.
@@ -98,8 +125,7 @@ impl PendingItem {
 
     /// Whether the item can name the class of another failure.
     pub(in crate::admission) fn can_name(&self, class: Option<&Name>) -> bool {
-        let classes = &self.results.classes;
-        classes.len() < MAX_CLASSES || classes.iter().any(|(known, _)| Some(known) == class)
+        self.results.classes.len() < MAX_CLASSES || self.names(class)
     }
 
     /// Whether the item has no entry left for the facts of these outcomes.
@@ -164,12 +190,15 @@ fn add(calls: &mut CallResults, outcomes: &Outcomes, keeps_order: bool) {
     }
     calls.summary = calls.summary.then(&outcomes.summary);
     if let Some(class) = &outcomes.class {
-        let failures = outcomes.summary.failures;
-        if let Some((_, sum)) = calls.classes.iter_mut().find(|(known, _)| known == class) {
-            *sum += failures;
-        } else if calls.classes.len() < MAX_CLASSES {
-            calls.classes.push((class.clone(), failures));
-        }
-        // The failure counts in any case, also without a class.
+        add_class(calls, class, outcomes.summary.failures);
+    }
+}
+
+/// Failures whose class does not fit still count, without a class.
+fn add_class(calls: &mut CallResults, class: &Name, failures: u64) {
+    if let Some((_, sum)) = calls.classes.iter_mut().find(|(known, _)| known == class) {
+        *sum += failures;
+    } else if calls.classes.len() < MAX_CLASSES {
+        calls.classes.push((class.clone(), failures));
     }
 }
