@@ -42,6 +42,8 @@ enum Slot {
     Own(u32),
     /// The call shares the slot of the call inside which it has begun.
     Shared,
+    /// The call has given its slot back after so many microseconds, which are its latency.
+    Returned(u32),
 }
 
 /// Which permit an admitted call holds.
@@ -143,7 +145,7 @@ impl Ticket {
         match self.slot {
             _ if self.is_probe() || self.permit == HeldPermit::OverdueSibling => Inside::Probe,
             Some(Slot::Own(_)) => Inside::Call,
-            Some(Slot::Shared) | None => Inside::Nothing,
+            Some(Slot::Shared | Slot::Returned(_)) | None => Inside::Nothing,
         }
     }
 
@@ -222,6 +224,26 @@ impl Gate {
         }
     }
 
+    /// Ends the measured time of a call that goes on. Returns the ticket for its end.
+    pub(crate) fn stop_timing(
+        &mut self,
+        mut call: Ticket,
+        stalled: impl Fn() -> Stalled,
+        now: Instant,
+    ) -> Ticket {
+        // A slow call keeps its number, by which its end knows that.
+        if !self.end_watch(call, stalled, now) {
+            call.number = None;
+        }
+        if let Some((slot @ (Slot::Own(_) | Slot::Shared), took)) = call.slot.zip(call.age(now)) {
+            if let Slot::Own(period) = slot {
+                self.load.end(period, took, &mut self.random);
+            }
+            call.slot = Some(Slot::Returned(took.as_micros().try_into().unwrap_or(u32::MAX)));
+        }
+        call
+    }
+
     /// Records the end of a call, and returns what it counts as. Each call ends once.
     pub fn end(
         &mut self,
@@ -244,16 +266,21 @@ impl Gate {
             if let Slot::Own(period) = slot {
                 self.load.end(period, took, &mut self.random);
             }
+            let latency = match slot {
+                Slot::Returned(micros) => Some(Duration::from_micros(micros.into())),
+                Slot::Own(_) | Slot::Shared => None,
+            };
             match &mut ending {
-                Ending::Success => self.load.on_success(took),
+                Ending::Success => self.load.on_success(latency.unwrap_or(took)),
                 Ending::Failure(failure) => {
                     if failure.class == Some(class::TIMEOUT) {
-                        if !is_dropped {
+                        // The time of a stream says nothing about the time limit of calls.
+                        if !is_dropped && latency.is_none() {
                             self.load.on_timeout(took);
                         }
                         failure.facts.get_or_insert_default().timeout = true;
                     }
-                    if let Some(facts) = &mut failure.facts {
+                    if let Some(facts) = failure.facts.as_mut().filter(|_| latency.is_none()) {
                         facts.duration_ms = took.as_millis().try_into().unwrap_or(u64::MAX);
                     }
                 }

@@ -162,6 +162,18 @@ impl Circuit {
         Ok(self.try_acquire().await?.into_owned())
     }
 
+    /// As [`Circuit::try_acquire_owned`], for a call that its caller ends after `limit`.
+    ///
+    /// An adaptive circuit learns the limit, and the call waits for the cluster for only a part of
+    /// it, as with [`Circuit::call_within`]. The permit does not end the call: report a timeout
+    /// as a failure of the class `timeout`.
+    ///
+    /// # Errors
+    /// As [`Circuit::try_acquire`].
+    pub async fn try_acquire_owned_within(&self, limit: Duration) -> Result<OwnedPermit, NotMade> {
+        Ok(self.try_acquire_within(Some(limit)).await?.into_owned())
+    }
+
     /// As [`Circuit::try_acquire`], for a call with this time limit.
     #[inline]
     pub(crate) async fn try_acquire_within(&self, limit: Option<Duration>) -> Result<Permit<'_>, NotMade> {

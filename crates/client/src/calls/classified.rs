@@ -3,6 +3,8 @@
 
 use std::error::Error;
 
+use brama_core::limits::MAX_CLASS_BYTES;
+use brama_core::report::meaning::{Facts, MAX_CODES, Meaning};
 use http::{HeaderMap, StatusCode};
 
 use crate::calls::layer::{Classify, HttpStatus, ending_by, forbidden_for_now, with_headers};
@@ -42,6 +44,40 @@ impl HttpStatus {
     {
         HttpStatusAndHeaders { status, headers }
     }
+
+    /// The failure that an HTTP response is, for [`Permit::failed`](crate::Permit::failed).
+    /// `None`: it is a success.
+    ///
+    /// The status and the headers count as for [`HttpStatus`]. `codes` are the provider's error
+    /// codes from the body, the most specific first. Any other 4xx is a failure too if its code is
+    /// known to mean throttling, as DynamoDB's `ThrottlingException` with a 400.
+    ///
+    /// The cluster gets the status, the time to retry, and the first four codes that match
+    /// `[A-Za-z][A-Za-z0-9_.-]{0,63}`. The reason has only the status.
+    pub fn failure_of(status: StatusCode, headers: &HeaderMap, codes: &[String]) -> Option<Failure> {
+        let codes = codes.iter().filter(|code| is_code(code));
+        let facts = Facts {
+            codes: codes.take(MAX_CODES).cloned().collect(),
+            ..Facts::default()
+        };
+        let is_throttled = status.is_client_error() && facts.judge().meaning == Meaning::Throttled;
+        let failure = match is_throttled || Self::of(status) != Classified::Success {
+            true => with_headers(status.to_string(), Some(headers)),
+            false => forbidden_for_now(status, || headers)?,
+        };
+        Some(Failure {
+            codes: facts.codes,
+            ..failure
+        })
+    }
+}
+
+fn is_code(code: &str) -> bool {
+    code.len() <= MAX_CLASS_BYTES
+        && code.starts_with(|first: char| first.is_ascii_alphabetic())
+        && code
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
 }
 
 impl<R, E, S, H> Classify<R, E> for HttpStatusAndHeaders<S, H>

@@ -170,6 +170,17 @@ impl OwnedPermit {
         self.end(classified.into_ending(Failure::new));
     }
 
+    /// Stops the call's clock, for example at the head of a response whose body is a stream.
+    ///
+    /// The time until now is the call's latency. Afterwards the call cannot become slow, and an
+    /// adaptive circuit no longer counts it as running. Its outcome counts as usual, when it is
+    /// reported. A second use changes nothing.
+    pub fn stop_timing(&mut self) {
+        if let Some(key) = self.key {
+            self.cached.stop_timing(key);
+        }
+    }
+
     /// As [`Permit::is_probe`].
     pub fn is_probe(&self) -> bool {
         self.key.is_some_and(CallKey::is_probe)

@@ -45,6 +45,8 @@ pub struct Failure {
     pub(crate) error_type: Option<&'static str>,
     /// The time to retry as a fact, which `honor_retry_after` does not read.
     pub(crate) advised: Option<Duration>,
+    /// The provider's error codes, the most specific first.
+    pub(crate) codes: Vec<String>,
     /// Whether the call is a success unless the circuit is adaptive.
     pub(crate) only_if_adaptive: bool,
 }

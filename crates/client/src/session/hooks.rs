@@ -48,6 +48,7 @@ impl Hooks {
         let without_reason = Failure {
             reason: String::new(),
             class: failure.class.clone(),
+            codes: failure.codes.clone(),
             ..failure
         };
         catch("describe_failure", || hook(circuit, failure)).unwrap_or(without_reason)

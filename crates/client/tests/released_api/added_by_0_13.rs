@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use brama_client::{Circuit, Client, blocking};
+use brama_client::{Circuit, Client, Failure, HttpStatus, OwnedPermit, blocking};
 
 #[tokio::test]
 async fn readiness() {
@@ -16,4 +16,27 @@ async fn readiness() {
     assert!(left.is_zero() && circuit.wait_ready(Duration::from_secs(1)).await);
     let _: fn(&blocking::Circuit) -> Duration = blocking::Circuit::ready_in;
     let _: fn(&blocking::Circuit, Duration) -> bool = blocking::Circuit::wait_ready;
+}
+
+#[tokio::test]
+async fn forwarded_calls() {
+    let circuit = Client::builder()
+        .standalone(true)
+        .connect_lazy()
+        .unwrap()
+        .circuit("a");
+    let mut permit: OwnedPermit = circuit
+        .try_acquire_owned_within(Duration::from_secs(9))
+        .await
+        .unwrap();
+    permit.stop_timing();
+    let of = |code: &str| -> Option<Failure> {
+        HttpStatus::failure_of(
+            http::StatusCode::BAD_REQUEST,
+            &http::HeaderMap::new(),
+            &[code.to_owned()],
+        )
+    };
+    assert_eq!(of("ValidationException"), None);
+    permit.failed(of("ThrottlingException").unwrap());
 }

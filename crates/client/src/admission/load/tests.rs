@@ -147,3 +147,16 @@ fn quick_calls_take_the_fast_path_until_the_next_report() {
     assert!(!circuit.is_fast());
     assert!(closed(1, 1).is_fast(), "without `adaptive`");
 }
+
+#[test]
+fn a_stream_is_neither_latency_nor_a_running_call() {
+    let mut circuit = adaptive();
+    let [mut stream, _other] = [(); 2].map(|()| circuit.admit());
+    for ms in [30, 60_000] {
+        circuit.pass(ms);
+        stream = circuit.gate.stop_timing(stream, Default::default, circuit.now);
+    }
+    circuit.end(stream, Outcome::Success);
+    let load = reported(&mut circuit);
+    assert_eq!((load.running, load.success_us), (1, 30_000));
+}

@@ -120,3 +120,16 @@ fn a_stall_excuses_a_timeout_only_if_it_took_most_of_the_call() {
         );
     }
 }
+
+#[test]
+fn a_call_whose_timing_has_stopped_is_slow_only_if_it_was_before() {
+    for (head_after_ms, expected) in [(999, (1, 0, 0)), (1001, (0, 0, 1))] {
+        let mut circuit = with_limit();
+        let call = circuit.admit();
+        circuit.pass(head_after_ms);
+        let call = circuit.gate.stop_timing(call, Stalled::default, circuit.now);
+        circuit.pass(60_000);
+        circuit.end(call, Outcome::Success);
+        assert_eq!(counted(&mut circuit), expected);
+    }
+}

@@ -253,27 +253,35 @@ impl CachedCircuit {
         };
         let needs_order = !matches!(ending, Ending::Success | Ending::Ignored);
         let (outcome, duration) = self.locked(needs_order, |state, now| {
-            let StoredCall {
-                call,
-                tick,
-                runtime_stalled,
-            } = state.take(key);
-            let stalled = || {
-                // Stalls use the real clock. A test can pause the clock of the gate.
-                let now = Instant::now();
-                let stalled = self.client.stalls.of_process(tick.instant(now), now);
-                // A stall of the process is one of the runtime, too.
-                Stalled {
-                    total: stalled.total.max(runtime_stalled),
-                    ..stalled
-                }
-            };
+            let stored = state.take(key);
+            let (call, stalled) = (stored.call, || self.stalled(stored));
             (state.gate.end(call, ending, stalled, now), call.age(now))
         });
         self.client
             .hooks
             .on_call(&self.name, outcome, duration.unwrap_or_default());
         outcome
+    }
+
+    /// As [`Gate::stop_timing`]. Nothing times a call of the fast path.
+    pub(crate) fn stop_timing(&self, key: CallKey) {
+        if let Location::Stored(index) = key.location() {
+            self.locked(false, |state, now| {
+                let stored = state.calls[index];
+                state.calls[index].call = state.gate.stop_timing(stored.call, || self.stalled(stored), now);
+            });
+        }
+    }
+
+    fn stalled(&self, call: StoredCall) -> Stalled {
+        // Stalls use the real clock. A test can pause the clock of the gate.
+        let now = Instant::now();
+        let stalled = self.client.stalls.of_process(call.tick.instant(now), now);
+        // A stall of the process is one of the runtime, too.
+        Stalled {
+            total: stalled.total.max(call.runtime_stalled),
+            ..stalled
+        }
     }
 
     /// The timer that was set for `at` is due.

@@ -174,6 +174,7 @@ impl ClientState {
         let error_type = failure.error_type;
         let own_class = class::of_reason(&failure.reason);
         let mut facts = facts::of_failure(&failure.reason, own_class.as_deref(), error_type);
+        facts.codes.extend(failure.codes.iter().cloned());
         let refusal =
             facts::databases::refusal(&facts, error_type).map(|text| (failure.reason.clone(), text));
         let mut failure = self.hooks.describe(circuit, failure);
