@@ -25,8 +25,8 @@ const GROUPS: [(&str, &str); 8] = [
         "cluster token webhook backup inspect try-backup restore recover discard",
     ),
     (
-        "Use a circuit from a script",
-        "acquire success failure report watch",
+        "Use a circuit from a script or another program",
+        "acquire success failure report watch proxy",
     ),
     ("Set up a shell", "completions man"),
 ];

@@ -22,6 +22,9 @@ mod shell;
 mod client;
 mod dev;
 
+// The sidecar for programs without a client.
+mod proxy;
+
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -57,6 +60,8 @@ enum Command {
     Config(ConfigCommand),
     #[command(flatten)]
     Client(Box<ClientCommand>),
+    /// Guard the HTTP requests of any program, as a sidecar
+    Proxy(Box<proxy::ProxyArgs>),
     /// Print a script that completes commands and options in a shell
     Completions(shell::Completions),
     /// Write manual pages
@@ -84,6 +89,7 @@ fn main() -> ExitCode {
         Command::Cert(command) => cert::run(command),
         Command::Config(command) => config::run(command),
         Command::Client(command) => client::run(*command),
+        Command::Proxy(args) => proxy::run(*args),
         Command::Completions(args) => shell::completions(&args, Brama::command()),
         Command::Man(args) => shell::man(&args, Brama::command()),
     })

@@ -1,4 +1,4 @@
-//! Sets the limits of the node's process: file descriptors and huge pages.
+//! Sets the limits of the process of a node or a proxy: file descriptors and huge pages.
 
 use brama_node::config::Config;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -25,7 +25,11 @@ pub(crate) fn prepare(config: &mut Config) {
             "the limit of open files is too low for limits.max_connections; raise it (ulimit -n, LimitNOFILE)"
         );
     }
-    // With huge pages, a few used bytes can occupy 2 MiB.
+    disable_huge_pages();
+}
+
+/// With huge pages, a few used bytes can occupy 2 MiB.
+pub(crate) fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
         tracing::debug!(%error, "cannot disable huge pages");

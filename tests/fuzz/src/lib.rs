@@ -13,6 +13,7 @@ mod cursor;
 mod filter;
 mod journal;
 mod policy_file;
+mod proxy;
 mod records;
 mod snapshot;
 mod wire;
@@ -31,7 +32,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub static TARGETS: [Target; 9] = [
+pub static TARGETS: [Target; 10] = [
     wire::TARGET,
     commands::TARGET,
     records::TARGET,
@@ -41,6 +42,7 @@ pub static TARGETS: [Target; 9] = [
     filter::TARGET,
     configuration::TARGET,
     policy_file::TARGET,
+    proxy::TARGET,
 ];
 
 /// The target with this name.

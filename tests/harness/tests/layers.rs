@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// These declare their modules in `lib.rs` from the lowest layer to the highest.
-const LAYERED: [&str; 5] = ["core", "control", "raft", "node", "client"];
+const LAYERED: [&str; 6] = ["core", "control", "raft", "node", "client", "proxy"];
 /// These modules stand outside of the layers.
 const EXEMPT: [&str; 2] = ["old_paths", "testing"];
 

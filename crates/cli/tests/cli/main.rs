@@ -21,6 +21,7 @@ mod odd_names;
 mod offline;
 mod overview;
 mod processes;
+mod proxy;
 mod released_data;
 mod released_interfaces;
 mod security;

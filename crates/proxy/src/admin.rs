@@ -1,0 +1,62 @@
+//! The health check and the metrics, on an address of their own.
+//!
+//! The health check says only that the proxy runs. A restart would help neither an open circuit nor
+//! an unreachable cluster.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brama_client::{Client, Mode};
+use http::header::{CONTENT_TYPE, HeaderValue};
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::caller::Shared;
+use crate::limits::MAX_HEAD_BYTES;
+
+/// A further connection closes the oldest one, so idle ones cannot fail a health check.
+pub(crate) const MAX_CONNECTIONS: usize = 32;
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Answers one request.
+pub(crate) async fn serve(stream: TcpStream, shared: Arc<Shared>, client: Client) {
+    let service =
+        service_fn(|request| std::future::ready(Ok::<_, Infallible>(respond(&request, &shared, &client))));
+    let connection = Builder::new()
+        .keep_alive(false)
+        .half_close(true)
+        .max_buf_size(MAX_HEAD_BYTES)
+        .header_read_timeout(None)
+        .serve_connection(TokioIo::new(stream), service);
+    // The error of a scraper is not the proxy's.
+    let _ = timeout(CONNECTION_TIMEOUT, connection).await;
+}
+
+fn respond(request: &Request<Incoming>, shared: &Shared, client: &Client) -> Response<String> {
+    let reads = [Method::GET, Method::HEAD].contains(request.method());
+    let (status, text) = match request.uri().path() {
+        "/healthz" if reads => (StatusCode::OK, "ok\n".to_owned()),
+        "/metrics" if reads => {
+            let is_connected = client.health().mode == Mode::Connected;
+            (
+                StatusCode::OK,
+                shared.metrics.page(&shared.settings.circuit, is_connected),
+            )
+        }
+        _ => (
+            StatusCode::NOT_FOUND,
+            "this address has GET /healthz and GET /metrics\n".to_owned(),
+        ),
+    };
+    let mut response = Response::new(text);
+    *response.status_mut() = status;
+    let format = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, format);
+    response
+}

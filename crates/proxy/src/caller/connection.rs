@@ -1,0 +1,133 @@
+//! Runs the connection of a caller to its end, with one timer for all its deadlines.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+use std::time::Duration;
+
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use socket2::SockRef;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::caller::socket::Socket;
+use crate::caller::state::State;
+use crate::caller::{Shared, exchange, linger};
+use crate::limits::MAX_HEAD_BYTES;
+
+/// Dropping it reports the running call and closes the connection, also when its task is aborted.
+pub(crate) struct Connection {
+    stream: TcpStream,
+    state: Arc<Mutex<State>>,
+    shared: Arc<Shared>,
+}
+
+impl Connection {
+    pub(crate) fn new(stream: TcpStream, shared: Arc<Shared>) -> Self {
+        shared.metrics.connections.fetch_add(1, Relaxed);
+        // This fails only for a connection that is gone.
+        let _ = stream.set_nodelay(true);
+        Self {
+            stream,
+            state: Arc::default(),
+            shared,
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        if !self.serve().await {
+            return;
+        }
+        let (last_upload, leaves_input) = {
+            let mut state = self.state.lock();
+            (state.last_upload.take(), state.screen.leaves_input())
+        };
+        if leaves_input {
+            linger::close(&mut self.stream).await;
+        } else if let Some(upload) = last_upload {
+            linger::end_output(&mut self.stream).await;
+            let _ = timeout(self.shared.settings.idle_timeout, upload).await;
+        }
+    }
+
+    /// Returns whether the last response is written completely.
+    async fn serve(&mut self) -> bool {
+        let (shared, state, opened_at) = (&self.shared, &self.state, Instant::now());
+        let (reader, writer) = self.stream.split();
+        let stream: &TcpStream = writer.as_ref();
+        let socket = Socket {
+            reader,
+            stream,
+            state,
+            origin: &shared.settings.upstream,
+        };
+        let service = service_fn(|request| {
+            let (shared, state) = (shared.clone(), state.clone());
+            async move { Ok::<_, Infallible>(exchange::respond(shared, state, request).await) }
+        });
+        let mut http = Builder::new()
+            .max_buf_size(MAX_HEAD_BYTES)
+            .header_read_timeout(None)
+            .preserve_header_case(true)
+            .title_case_headers(true)
+            .serve_connection(TokioIo::new(socket), service);
+        let mut reset = pin!(stream.ready(Interest::ERROR));
+        let mut stopping = pin!(shared.stopping.cancelled());
+        let mut timer = pin!(sleep_until(opened_at + shared.settings.idle_timeout));
+        let mut is_stopping = false;
+        poll_fn(|cx| {
+            is_stopping = is_stopping || stopping.as_mut().poll(cx).is_ready();
+            loop {
+                let ended = Pin::new(&mut http).poll(cx);
+                let mut state = state.lock();
+                if matches!(ended, Poll::Ready(Ok(()))) && state.is_between_requests() {
+                    return Poll::Ready(true);
+                }
+                if ended.is_ready() || reset.as_mut().poll(cx).is_ready() {
+                    state.on_caller_gone(Instant::now());
+                    return Poll::Ready(false);
+                }
+                if state.is_cut && !state.has_output {
+                    return Poll::Ready(false);
+                }
+                state.waker.get_or_insert_with(|| cx.waker().clone());
+                // A later deadline does not move the timer. So most requests never touch it.
+                let deadline = state.deadline(&shared.settings, is_stopping, opened_at);
+                if deadline < timer.deadline() || timer.is_elapsed() {
+                    let now = Instant::now();
+                    if deadline <= now {
+                        match state.on_deadline(&shared.settings, now) {
+                            true => continue,
+                            false => return Poll::Ready(false),
+                        }
+                    }
+                    timer.as_mut().reset(deadline);
+                }
+                if timer.as_mut().poll(cx).is_pending() {
+                    return Poll::Pending;
+                }
+            }
+        })
+        .await
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let mut state = self.state.lock();
+        // The task of an upload has the state too, so this breaks a circle.
+        (state.call, state.last_upload, state.waker) = (None, None, None);
+        // For HTTP/1.0, a plain close would be the proper end of a body without a length.
+        if state.is_http_10 && (state.is_cut || state.has_output) {
+            let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+        }
+        self.shared.metrics.connections.fetch_sub(1, Relaxed);
+    }
+}

@@ -1,0 +1,210 @@
+//! Answers one request: with a refusal, a rejection, or the response of the upstream.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use http::header::{self, HeaderMap, HeaderValue};
+use http::{Request, Response, StatusCode, Version};
+use http_body::Body;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use crate::caller::Shared;
+use crate::caller::bodies::{Download, Relay, Source, Upload};
+use crate::caller::state::{Phase, State, Uploaded};
+use crate::limits::{CONTINUE_TIMEOUT, MAX_HEAD_BYTES};
+use crate::message::origin::Target;
+use crate::message::{head, headers, responses};
+use crate::problem::{Kind, Problem};
+
+/// The connection polls this again when it has set [`State::expired`].
+pub(super) async fn respond(
+    shared: Arc<Shared>,
+    state: Arc<Mutex<State>>,
+    request: Request<Incoming>,
+) -> Response<Download> {
+    // hyper reads the rest of a small body with a length, but no further chunks.
+    let is_chunked = request.body().size_hint().exact().is_none();
+    let result = {
+        let mut work = pin!(forward(&shared, &state, request));
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Pending => state
+                .lock()
+                .expired
+                .take()
+                .map_or(Poll::Pending, |problem| Poll::Ready(Err(problem))),
+            result => result,
+        })
+        .await
+    };
+    let mut response = result.unwrap_or_else(|mut problem| {
+        let mut state = state.lock();
+        if state.uploaded == Uploaded::Broken {
+            problem = broken_upload();
+        }
+        state.fail(&problem);
+        shared.metrics.count_error(problem.kind);
+        responses::of_problem(&problem).map(Source::Own)
+    });
+    let mut locked = state.lock();
+    let has_rest = match locked.uploaded {
+        Uploaded::All => false,
+        Uploaded::Nothing if matches!(response.body(), Source::Own(_)) => {
+            is_chunked || locked.screen.is_in_request()
+        }
+        Uploaded::Nothing | Uploaded::Part | Uploaded::Broken => true,
+    };
+    // For HTTP/1.0, only the end of the connection ends a body without a length.
+    let ends_by_close = locked.is_http_10
+        && matches!(response.body(), Source::Upstream(relay) if relay.body.size_hint().exact().is_none());
+    if has_rest || ends_by_close || shared.stopping.is_cancelled() {
+        if locked.is_http_10 {
+            // Otherwise hyper adds `keep-alive`.
+            *response.version_mut() = Version::HTTP_10;
+        }
+        response
+            .headers_mut()
+            .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    (locked.phase, locked.expired, locked.moved_at) = (Phase::Responding, None, Some(Instant::now()));
+    drop(locked);
+    response.map(|source| {
+        let is_empty = matches!(&source, Source::Upstream(relay) if relay.body.is_end_stream());
+        let mut download = Download { source, state };
+        if is_empty {
+            download.finish(Source::Ended);
+        }
+        download
+    })
+}
+
+fn broken_upload() -> Problem {
+    Kind::BadRequest.because("the request's body is incomplete, or its chunks are invalid")
+}
+
+async fn forward(
+    shared: &Arc<Shared>,
+    state: &Arc<Mutex<State>>,
+    request: Request<Incoming>,
+) -> Result<Response<Source>, Problem> {
+    let target = begin(&mut state.lock(), &request)?;
+    let call = match shared.guard.admit().await {
+        Ok(call) => call,
+        Err(rejection) => return Ok(rejection.map(Source::Own)),
+    };
+    state.lock().call = Some(call);
+    let (request, path) = for_upstream(shared, state, request, target);
+    let (mut response, link) = shared.pool.send(request, path).await?;
+    let status = response.status();
+    check_response(status, response.headers_mut())?;
+    if let Some(call) = &mut state.lock().call {
+        call.on_head(status, response.headers(), Instant::now());
+    }
+    headers::remove_private(response.headers_mut());
+    *response.version_mut() = Version::HTTP_11;
+    Ok(response.map(|body| {
+        Source::Upstream(Relay {
+            body,
+            link,
+            shared: shared.clone(),
+            is_success: status.is_success(),
+        })
+    }))
+}
+
+fn begin(state: &mut State, request: &Request<Incoming>) -> Result<Target, Problem> {
+    state.is_http_10 = request.version() == Version::HTTP_10;
+    if !request.body().is_end_stream() {
+        state.uploaded = Uploaded::Nothing;
+    }
+    let target = state.verdict.take().unwrap_or_else(|| Err(head::not_http()))?;
+    match state.screen.is_broken() {
+        true => Err(broken_upload()),
+        false => Ok(target),
+    }
+}
+
+fn for_upstream(
+    shared: &Shared,
+    state: &Arc<Mutex<State>>,
+    request: Request<Incoming>,
+    target: Target,
+) -> (Request<Upload>, Bytes) {
+    let (mut head, body) = request.into_parts();
+    let is_http_11 = std::mem::replace(&mut head.version, Version::HTTP_11) == Version::HTTP_11;
+    let all = &mut head.headers;
+    let wants_trailers = headers::lists(all, header::TE, "trailers");
+    headers::remove_private(all);
+    all.insert(
+        header::HOST,
+        target
+            .host
+            .unwrap_or_else(|| shared.settings.upstream.host_header.clone()),
+    );
+    if wants_trailers {
+        all.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    // Without this header, hyper would drop the body of a GET.
+    if body.size_hint().exact().is_none() {
+        all.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    let asks = is_http_11 && !body.is_end_stream() && headers::lists(all, header::EXPECT, "100-continue");
+    let consent = (asks && state.lock().screen.is_in_request()).then(Arc::<Notify>::default);
+    let upload = Upload {
+        body,
+        state: state.clone(),
+        consent: consent.clone().map(|given| {
+            let patience = CONTINUE_TIMEOUT.min(shared.settings.idle_timeout / 2);
+            Box::pin(async move { _ = timeout(patience, given.notified()).await }) as _
+        }),
+    };
+    let mut request = Request::from_parts(head, upload);
+    if is_http_11 {
+        let state = state.clone();
+        hyper::ext::on_informational(&mut request, move |interim| match &consent {
+            _ if interim.status() != StatusCode::CONTINUE => {
+                pass_interim(&mut state.lock(), interim.status(), interim.headers())
+            }
+            Some(consent) => consent.notify_one(),
+            None => {}
+        });
+    }
+    (request, target.path)
+}
+
+/// An interim response is only a hint, so it is dropped if the caller does not read.
+fn pass_interim(state: &mut State, status: StatusCode, all: &HeaderMap) {
+    if state.phase == Phase::Waiting && !state.has_output && state.splice.waiting() < MAX_HEAD_BYTES {
+        let mut all = all.clone();
+        headers::remove_private(&mut all);
+        state
+            .splice
+            .replace(0, &headers::block(&format!("HTTP/1.1 {status}"), &all));
+        state.wake();
+    }
+}
+
+/// Refuses a response that the caller could not read as the upstream means it.
+fn check_response(status: StatusCode, all: &mut HeaderMap) -> Result<(), Problem> {
+    if status.is_informational() {
+        return Err(Kind::UpstreamFailed.because("the upstream has switched to another protocol"));
+    }
+    let is_chunked = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"chunked");
+    if !all.get_all(header::TRANSFER_ENCODING).iter().all(is_chunked) {
+        return Err(Kind::UpstreamFailed.because("the upstream uses another transfer coding than chunked"));
+    }
+    // hyper accepts a length that is repeated, and writes it once if the header is missing.
+    let mut lengths = all.get_all(header::CONTENT_LENGTH).iter();
+    let is_list = lengths
+        .next()
+        .is_some_and(|first| first.as_bytes().contains(&b','));
+    if is_list || lengths.next().is_some() {
+        all.remove(header::CONTENT_LENGTH);
+    }
+    Ok(())
+}

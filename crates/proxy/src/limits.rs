@@ -1,0 +1,28 @@
+//! The limits that no setting changes.
+
+use std::time::Duration;
+
+/// The largest head of a request or a response, and the size of each buffer for a body.
+pub(crate) const MAX_HEAD_BYTES: usize = 32 * 1024;
+/// The most headers of a message. It is also hyper's limit, unless that allocates for each message.
+pub(crate) const MAX_HEADERS: usize = 100;
+/// The longest time from the first byte of a request's head to its last.
+pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The start of an error's body in which the provider's code is sought.
+pub(crate) const MAX_ERROR_BYTES: usize = 4096;
+
+/// A caller that leaves within this time has changed its mind, and has not waited in vain.
+pub(crate) const EARLY_LEAVE: Duration = Duration::from_millis(250);
+/// The outcome of a failed status or of a probe waits this long for the response's body.
+pub(crate) const URGENT_OUTCOME: Duration = Duration::from_secs(1);
+/// The body of a request with `Expect: 100-continue` waits this long for the upstream's consent.
+pub(crate) const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest life of an unused connection to the upstream. Many servers close theirs after 5 s,
+/// and a request that meets that moment fails.
+pub(crate) const POOL_IDLE: Duration = Duration::from_secs(4);
+/// While the proxy stops, an unused connection stays this long. A request can be on its way.
+pub(crate) const DRAIN_IDLE: Duration = Duration::from_millis(250);
+/// After its last response, the proxy discards the rest of an upload for this long.
+pub(crate) const LINGER: Duration = Duration::from_secs(30);
+/// A pause of this length ends that earlier.
+pub(crate) const LINGER_PAUSE: Duration = Duration::from_secs(2);

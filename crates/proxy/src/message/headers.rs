@@ -1,0 +1,66 @@
+//! Removes the headers that concern only one connection, and writes those that hyper cannot.
+
+use http::header::{self, HeaderMap, HeaderName};
+
+/// Only a rejection has this header.
+pub(crate) const REJECTED: HeaderName = HeaderName::from_static("brama-rejected");
+/// Only the proxy's other errors have this header.
+pub(crate) const ERROR: HeaderName = HeaderName::from_static("brama-error");
+
+/// The items of a list with commas.
+pub(crate) fn items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
+}
+
+/// Whether a header of this name lists `item`.
+pub(crate) fn lists(headers: &HeaderMap, name: HeaderName, item: &str) -> bool {
+    let mut all = headers
+        .get_all(name)
+        .into_iter()
+        .flat_map(|value| items(value.as_bytes()));
+    all.any(|own| own.eq_ignore_ascii_case(item.as_bytes()))
+}
+
+/// Removes the hop-by-hop headers, those that `Connection` names, and the proxy's own.
+pub(crate) fn remove_private(headers: &mut HeaderMap) {
+    let connection = headers.get_all(header::CONNECTION).into_iter();
+    let named = connection.flat_map(|value| items(value.as_bytes()));
+    // Most messages name only this one, and so need no allocation.
+    let named = named.filter(|name| !name.eq_ignore_ascii_case(b"keep-alive"));
+    for name in named.flat_map(HeaderName::from_bytes).collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+    while let Some(name) = headers.keys().find(|name| is_private(name)).cloned() {
+        headers.remove(name);
+    }
+}
+
+fn is_private(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "connection"
+            | "keep-alive"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "proxy-connection"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+            | "brama-rejected"
+            | "brama-error"
+    )
+}
+
+/// A first line, the headers, and an empty line.
+pub(crate) fn block(first_line: &str, headers: &HeaderMap) -> Vec<u8> {
+    let mut bytes = [first_line.as_bytes(), b"\r\n"].concat();
+    for (name, value) in headers {
+        bytes.extend(
+            [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"]
+                .into_iter()
+                .flatten(),
+        );
+    }
+    bytes.extend(b"\r\n");
+    bytes
+}

@@ -1,0 +1,60 @@
+//! The responses that the proxy makes itself.
+
+use brama_client::{NotMade, RejectionCause};
+use bytes::Bytes;
+use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use http::{Response, StatusCode};
+
+use crate::message::headers;
+use crate::problem::Problem;
+
+/// The advice of a circuit that stays open until somebody closes it, as that of `ready_in`.
+const WITHOUT_END_SECS: u64 = 5;
+
+/// Says that nothing was sent. Two of its headers keep the SDKs of OpenAI, Anthropic and Stripe
+/// from sleeping for `Retry-After`.
+pub(crate) fn rejection(cause: RejectionCause, rejected: &NotMade) -> Response<Bytes> {
+    let (code, status) = (cause.name(), StatusCode::SERVICE_UNAVAILABLE);
+    let mut response = json_error(status, "brama_rejected", code, &rejected.to_string());
+    let seconds = rejected.retry_after_secs().unwrap_or(WITHOUT_END_SECS).max(1);
+    let all = response.headers_mut();
+    all.insert(RETRY_AFTER, seconds.into());
+    all.insert(headers::REJECTED, HeaderValue::from_static(code));
+    for name in ["x-should-retry", "stripe-should-retry"] {
+        all.insert(name, HeaderValue::from_static("false"));
+    }
+    response
+}
+
+pub(crate) fn of_problem(problem: &Problem) -> Response<Bytes> {
+    let (status, code) = problem.kind.status_and_code();
+    let mut response = json_error(status, "brama_proxy_error", code, &problem.sentence);
+    response
+        .headers_mut()
+        .insert(headers::ERROR, HeaderValue::from_static(code));
+    response
+}
+
+/// The bytes of the only response of a connection that hyper does not serve.
+pub(crate) fn encoded(problem: &Problem) -> Vec<u8> {
+    let (mut head, body) = of_problem(problem).into_parts();
+    head.headers
+        .insert(http::header::CONTENT_LENGTH, body.len().into());
+    head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    [
+        headers::block(&format!("HTTP/1.1 {}", head.status), &head.headers),
+        body.into(),
+    ]
+    .concat()
+}
+
+fn json_error(status: StatusCode, kind: &str, code: &str, message: &str) -> Response<Bytes> {
+    let message = serde_json::Value::from(message);
+    let body = format!("{{\"error\":{{\"type\":\"{kind}\",\"code\":\"{code}\",\"message\":{message}}}}}\n");
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}

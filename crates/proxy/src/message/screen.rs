@@ -1,0 +1,132 @@
+//! Reads the bytes of a caller before hyper does, one request at a time.
+//!
+//! hyper alone would not do: it drops a `Content-Length` beside `Transfer-Encoding` without a word,
+//! refuses a query with a quote, and gives no reason for a refusal. So hyper gets each head only
+//! after [its judgement](super::head), and with the target `/`. In place of a refused head, it gets
+//! a request without a body, which the proxy answers with the refusal.
+
+use bytes::{Buf, BytesMut};
+
+use crate::limits::MAX_HEAD_BYTES;
+use crate::message::chunks::Body;
+use crate::message::head;
+use crate::message::origin::{Origin, Target};
+use crate::problem::{Kind, Problem};
+
+const STAND_IN: &[u8] = b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n";
+
+#[derive(Debug, Default)]
+pub(crate) struct Screen {
+    /// What the caller has sent, and hyper has not got.
+    input: BytesMut,
+    /// So many bytes of an incomplete head are known not to have its end.
+    searched: usize,
+    /// The bytes of the current head that hyper has not got.
+    head_left: usize,
+    body: Body,
+    has_refused: bool,
+}
+
+impl Screen {
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        self.input.extend_from_slice(bytes);
+    }
+
+    /// The number of bytes that wait.
+    pub(crate) fn waiting(&self) -> usize {
+        self.input.len()
+    }
+
+    /// Whether hyper lacks a part of the current request.
+    pub(crate) fn is_in_request(&self) -> bool {
+        self.head_left > 0 || self.body != Body::Ended
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.body == Body::Broken
+    }
+
+    /// Whether the caller may have sent bytes that nobody will read.
+    pub(crate) fn leaves_input(&self) -> bool {
+        self.has_refused || self.is_in_request() || !self.input.is_empty()
+    }
+
+    /// Begins the next request, if its head is complete. The request before must have ended.
+    pub(crate) fn next_request(&mut self, origin: &Origin) -> Option<Result<Target, Problem>> {
+        if self.has_refused {
+            return None;
+        }
+        let result = self.judge_head(origin).transpose()?;
+        if result.is_err() {
+            self.refuse();
+        }
+        Some(result)
+    }
+
+    /// Replaces the incomplete or refused head by the last request of the connection.
+    pub(crate) fn refuse(&mut self) {
+        *self = Self {
+            input: STAND_IN.into(),
+            head_left: STAND_IN.len(),
+            has_refused: true,
+            ..Self::default()
+        };
+    }
+
+    /// Gives `put` the waiting bytes of the current request, at most `room`. Returns their number.
+    pub(crate) fn take(&mut self, room: usize, put: impl FnOnce(&[u8])) -> usize {
+        let offered = &self.input[..room.min(self.input.len())];
+        let of_head = self.head_left.min(offered.len());
+        self.head_left -= of_head;
+        let taken = of_head + self.body.follow(&offered[of_head..]);
+        put(&offered[..taken]);
+        self.input.advance(taken);
+        taken
+    }
+
+    /// As [`Screen::push`] and [`Screen::take`] while no bytes wait, but the body is not copied.
+    /// Returns how many of the bytes belong to it.
+    pub(crate) fn pass(&mut self, bytes: &[u8]) -> usize {
+        let taken = self.body.follow(bytes);
+        self.push(&bytes[taken..]);
+        taken
+    }
+
+    fn judge_head(&mut self, origin: &Origin) -> Result<Option<Target>, Problem> {
+        // Some callers send an empty line after a body.
+        let blank = self
+            .input
+            .iter()
+            .take_while(|byte| b"\r\n".contains(byte))
+            .count();
+        self.input.advance(blank);
+        // A handshake of TLS has no empty line for which to wait.
+        if self.input.first().is_some_and(|first| !head::is_token(*first)) {
+            return Err(head::not_http());
+        }
+        let Some(length) = self.head_length()? else {
+            return Ok(None);
+        };
+        let head = head::judge(&self.input[..length])?;
+        let target = origin.resolve(&self.input[head.target.clone()])?;
+        // The method moves up to the target's last byte, which becomes the slash.
+        let removed = head.target.len() - 1;
+        self.input.copy_within(..head.target.start, removed);
+        self.input[head.target.end - 1] = b'/';
+        self.input.advance(removed);
+        (self.searched, self.head_left, self.body) = (0, length - removed, head.body);
+        Ok(Some(target))
+    }
+
+    fn head_length(&mut self) -> Result<Option<usize>, Problem> {
+        let input = &self.input[..MAX_HEAD_BYTES.min(self.input.len())];
+        let mut ends = memchr::memchr_iter(b'\n', &input[self.searched..]).map(|at| self.searched + at + 1);
+        let length = ends.find(|end| matches!(input[..*end], [.., b'\n', b'\n'] | [.., b'\n', b'\r', b'\n']));
+        if length.is_none() && input.len() == MAX_HEAD_BYTES {
+            let kib = MAX_HEAD_BYTES / 1024;
+            return Err(Kind::HeadTooLarge.because(format!("the head of the request has over {kib} KiB")));
+        }
+        self.searched = input.len();
+        Ok(length)
+    }
+}
