@@ -13,6 +13,8 @@ pub(crate) const MAX_ERROR_BYTES: usize = 4096;
 
 /// A caller that leaves within this time has changed its mind, and has not waited in vain.
 pub(crate) const EARLY_LEAVE: Duration = Duration::from_millis(250);
+/// A caller that closes its direction during a response has left, if the response pauses this long.
+pub(crate) const UNSURE_END: Duration = Duration::from_millis(250);
 /// The outcome of a failed status or of a probe waits this long for the response's body.
 pub(crate) const URGENT_OUTCOME: Duration = Duration::from_secs(1);
 /// The body of a request with `Expect: 100-continue` waits this long for the upstream's consent.

@@ -2,7 +2,8 @@
 //!
 //! A caller that leaves and one that closes only its own direction both end the input. Only a write
 //! tells them apart, because the first answers it with a reset. So when the input ends before the
-//! response, the socket sends the byte with which every response begins.
+//! response, the socket sends the byte with which every response begins. During a response, the
+//! next piece is that write. If none comes soon, the caller counts as gone.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,7 +16,7 @@ use tokio::net::tcp::ReadHalf;
 use tokio::time::Instant;
 
 use crate::caller::state::{Phase, State};
-use crate::limits::MAX_HEAD_BYTES;
+use crate::limits::{MAX_HEAD_BYTES, UNSURE_END};
 use crate::message::origin::Origin;
 
 pub(super) struct Socket<'a> {
@@ -104,7 +105,7 @@ impl AsyncRead for Socket<'_> {
             match state.phase {
                 _ if !state.has_input_ended => {}
                 Phase::Waiting if !state.has_output => state.splice.replace(1, b"H"),
-                Phase::Responding if state.screen.waiting() == 0 => return Poll::Ready(Ok(())),
+                Phase::Responding if !state.has_output => state.gone_at = Some(Instant::now() + UNSURE_END),
                 _ => {}
             }
         }
@@ -133,7 +134,7 @@ impl AsyncWrite for Socket<'_> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let state = &mut *self.state.lock();
-        state.has_output = true;
+        (state.has_output, state.gone_at) = (true, None);
         let written = ready!(
             state
                 .splice

@@ -56,6 +56,8 @@ pub(super) struct State {
     pub(super) head_began: Option<Instant>,
     /// When the request was complete.
     pub(super) received_at: Option<Instant>,
+    /// When the caller counts as gone, unless a write shows before whether it is.
+    pub(super) gone_at: Option<Instant>,
     /// Why the request gets no response of the upstream any more.
     pub(super) expired: Option<Problem>,
 
@@ -80,6 +82,7 @@ impl State {
     pub(super) fn begin(&mut self, verdict: Result<Target, Problem>, now: Instant) {
         (self.phase, self.verdict, self.uploaded) = (Phase::Waiting, Some(verdict), Uploaded::All);
         (self.moved_at, self.head_began, self.received_at) = (Some(now), None, None);
+        self.gone_at = None;
     }
 
     /// Whether all responses are written.
@@ -98,7 +101,10 @@ impl State {
             }
             (Phase::Idle, None) => idle_at,
             (Phase::Waiting, _) => self.received_at.map_or(idle_at, |at| at + settings.timeout),
-            (Phase::Responding, _) => self.outcome_due_at().map_or(idle_at, |at| at.min(idle_at)),
+            (Phase::Responding, _) => [self.outcome_due_at(), self.gone_at]
+                .into_iter()
+                .flatten()
+                .fold(idle_at, Instant::min),
         }
     }
 
@@ -134,7 +140,7 @@ impl State {
                 true
             }
             Phase::Responding => {
-                if !self.has_output && !self.awaits_caller {
+                if !self.has_output && !self.awaits_caller && self.gone_at.is_none() {
                     self.fail(
                         &Kind::UpstreamTimeout
                             .because(format!("the upstream's response has paused for {idle:?}")),

@@ -137,10 +137,12 @@ fn default_port(is_tls: bool) -> u16 {
     if is_tls { 443 } else { 80 }
 }
 
-/// `None`: the host is empty, or the port is invalid.
+/// `None`: the host or the port is invalid.
 fn port_of(authority: &Authority, is_tls: bool) -> Option<u16> {
     match authority.host() {
         "" => None,
+        // The parser accepts the brackets of IPv6 in any place.
+        host if !host.starts_with('[') && authority.as_str().contains('[') => None,
         host if host == authority.as_str() => Some(default_port(is_tls)),
         _ => authority.port_u16().filter(|port| *port > 0),
     }
@@ -196,7 +198,7 @@ mod tests {
     #[test]
     fn an_upstream_has_only_a_scheme_a_host_a_port_and_a_path() {
         for text in
-            "a:80 ftp://a http:// http://:1 http://a:0 http://a:65536 http://u@a http://a?q http://a#f"
+            "a:80 ftp://a http:// http://:1 http://a[::1]b:1 http://a:0 http://a:65536 http://u@a http://a?q http://a#f"
                 .split(' ')
         {
             assert!(text.parse::<Origin>().is_err(), "{text}");

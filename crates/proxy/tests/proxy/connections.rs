@@ -56,6 +56,22 @@ async fn a_caller_that_closes_only_its_own_direction_has_not_left() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_half_close_that_arrives_during_the_response_does_not_cut_it() {
+    let test = Test::start().await;
+    let (mut caller, mut upstream) = test.begin(GET).await;
+    upstream.send(CHUNKED).await;
+    caller.head().await;
+    caller.0.shutdown().await.unwrap();
+    test.admin_page("/healthz").await;
+    for piece in ["1\na\n", "1\nb\n", "0\n\n"] {
+        upstream.send(piece).await;
+        caller.until(piece).await;
+        pass(Duration::from_secs(5)).await;
+    }
+    assert_eq!(caller.rest().await, "");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stale_connection_is_not_used_and_a_written_request_is_not_repeated() {
     let test = Test::start().await;
     let (mut caller, mut upstream) = test.begin(GET).await;

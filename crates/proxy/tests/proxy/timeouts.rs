@@ -80,6 +80,7 @@ async fn a_caller_that_leaves_during_the_body_changes_no_outcome() {
             .await;
         caller.until("part").await;
         drop(caller);
+        wait(&test, SECOND / 2).await;
         assert_eq!(upstream.rest().await, "");
     }
     test.await_outcomes([1, 1, 0]).await;
