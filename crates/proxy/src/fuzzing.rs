@@ -1,12 +1,13 @@
 //! The parsers of the proxy, for the fuzz targets. Each function panics if a check fails.
 
 use crate::limits::{MAX_ERROR_BYTES, MAX_HEAD_BYTES, MAX_HEADERS};
+use crate::message::division::PLAIN_LINE;
 use crate::message::origin::Origin;
 use crate::message::screen::Screen;
 use crate::message::{error_codes, headers};
 use crate::problem::Problem;
 
-/// The target of a request with the bytes that hyper gets of it, or its refusal.
+/// The start of a request for the upstream with the bytes that hyper gets of it, or its refusal.
 type Screened = Result<(Vec<u8>, Vec<u8>), Problem>;
 
 /// Screens the bytes of a caller. The result must not depend on the size of the reads, and hyper's
@@ -14,27 +15,32 @@ type Screened = Result<(Vec<u8>, Vec<u8>), Problem>;
 pub fn requests(bytes: &[u8], read_size: usize) {
     let whole = screened(bytes, MAX_HEAD_BYTES);
     assert_eq!(whole, screened(bytes, read_size.max(1)));
-    for (target, request) in whole.iter().flatten() {
-        assert!(target.starts_with(b"/") || target == b"*");
-        assert!(target.iter().all(|byte| *byte > b' '));
-        let mut all = [httparse::EMPTY_HEADER; MAX_HEADERS];
-        let mut head = httparse::Request::new(&mut all);
-        assert!(head.parse(request).is_ok_and(|status| status.is_complete()));
-        assert_eq!(head.path, Some("/"));
-        let pairs = head
-            .headers
-            .iter()
-            .map(|header| Some((header.name.parse().ok()?, header.value.try_into().ok()?)));
-        let mut map: http::HeaderMap = pairs
-            .collect::<Option<Vec<(http::HeaderName, http::HeaderValue)>>>()
-            .expect("valid headers")
-            .into_iter()
-            .collect();
-        let framings = ["content-length", "transfer-encoding"].map(|name| map.get_all(name).iter().count());
-        assert!(framings.iter().sum::<usize>() <= 1);
-        headers::remove_private(&mut map);
-        assert!(!map.contains_key("connection") && !map.contains_key("transfer-encoding"));
+    for (start, for_hyper) in whole.iter().flatten() {
+        let is_framing = |name: &&String| ["content-length", "transfer-encoding"].contains(&name.as_str());
+        let (line, rest) = start.split_at(memchr::memchr(b'\n', start).expect("a first line") + 1);
+        let words: Vec<_> = line.split(|byte| *byte == b' ').collect();
+        assert!(matches!(words[..], [_, [b'/', ..] | b"*", b"HTTP/1.1\r\n"]));
+        let names = header_names(&[rest, b"\r\n"].concat());
+        assert_eq!(names.iter().filter(|name| *name == "host").count(), 1);
+        assert!(
+            names
+                .iter()
+                .all(|name| name == "te" || !headers::is_private(name))
+        );
+        let rest = for_hyper.strip_prefix(words[0]).expect("the same method");
+        let own = header_names(&rest[PLAIN_LINE.len()..]);
+        assert!(names.iter().chain(&own).filter(is_framing).count() <= 1);
     }
+}
+
+fn header_names(block: &[u8]) -> Vec<String> {
+    let mut room = [httparse::EMPTY_HEADER; 2 * MAX_HEADERS];
+    let Ok(httparse::Status::Complete((_, all))) = httparse::parse_headers(block, &mut room) else {
+        panic!("invalid headers: {}", block.escape_ascii());
+    };
+    all.iter()
+        .map(|header| header.name.to_ascii_lowercase())
+        .collect()
 }
 
 fn screened(bytes: &[u8], read_size: usize) -> Vec<Screened> {
@@ -47,7 +53,7 @@ fn screened(bytes: &[u8], read_size: usize) -> Vec<Screened> {
                 let Some(verdict) = screen.next_request(&origin) else {
                     break;
                 };
-                requests.push(verdict.map(|target| (target.path.into(), Vec::new())));
+                requests.push(verdict.map(|start| (start.0, Vec::new())));
             }
             let Some(Ok((_, request))) = requests.last_mut() else {
                 return requests;

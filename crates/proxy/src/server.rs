@@ -17,8 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::admin;
-use crate::caller::connection::Connection;
-use crate::caller::{Shared, linger};
+use crate::caller::{Shared, connection, linger};
 use crate::guard::Guard;
 use crate::limits::LINGER_PAUSE;
 use crate::message::responses;
@@ -144,7 +143,7 @@ async fn accept_callers(
         let stream = listener.accept().await;
         while connections.try_join_next().is_some() {}
         if connections.len() < limit {
-            connections.spawn(Connection::new(stream, shared.clone()).run());
+            connection::spawn(stream, shared.clone(), connections);
         } else {
             shared.metrics.count_error(full.kind);
             refusals.spawn(MAX_REFUSALS, refuse(stream, refusal.clone()));

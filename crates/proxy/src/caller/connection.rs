@@ -1,6 +1,5 @@
 //! Runs the connection of a caller to its end, with one timer for all its deadlines.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -15,6 +14,7 @@ use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::caller::socket::Socket;
@@ -23,25 +23,30 @@ use crate::caller::{Shared, exchange, linger};
 use crate::limits::MAX_HEAD_BYTES;
 
 /// Dropping it reports the running call and closes the connection, also when its task is aborted.
-pub(crate) struct Connection {
+struct Connection {
     stream: TcpStream,
     state: Arc<Mutex<State>>,
     shared: Arc<Shared>,
 }
 
-impl Connection {
-    pub(crate) fn new(stream: TcpStream, shared: Arc<Shared>) -> Self {
-        shared.metrics.connections.fetch_add(1, Relaxed);
-        // This fails only for a connection that is gone.
-        let _ = stream.set_nodelay(true);
-        Self {
-            stream,
-            state: Arc::default(),
-            shared,
-        }
-    }
+/// Serves a connection in a new task of `tasks`.
+// This is not generic, so all code of a request is optimized like this crate, and not for size like
+// the command line.
+#[inline(never)]
+pub(crate) fn spawn(stream: TcpStream, shared: Arc<Shared>, tasks: &mut JoinSet<()>) {
+    shared.metrics.connections.fetch_add(1, Relaxed);
+    // This fails only for a connection that is gone.
+    let _ = stream.set_nodelay(true);
+    let connection = Connection {
+        stream,
+        state: Arc::default(),
+        shared,
+    };
+    tasks.spawn(connection.run());
+}
 
-    pub(crate) async fn run(mut self) {
+impl Connection {
+    async fn run(mut self) {
         if !self.serve().await {
             return;
         }
@@ -68,14 +73,10 @@ impl Connection {
             state,
             origin: &shared.settings.upstream,
         };
-        let service = service_fn(|request| {
-            let (shared, state) = (shared.clone(), state.clone());
-            async move { Ok::<_, Infallible>(exchange::respond(shared, state, request).await) }
-        });
+        let service = service_fn(|request| exchange::respond(shared.clone(), state.clone(), request));
         let mut http = Builder::new()
             .max_buf_size(MAX_HEAD_BYTES)
             .header_read_timeout(None)
-            .preserve_header_case(true)
             .title_case_headers(true)
             .serve_connection(TokioIo::new(socket), service);
         let mut reset = pin!(stream.ready(Interest::ERROR));

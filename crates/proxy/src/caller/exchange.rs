@@ -1,11 +1,11 @@
 //! Answers one request: with a refusal, a rejection, or the response of the upstream.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Request, Response, StatusCode, Version};
 use http_body::Body;
@@ -18,7 +18,7 @@ use crate::caller::Shared;
 use crate::caller::bodies::{Download, Relay, Source, Upload};
 use crate::caller::state::{Phase, State, Uploaded};
 use crate::limits::{CONTINUE_TIMEOUT, MAX_HEAD_BYTES};
-use crate::message::origin::Target;
+use crate::message::division::HeadStart;
 use crate::message::{head, headers, responses};
 use crate::problem::{Kind, Problem};
 
@@ -27,7 +27,7 @@ pub(super) async fn respond(
     shared: Arc<Shared>,
     state: Arc<Mutex<State>>,
     request: Request<Incoming>,
-) -> Response<Download> {
+) -> Result<Response<Download>, Infallible> {
     // hyper reads the rest of a small body with a length, but no further chunks.
     let is_chunked = request.body().size_hint().exact().is_none();
     let result = {
@@ -73,14 +73,14 @@ pub(super) async fn respond(
     }
     (locked.phase, locked.expired, locked.moved_at) = (Phase::Responding, None, Some(Instant::now()));
     drop(locked);
-    response.map(|source| {
+    Ok(response.map(|source| {
         let is_empty = matches!(&source, Source::Upstream(relay) if relay.body.is_end_stream());
         let mut download = Download { source, state };
         if is_empty {
             download.finish(Source::Ended);
         }
         download
-    })
+    }))
 }
 
 fn broken_upload() -> Problem {
@@ -92,14 +92,14 @@ async fn forward(
     state: &Arc<Mutex<State>>,
     request: Request<Incoming>,
 ) -> Result<Response<Source>, Problem> {
-    let target = begin(&mut state.lock(), &request)?;
+    let start = begin(&mut state.lock(), &request)?;
     let call = match shared.guard.admit().await {
         Ok(call) => call,
         Err(rejection) => return Ok(rejection.map(Source::Own)),
     };
     state.lock().call = Some(call);
-    let (request, path) = for_upstream(shared, state, request, target);
-    let (mut response, link) = shared.pool.send(request, path).await?;
+    let request = for_upstream(shared, state, request);
+    let (mut response, link) = shared.pool.send(request, &start).await?;
     let status = response.status();
     check_response(status, response.headers_mut())?;
     if let Some(call) = &mut state.lock().call {
@@ -117,42 +117,24 @@ async fn forward(
     }))
 }
 
-fn begin(state: &mut State, request: &Request<Incoming>) -> Result<Target, Problem> {
+fn begin(state: &mut State, request: &Request<Incoming>) -> Result<HeadStart, Problem> {
     state.is_http_10 = request.version() == Version::HTTP_10;
     if !request.body().is_end_stream() {
         state.uploaded = Uploaded::Nothing;
     }
-    let target = state.verdict.take().unwrap_or_else(|| Err(head::not_http()))?;
+    let start = state.verdict.take().unwrap_or_else(|| Err(head::not_http()))?;
     match state.screen.is_broken() {
         true => Err(broken_upload()),
-        false => Ok(target),
+        false => Ok(start),
     }
 }
 
-fn for_upstream(
-    shared: &Shared,
-    state: &Arc<Mutex<State>>,
-    request: Request<Incoming>,
-    target: Target,
-) -> (Request<Upload>, Bytes) {
+/// The request has the target `/`, and only the headers of its connection and its body.
+fn for_upstream(shared: &Shared, state: &Arc<Mutex<State>>, request: Request<Incoming>) -> Request<Upload> {
     let (mut head, body) = request.into_parts();
     let is_http_11 = std::mem::replace(&mut head.version, Version::HTTP_11) == Version::HTTP_11;
     let all = &mut head.headers;
-    let wants_trailers = headers::lists(all, header::TE, "trailers");
-    headers::remove_private(all);
-    all.insert(
-        header::HOST,
-        target
-            .host
-            .unwrap_or_else(|| shared.settings.upstream.host_header.clone()),
-    );
-    if wants_trailers {
-        all.insert(header::TE, HeaderValue::from_static("trailers"));
-    }
-    // Without this header, hyper would drop the body of a GET.
-    if body.size_hint().exact().is_none() {
-        all.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-    }
+    all.remove(header::CONNECTION);
     let asks = is_http_11 && !body.is_end_stream() && headers::lists(all, header::EXPECT, "100-continue");
     let consent = (asks && state.lock().screen.is_in_request()).then(Arc::<Notify>::default);
     let upload = Upload {
@@ -174,7 +156,7 @@ fn for_upstream(
             None => {}
         });
     }
-    (request, target.path)
+    request
 }
 
 /// An interim response is only a hint, so it is dropped if the caller does not read.

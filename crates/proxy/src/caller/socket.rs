@@ -5,7 +5,7 @@
 //! response, the socket sends the byte with which every response begins. During a response, the
 //! next piece is that write. If none comes soon, the caller counts as gone.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -113,10 +113,10 @@ impl AsyncRead for Socket<'_> {
     }
 }
 
-fn write(stream: &TcpStream, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+fn write(stream: &TcpStream, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
     loop {
         ready!(stream.poll_write_ready(cx))?;
-        match stream.try_write_vectored(parts) {
+        match stream.try_write(bytes) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             result => return Poll::Ready(result),
         }
@@ -125,38 +125,27 @@ fn write(stream: &TcpStream, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Pol
 
 impl AsyncWrite for Socket<'_> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
         let state = &mut *self.state.lock();
         (state.has_output, state.gone_at) = (true, None);
         let written = ready!(
             state
                 .splice
-                .poll_write(parts, |parts| write(self.stream, cx, parts))
+                .poll_write(bytes, |bytes| write(self.stream, cx, bytes))
         );
         state.moved_at = Some(Instant::now());
         Poll::Ready(written)
     }
 
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
     /// hyper calls this whenever its buffer is empty.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let state = &mut *self.state.lock();
+        ready!(state.splice.poll_drain(|bytes| write(self.stream, cx, bytes)))?;
         state.has_output = false;
         let can_read = state.phase == Phase::Idle && std::mem::take(&mut state.has_deferred_input);
         if std::mem::take(&mut state.awaits_flush) || can_read {
             cx.waker().wake_by_ref();
         }
-        state.splice.poll_drain(|parts| write(self.stream, cx, parts))
+        Poll::Ready(Ok(()))
     }
 
     /// The owner of the connection decides how it is closed.

@@ -7,7 +7,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::guard::Call;
 use crate::limits::{DRAIN_IDLE, EARLY_LEAVE, HEAD_TIMEOUT};
-use crate::message::origin::Target;
+use crate::message::division::HeadStart;
 use crate::message::screen::Screen;
 use crate::message::splice::Splice;
 use crate::problem::{Kind, Problem};
@@ -43,7 +43,7 @@ pub(super) struct State {
     pub(super) screen: Screen,
     pub(super) splice: Splice,
     /// The screen's verdict on the request that hyper is about to read.
-    pub(super) verdict: Option<Result<Target, Problem>>,
+    pub(super) verdict: Option<Result<HeadStart, Problem>>,
     pub(super) call: Option<Call>,
     pub(super) uploaded: Uploaded,
     /// An upload that goes on after its response has ended.
@@ -79,7 +79,7 @@ pub(super) struct State {
 
 impl State {
     /// A request begins, which hyper reads next.
-    pub(super) fn begin(&mut self, verdict: Result<Target, Problem>, now: Instant) {
+    pub(super) fn begin(&mut self, verdict: Result<HeadStart, Problem>, now: Instant) {
         (self.phase, self.verdict, self.uploaded) = (Phase::Waiting, Some(verdict), Uploaded::All);
         (self.moved_at, self.head_began, self.received_at) = (Some(now), None, None);
         self.gone_at = None;

@@ -1,6 +1,6 @@
 //! Judges the head of a request: its syntax, its framing, and whether the proxy supports it.
 
-use std::ops::Range;
+use httparse::Header;
 
 use crate::limits::MAX_HEADERS;
 use crate::message::chunks::Body;
@@ -9,9 +9,11 @@ use crate::problem::{Kind, Problem};
 
 /// A head that the proxy can forward.
 #[derive(Debug)]
-pub(crate) struct Head {
-    /// The place of the target in the head. The method and a space are before it.
-    pub(crate) target: Range<usize>,
+pub(crate) struct Head<'a> {
+    pub(crate) method: &'a [u8],
+    pub(crate) target: &'a [u8],
+    pub(crate) is_http_11: bool,
+    pub(crate) headers: &'a [Header<'a>],
     pub(crate) body: Body,
 }
 
@@ -24,8 +26,11 @@ pub(crate) fn not_http() -> Problem {
     Kind::BadRequest.because("this is not a request of HTTP/1.1; callers use http://, and the proxy adds TLS")
 }
 
-/// `head`: from the method to the end of the empty line.
-pub(crate) fn judge(head: &[u8]) -> Result<Head, Problem> {
+/// `head`: from the method to the end of the empty line. `room`: for its headers.
+pub(crate) fn judge<'a>(
+    head: &'a [u8],
+    room: &'a mut [Header<'a>; MAX_HEADERS],
+) -> Result<Head<'a>, Problem> {
     let line_end = memchr::memchr(b'\n', head).ok_or_else(not_http)?;
     let line = head[..line_end].strip_suffix(b"\r").unwrap_or(&head[..line_end]);
     let mut words = line.splitn(3, |byte| *byte == b' ');
@@ -48,28 +53,29 @@ pub(crate) fn judge(head: &[u8]) -> Result<Head, Problem> {
             "CONNECT; use http:// in the URL, and the proxy adds TLS",
         ));
     }
-    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-    let headers = match httparse::parse_headers(&head[line_end + 1..], &mut headers) {
+    let headers = match httparse::parse_headers(&head[line_end + 1..], room) {
         Ok(httparse::Status::Complete((_, headers))) => headers,
         Err(httparse::Error::TooManyHeaders) => {
             return Err(Kind::HeadTooLarge.because(format!("the request has over {MAX_HEADERS} headers")));
         }
         _ => return Err(Kind::BadRequest.because("a header of the request is invalid")),
     };
-    let start = method.len() + 1;
     Ok(Head {
-        target: start..start + target.len(),
+        method,
+        target,
+        is_http_11,
+        headers,
         body: judge_headers(headers, is_http_11)?,
     })
 }
 
-fn judge_headers(headers: &[httparse::Header<'_>], is_http_11: bool) -> Result<Body, Problem> {
+fn judge_headers(headers: &[Header<'_>], is_http_11: bool) -> Result<Body, Problem> {
     let ambiguous = || {
         let rule = "it needs one valid Content-Length, or Transfer-Encoding: chunked with HTTP/1.1";
         Kind::BadRequest.because(format!("the length of the request is ambiguous: {rule}"))
     };
     let (mut body, mut hosts) = (None, 0);
-    for httparse::Header { name, value } in headers {
+    for Header { name, value } in headers {
         let is = |known: &str| name.eq_ignore_ascii_case(known);
         let framing = if is("content-length") {
             Body::of_length(length(value).ok_or_else(ambiguous)?)

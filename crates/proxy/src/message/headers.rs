@@ -30,25 +30,26 @@ pub(crate) fn remove_private(headers: &mut HeaderMap) {
     for name in named.flat_map(HeaderName::from_bytes).collect::<Vec<_>>() {
         headers.remove(name);
     }
-    while let Some(name) = headers.keys().find(|name| is_private(name)).cloned() {
+    while let Some(name) = headers.keys().find(|name| is_private(name.as_str())).cloned() {
         headers.remove(name);
     }
 }
 
-fn is_private(name: &HeaderName) -> bool {
-    matches!(
-        name.as_str(),
-        "connection"
-            | "keep-alive"
-            | "proxy-authenticate"
-            | "proxy-authorization"
-            | "proxy-connection"
-            | "te"
-            | "transfer-encoding"
-            | "upgrade"
-            | "brama-rejected"
-            | "brama-error"
-    )
+/// Whether this header never passes the proxy.
+pub(crate) fn is_private(name: &str) -> bool {
+    const NAMES: [&str; 10] = [
+        "connection",
+        "keep-alive",
+        "proxy-authenticate",
+        "proxy-authorization",
+        "proxy-connection",
+        "te",
+        "transfer-encoding",
+        "upgrade",
+        "brama-rejected",
+        "brama-error",
+    ];
+    NAMES.iter().any(|private| private.eq_ignore_ascii_case(name))
 }
 
 /// A first line, the headers, and an empty line.

@@ -1,6 +1,7 @@
 //! Reads and writes the parts of HTTP messages. Nothing here has I/O or a clock.
 
 pub(crate) mod chunks;
+pub(crate) mod division;
 pub(crate) mod error_codes;
 pub(crate) mod head;
 pub(crate) mod headers;

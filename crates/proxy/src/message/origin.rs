@@ -3,7 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bytes::Bytes;
 use http::uri::Authority;
 use http::{HeaderValue, Uri};
 
@@ -41,9 +40,9 @@ pub enum OriginError {
 
 /// Where a request goes.
 #[derive(Debug)]
-pub(crate) struct Target {
-    /// The path and the query for the upstream.
-    pub(crate) path: Bytes,
+pub(crate) struct Target<'a> {
+    /// The path and the query for the upstream, in two parts.
+    pub(crate) path: [&'a [u8]; 2],
     /// The `Host` of an absolute URL. The caller may have signed it in this spelling.
     pub(crate) host: Option<HeaderValue>,
 }
@@ -86,10 +85,10 @@ impl Origin {
     }
 
     /// Finds the target for the upstream. It decodes and normalizes nothing.
-    pub(crate) fn resolve(&self, target: &[u8]) -> Result<Target, Problem> {
+    pub(crate) fn resolve<'a>(&'a self, target: &'a [u8]) -> Result<Target<'a>, Problem> {
         let (path, host) = match target {
-            [b'/', ..] => ([self.base.as_bytes(), target].concat(), None),
-            b"*" => (target.to_vec(), None),
+            [b'/', ..] => ([self.base.as_bytes(), target], None),
+            b"*" => ([&[][..], target], None),
             _ => {
                 let no_target = Kind::BadRequest.because("the request's target is neither a path nor a URL");
                 let (is_tls, rest) = split_scheme(target).ok_or(no_target)?;
@@ -100,10 +99,9 @@ impl Origin {
                     Kind::WrongHost.because(format!("this proxy sends requests only to {name}"))
                 })?;
                 let slash: &[u8] = if path.starts_with(b"/") { b"" } else { b"/" };
-                ([slash, path].concat(), Some(host))
+                ([slash, path], Some(host))
             }
         };
-        let path = path.into();
         Ok(Target { path, host })
     }
 
@@ -157,8 +155,8 @@ mod tests {
         let target = origin
             .resolve(target.as_bytes())
             .map_err(|problem| problem.kind)?;
-        let host = target.host.unwrap_or(origin.host_header);
-        Ok(String::from_utf8([host.as_bytes(), b" ", &target.path].concat()).unwrap())
+        let host = target.host.unwrap_or_else(|| origin.host_header.clone());
+        Ok(String::from_utf8([host.as_bytes(), b" ", &target.path.concat()].concat()).unwrap())
     }
 
     #[test]

@@ -1,16 +1,17 @@
 //! Reads the bytes of a caller before hyper does, one request at a time.
 //!
 //! hyper alone would not do: it drops a `Content-Length` beside `Transfer-Encoding` without a word,
-//! refuses a query with a quote, and gives no reason for a refusal. So hyper gets each head only
-//! after [its judgement](super::head), and with the target `/`. In place of a refused head, it gets
-//! a request without a body, which the proxy answers with the refusal.
+//! refuses a query with a quote, and gives no reason for a refusal. So each head is
+//! [judged](super::head) and [divided](super::division) here. In place of a refused head, hyper
+//! gets a request without a body, which the proxy answers with the refusal.
 
 use bytes::{Buf, BytesMut};
 
-use crate::limits::MAX_HEAD_BYTES;
+use crate::limits::{MAX_HEAD_BYTES, MAX_HEADERS};
 use crate::message::chunks::Body;
+use crate::message::division::{HeadStart, divide};
 use crate::message::head;
-use crate::message::origin::{Origin, Target};
+use crate::message::origin::Origin;
 use crate::problem::{Kind, Problem};
 
 const STAND_IN: &[u8] = b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n";
@@ -21,8 +22,8 @@ pub(crate) struct Screen {
     input: BytesMut,
     /// So many bytes of an incomplete head are known not to have its end.
     searched: usize,
-    /// The bytes of the current head that hyper has not got.
-    head_left: usize,
+    /// What hyper has not got of its part of the current head.
+    head: Vec<u8>,
     body: Body,
     has_refused: bool,
 }
@@ -39,7 +40,7 @@ impl Screen {
 
     /// Whether hyper lacks a part of the current request.
     pub(crate) fn is_in_request(&self) -> bool {
-        self.head_left > 0 || self.body != Body::Ended
+        !self.head.is_empty() || self.body != Body::Ended
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -52,7 +53,7 @@ impl Screen {
     }
 
     /// Begins the next request, if its head is complete. The request before must have ended.
-    pub(crate) fn next_request(&mut self, origin: &Origin) -> Option<Result<Target, Problem>> {
+    pub(crate) fn next_request(&mut self, origin: &Origin) -> Option<Result<HeadStart, Problem>> {
         if self.has_refused {
             return None;
         }
@@ -66,22 +67,23 @@ impl Screen {
     /// Replaces the incomplete or refused head by the last request of the connection.
     pub(crate) fn refuse(&mut self) {
         *self = Self {
-            input: STAND_IN.into(),
-            head_left: STAND_IN.len(),
+            head: STAND_IN.into(),
             has_refused: true,
             ..Self::default()
         };
     }
 
     /// Gives `put` the waiting bytes of the current request, at most `room`. Returns their number.
-    pub(crate) fn take(&mut self, room: usize, put: impl FnOnce(&[u8])) -> usize {
-        let offered = &self.input[..room.min(self.input.len())];
-        let of_head = self.head_left.min(offered.len());
-        self.head_left -= of_head;
-        let taken = of_head + self.body.follow(&offered[of_head..]);
-        put(&offered[..taken]);
-        self.input.advance(taken);
-        taken
+    pub(crate) fn take(&mut self, room: usize, mut put: impl FnMut(&[u8])) -> usize {
+        let of_head = self.head.len().min(room);
+        put(&self.head[..of_head]);
+        self.head.drain(..of_head);
+        let of_body = self
+            .body
+            .follow(&self.input[..self.input.len().min(room - of_head)]);
+        put(&self.input[..of_body]);
+        self.input.advance(of_body);
+        of_head + of_body
     }
 
     /// As [`Screen::push`] and [`Screen::take`] while no bytes wait, but the body is not copied.
@@ -92,7 +94,7 @@ impl Screen {
         taken
     }
 
-    fn judge_head(&mut self, origin: &Origin) -> Result<Option<Target>, Problem> {
+    fn judge_head(&mut self, origin: &Origin) -> Result<Option<HeadStart>, Problem> {
         // Some callers send an empty line after a body.
         let blank = self
             .input
@@ -107,15 +109,12 @@ impl Screen {
         let Some(length) = self.head_length()? else {
             return Ok(None);
         };
-        let head = head::judge(&self.input[..length])?;
-        let target = origin.resolve(&self.input[head.target.clone()])?;
-        // The method moves up to the target's last byte, which becomes the slash.
-        let removed = head.target.len() - 1;
-        self.input.copy_within(..head.target.start, removed);
-        self.input[head.target.end - 1] = b'/';
-        self.input.advance(removed);
-        (self.searched, self.head_left, self.body) = (0, length - removed, head.body);
-        Ok(Some(target))
+        let mut room = [httparse::EMPTY_HEADER; MAX_HEADERS];
+        let head = head::judge(&self.input[..length], &mut room)?;
+        let start = divide(&head, length, origin, &mut self.head)?;
+        (self.searched, self.body) = (0, head.body);
+        self.input.advance(length);
+        Ok(Some(start))
     }
 
     fn head_length(&mut self) -> Result<Option<usize>, Problem> {

@@ -1,9 +1,9 @@
 //! Puts bytes that hyper cannot write among those that it does.
 //!
-//! hyper writes no interim response, no trailer that was not announced, and no target with bytes
-//! that a URL must escape. The owner of a socket adds them while hyper's buffer is empty.
+//! hyper writes no interim response, no trailer that was not announced, and no head that it has not
+//! parsed. The owner of a socket adds them while hyper's buffer is empty.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::task::{Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -32,10 +32,10 @@ impl Splice {
     /// Writes the inserted bytes.
     pub(crate) fn poll_drain(
         &mut self,
-        mut write: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
+        mut write: impl FnMut(&[u8]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<()>> {
         while !self.inserted.is_empty() {
-            match ready!(write(&[IoSlice::new(&self.inserted)]))? {
+            match ready!(write(&self.inserted))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.inserted.advance(written),
             }
@@ -43,18 +43,18 @@ impl Splice {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes bytes of hyper. Those that are left out count as written.
+    /// Writes bytes of hyper. Those after a replaced part only join the inserted ones, so that
+    /// [`Splice::poll_drain`] sends both in one packet.
     pub(crate) fn poll_write(
         &mut self,
-        parts: &[IoSlice<'_>],
-        mut write: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
+        bytes: &[u8],
+        mut write: impl FnMut(&[u8]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_drain(&mut write))?;
-        if self.replaced == 0 {
-            return write(parts);
+        if self.replaced > 0 {
+            self.replace(0, bytes);
+            return Poll::Ready(Ok(bytes.len()));
         }
-        let left_out = self.replaced.min(parts.iter().map(|part| part.len()).sum());
-        self.replaced -= left_out;
-        Poll::Ready(Ok(left_out))
+        ready!(self.poll_drain(&mut write))?;
+        write(bytes)
     }
 }

@@ -1,7 +1,9 @@
 //! Opens connections. It knows only the upstream's address, so no request can go elsewhere.
 
 use std::error::Error;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +21,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tower_service::Service;
 
 use crate::limits::MAX_HEAD_BYTES;
-use crate::message::splice::Splice;
 use crate::problem::{Kind, Problem};
 use crate::settings::{Settings, StartError};
-use crate::upstream::socket::Socket;
+use crate::upstream::socket::{Output, Socket};
 use crate::upstream::tls;
 
 /// The kernel would take megabytes of an upload. The timeout would then begin long before a slow
@@ -42,7 +43,7 @@ pub(crate) struct Connector {
 /// A connection for requests with the body `B`. Dropping it closes the connection.
 pub(crate) struct Link<B> {
     pub(super) sender: SendRequest<B>,
-    pub(super) splice: Arc<Mutex<Splice>>,
+    pub(super) output: Arc<Mutex<Output>>,
     task: AbortOnDropHandle<()>,
 }
 
@@ -119,12 +120,12 @@ async fn begin<B>(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) 
 where
     B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
 {
-    let splice = Arc::<Mutex<Splice>>::default();
+    let output = Arc::<Mutex<Output>>::default();
     let socket = Socket {
         stream,
-        splice: splice.clone(),
+        output: output.clone(),
     };
-    let (sender, connection) = Builder::new()
+    let (sender, mut connection) = Builder::new()
         .max_buf_size(MAX_HEAD_BYTES)
         .max_header_size(MAX_HEAD_BYTES)
         .preserve_header_case(true)
@@ -134,9 +135,15 @@ where
         .handshake(TokioIo::new(socket))
         .await
         .map_err(|error| no_connection(&error))?;
-    // The request or its response gets each error of the connection.
-    let task = AbortOnDropHandle::new(tokio::spawn(async move { _ = connection.await }));
-    Ok(Link { sender, splice, task })
+    let polled = output.clone();
+    let task = AbortOnDropHandle::new(tokio::spawn(poll_fn(move |cx| {
+        polled.lock().is_polled = true;
+        // The request or its response gets each error of the connection.
+        let result = Pin::new(&mut connection).poll(cx).map(drop);
+        polled.lock().is_polled = false;
+        result
+    })));
+    Ok(Link { sender, output, task })
 }
 
 /// Nothing of a request was used yet, so the error can be shown.

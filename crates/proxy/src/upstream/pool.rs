@@ -5,15 +5,14 @@
 use std::collections::VecDeque;
 use std::error::Error;
 
-use bytes::Bytes;
-use http::uri::PathAndQuery;
-use http::{Request, Response, Uri};
+use http::{Request, Response};
 use http_body::Body;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::limits::POOL_IDLE;
+use crate::message::division::{HeadStart, PLAIN_LINE};
 use crate::problem::{Kind, Problem};
 use crate::upstream::connector::{Connector, Link};
 
@@ -34,30 +33,21 @@ where
         }
     }
 
-    /// Sends a request with this path and query, and waits for the head of the response. The caller
-    /// limits the time. The request goes to another connection only if no byte of it was written.
+    /// Sends a request whose head begins with `start`, and waits for the head of the response. The
+    /// caller limits the time. The request takes another connection only if no byte was written.
     pub(crate) async fn send(
         &self,
         mut request: Request<B>,
-        target: Bytes,
+        start: &HeadStart,
     ) -> Result<(Response<Incoming>, Link<B>), Problem> {
-        let path = PathAndQuery::from_maybe_shared(target.clone()).ok();
-        let path = path.filter(|path| path.as_str().len() == target.len());
-        // hyper then writes the target `/`, which the splice replaces with the method.
-        let line = path
-            .is_none()
-            .then(|| [request.method().as_str().as_bytes(), b" ", &target].concat());
-        let replaced = request.method().as_str().len() + " /".len();
-        *request.uri_mut() = path.map_or_else(Uri::default, Uri::from);
+        let first_line = request.method().as_str().len() + PLAIN_LINE.len();
         loop {
             let (mut link, was_free) = match self.take() {
                 Some(link) => (link, true),
                 // Boxed, so that the future of each request is small.
                 None => (Box::pin(self.connector.connect()).await?, false),
             };
-            if let Some(line) = &line {
-                link.splice.lock().replace(replaced, line);
-            }
+            link.output.lock().splice.replace(first_line, &start.0);
             let mut failed = match link.sender.try_send_request(request).await {
                 Ok(response) => return Ok((response, link)),
                 Err(failed) => failed,
@@ -85,7 +75,10 @@ where
     fn take(&self) -> Option<Link<B>> {
         let (now, mut free) = (Instant::now(), self.free.lock());
         let mut newest_first = std::iter::from_fn(|| free.pop_back());
-        newest_first.find_map(|(link, until)| (now < until && link.sender.is_ready()).then_some(link))
+        newest_first.find_map(|(link, until)| {
+            let is_free = now < until && link.sender.is_ready() && link.output.lock().is_written();
+            is_free.then_some(link)
+        })
     }
 }
 

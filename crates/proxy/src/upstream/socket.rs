@@ -1,6 +1,6 @@
 //! A connection to the upstream, as hyper gets it.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,7 +12,25 @@ use crate::message::splice::Splice;
 
 pub(super) struct Socket<S> {
     pub(super) stream: S,
-    pub(super) splice: Arc<Mutex<Splice>>,
+    pub(super) output: Arc<Mutex<Output>>,
+}
+
+/// What the socket has to write.
+#[derive(Default)]
+pub(super) struct Output {
+    pub(super) splice: Splice,
+    /// Whether hyper has bytes that the socket has not taken.
+    is_pending: bool,
+    /// Whether hyper runs, and so may have bytes that the socket has not seen.
+    pub(super) is_polled: bool,
+}
+
+impl Output {
+    /// Whether the next bytes of hyper will be those of a new request. hyper itself takes one while
+    /// it still has the end of an upload, if the response has come early.
+    pub(super) fn is_written(&self) -> bool {
+        !self.is_pending && !self.is_polled
+    }
 }
 
 /// An upstream can answer during an upload, and close. hyper would give up at the failed write,
@@ -40,25 +58,31 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+        let Self { stream, output } = self.get_mut();
+        let mut output = output.lock();
+        output.is_pending = true;
+        unless_failed(
+            output
+                .splice
+                .poll_write(bytes, |bytes| Pin::new(&mut *stream).poll_write(cx, bytes)),
+        )
     }
 
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let Self { stream, splice } = self.get_mut();
-        let write = |parts: &[IoSlice<'_>]| Pin::new(&mut *stream).poll_write_vectored(cx, parts);
-        unless_failed(splice.lock().poll_write(parts, write))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        unless_failed(Pin::new(&mut self.stream).poll_flush(cx))
+    /// hyper calls this whenever its buffer is empty.
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, output } = self.get_mut();
+        let mut output = output.lock();
+        // The start of a head waits until hyper has begun its request.
+        if output.is_pending {
+            ready!(unless_failed(
+                output
+                    .splice
+                    .poll_drain(|bytes| Pin::new(&mut *stream).poll_write(cx, bytes))
+            ))?;
+            ready!(unless_failed(Pin::new(stream).poll_flush(cx)))?;
+            output.is_pending = false;
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// An upstream that reads no more must not delay the end, so this tries only once.

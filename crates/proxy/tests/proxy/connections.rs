@@ -9,7 +9,7 @@ use brama_tls::{Identity, issue};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
@@ -220,4 +220,44 @@ async fn the_end_of_a_stop_cuts_requests_and_blames_nobody() {
     within("the stop", test.running).await.unwrap();
     assert!(waiting.rest().await.is_empty() && old.try_rest().await.is_err());
     assert!(test.failures.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_takes_no_request_while_the_last_upload_is_not_written() {
+    let test = Test::start().await;
+    socket2::SockRef::from(&test.upstream)
+        .set_recv_buffer_size(8192)
+        .unwrap();
+    // With one of these, only the end of the upload does not fit into the kernel's buffers.
+    for length in (96..256).step_by(8).map(|kib| kib * 1024) {
+        let (mut caller, mut upstream) = test
+            .begin(&format!("PUT / HTTP/1.1\nHost: a\nContent-Length: {length}\n\n"))
+            .await;
+        caller.send(&"x".repeat(length)).await;
+        for _ in 0..5 {
+            test.admin_page("/healthz").await;
+        }
+        upstream.send(OK).await;
+        caller.message().await;
+        let next = test.call(GET).await;
+        test.admin_page("/healthz").await;
+        let mut body = Vec::new();
+        within(
+            "the upload",
+            upstream.0.take(length as u64).read_to_end(&mut body),
+        )
+        .await
+        .unwrap();
+        assert!(body.iter().all(|byte| *byte == b'x'), "{length}");
+        drop((caller, next));
+        test.await_metric("connections", "", 0).await;
+        while test.has_connection() {}
+        // The failures of the second request must not open the circuit.
+        test.client
+            .scoped("shop", "bank")
+            .try_acquire()
+            .await
+            .unwrap()
+            .success();
+    }
 }

@@ -17,7 +17,7 @@ async fn only_hop_by_hop_headers_are_removed_and_none_is_added() {
     assert_eq!(
         sorted(&upstream.head().await),
         format!(
-            "AUTHorization: secret|Host: {host}|Te: trailers|X-Empty:|X-Forwarded-For: 10.0.0.1|x-list: 1|x-list: 2"
+            "AUTHorization: secret|Host: {host}|TE: trailers|X-Empty: |X-Forwarded-For: 10.0.0.1|x-list: 1|x-list: 2"
         )
     );
     upstream

@@ -1,0 +1,85 @@
+//! Divides the head of a request between hyper and the upstream.
+//!
+//! hyper gets only what concerns the connection and the body. All other bytes go around it, and so
+//! keep their order and their case. That also saves hyper most of its work for a request.
+
+use httparse::Header;
+
+use crate::message::chunks::Body;
+use crate::message::head::Head;
+use crate::message::headers::{is_private, items};
+use crate::message::origin::Origin;
+use crate::problem::Problem;
+
+/// The start of the head for the upstream: the first line, and most headers. hyper adds the rest.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct HeadStart(pub(crate) Vec<u8>);
+
+/// What follows the method in the first line that hyper reads, and in the one that it writes.
+pub(crate) const PLAIN_LINE: &[u8] = b" / HTTP/1.1\r\n";
+
+/// Appends hyper's head to `for_hyper`. `length`: that of the caller's head.
+pub(crate) fn divide(
+    head: &Head<'_>,
+    length: usize,
+    origin: &Origin,
+    for_hyper: &mut Vec<u8>,
+) -> Result<HeadStart, Problem> {
+    let target = origin.resolve(head.target)?;
+    let ([base, path], host) = (target.path, target.host.as_ref().unwrap_or(&origin.host_header));
+    let mut start = Vec::with_capacity(length + base.len() + host.len());
+    append(
+        &mut start,
+        [
+            head.method,
+            b" ",
+            base,
+            path,
+            b" HTTP/1.1\r\nHost: ",
+            host.as_bytes(),
+            b"\r\n",
+        ],
+    );
+    let line = if head.is_http_11 {
+        PLAIN_LINE
+    } else {
+        b" / HTTP/1.0\r\n"
+    };
+    append(for_hyper, [head.method, line]);
+
+    let connection = head
+        .headers
+        .iter()
+        .filter(|header| header.name.eq_ignore_ascii_case("connection"));
+    let named: Vec<_> = connection.flat_map(|header| items(header.value)).collect();
+    let is_named = |name: &str| named.iter().any(|own| own.eq_ignore_ascii_case(name.as_bytes()));
+    if is_named("close") {
+        for_hyper.extend(b"Connection: close\r\n");
+    } else if !head.is_http_11 && is_named("keep-alive") {
+        for_hyper.extend(b"Connection: keep-alive\r\n");
+    }
+    let mut wants_trailers = false;
+    for Header { name, value } in head.headers {
+        let is = |known: &str| name.eq_ignore_ascii_case(known);
+        wants_trailers |= is("te") && items(value).any(|item| item.eq_ignore_ascii_case(b"trailers"));
+        let to = if is("transfer-encoding") || (is("content-length") && head.body != Body::Ended) {
+            &mut *for_hyper
+        } else if is("host") || is_private(name) || is_named(name) {
+            continue;
+        } else if is("expect") || is("trailer") {
+            &mut *for_hyper
+        } else {
+            &mut start
+        };
+        append(to, [name.as_bytes(), b": ", value, b"\r\n"]);
+    }
+    if wants_trailers {
+        start.extend(b"TE: trailers\r\n");
+    }
+    for_hyper.extend(b"\r\n");
+    Ok(HeadStart(start))
+}
+
+fn append<const N: usize>(to: &mut Vec<u8>, parts: [&[u8]; N]) {
+    parts.into_iter().for_each(|part| to.extend_from_slice(part));
+}
