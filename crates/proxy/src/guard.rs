@@ -129,7 +129,7 @@ impl Guard {
 
 impl Call {
     /// The head of the response has arrived. The time of the body is no latency.
-    pub(crate) fn on_head(&mut self, status: StatusCode, headers: &HeaderMap, now: Instant) {
+    pub(crate) fn on_head(&mut self, status: StatusCode, headers: &HeaderMap) {
         let is_error = status.as_u16() >= 400;
         self.known = match is_error {
             true => Known::Error(Box::new((status, headers.clone(), Vec::new()))),
@@ -137,7 +137,7 @@ impl Call {
         };
         if let Some(permit) = &mut self.permit {
             permit.stop_timing();
-            self.due_at = (is_error || permit.is_probe()).then(|| now + URGENT_OUTCOME);
+            self.due_at = (is_error || permit.is_probe()).then(|| Instant::now() + URGENT_OUTCOME);
         }
     }
 

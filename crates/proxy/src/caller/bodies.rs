@@ -10,7 +10,6 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::caller::Shared;
 use crate::caller::state::{Phase, State, Uploaded};
@@ -94,7 +93,7 @@ impl Download {
         let mut state = self.state.lock();
         state.call = None;
         match state.uploaded {
-            Uploaded::All => relay.shared.pool.give_back(relay.link, Instant::now()),
+            Uploaded::All => relay.shared.pool.give_back(relay.link),
             Uploaded::Part if relay.is_success => state.last_upload = Some(relay.link.into_task()),
             Uploaded::Nothing | Uploaded::Part | Uploaded::Broken => {}
         }

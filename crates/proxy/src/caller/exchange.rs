@@ -23,25 +23,43 @@ use crate::message::{head, headers, responses};
 use crate::problem::{Kind, Problem};
 
 /// The connection polls this again when it has set [`State::expired`].
-pub(super) async fn respond(
+///
+/// hyper moves the future, so the request is boxed before it begins.
+pub(super) fn respond(
     shared: Arc<Shared>,
     state: Arc<Mutex<State>>,
     request: Request<Incoming>,
-) -> Result<Response<Download>, Infallible> {
+) -> impl Future<Output = Result<Response<Download>, Infallible>> {
     // hyper reads the rest of a small body with a length, but no further chunks.
     let is_chunked = request.body().size_hint().exact().is_none();
-    let result = {
-        let mut work = pin!(forward(&shared, &state, request));
-        poll_fn(|cx| match work.as_mut().poll(cx) {
-            Poll::Pending => state
-                .lock()
-                .expired
-                .take()
-                .map_or(Poll::Pending, |problem| Poll::Ready(Err(problem))),
-            result => result,
-        })
-        .await
-    };
+    let start = begin(&mut state.lock(), &request);
+    let request = Box::new(for_upstream(&shared, &state, request));
+    async move {
+        let result = {
+            let mut work = pin!(forward(&shared, &state, start, request));
+            let expired = || {
+                state
+                    .lock()
+                    .expired
+                    .take()
+                    .map_or(Poll::Pending, |problem| Poll::Ready(Err(problem)))
+            };
+            poll_fn(|cx| match work.as_mut().poll(cx) {
+                Poll::Pending => expired(),
+                result => result,
+            })
+            .await
+        };
+        Ok(for_caller(&shared, state, result, is_chunked))
+    }
+}
+
+fn for_caller(
+    shared: &Shared,
+    state: Arc<Mutex<State>>,
+    result: Result<Response<Source>, Problem>,
+    is_chunked: bool,
+) -> Response<Download> {
     let mut response = result.unwrap_or_else(|mut problem| {
         let mut state = state.lock();
         if state.uploaded == Uploaded::Broken {
@@ -73,14 +91,14 @@ pub(super) async fn respond(
     }
     (locked.phase, locked.expired, locked.moved_at) = (Phase::Responding, None, Some(Instant::now()));
     drop(locked);
-    Ok(response.map(|source| {
+    response.map(|source| {
         let is_empty = matches!(&source, Source::Upstream(relay) if relay.body.is_end_stream());
         let mut download = Download { source, state };
         if is_empty {
             download.finish(Source::Ended);
         }
         download
-    }))
+    })
 }
 
 fn broken_upload() -> Problem {
@@ -89,21 +107,21 @@ fn broken_upload() -> Problem {
 
 async fn forward(
     shared: &Arc<Shared>,
-    state: &Arc<Mutex<State>>,
-    request: Request<Incoming>,
+    state: &Mutex<State>,
+    start: Result<HeadStart, Problem>,
+    request: Box<Request<Upload>>,
 ) -> Result<Response<Source>, Problem> {
-    let start = begin(&mut state.lock(), &request)?;
+    let start = start?;
     let call = match shared.guard.admit().await {
         Ok(call) => call,
         Err(rejection) => return Ok(rejection.map(Source::Own)),
     };
     state.lock().call = Some(call);
-    let request = for_upstream(shared, state, request);
     let (mut response, link) = shared.pool.send(request, &start).await?;
     let status = response.status();
     check_response(status, response.headers_mut())?;
     if let Some(call) = &mut state.lock().call {
-        call.on_head(status, response.headers(), Instant::now());
+        call.on_head(status, response.headers());
     }
     headers::remove_private(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;

@@ -37,7 +37,7 @@ where
     /// caller limits the time. The request takes another connection only if no byte was written.
     pub(crate) async fn send(
         &self,
-        mut request: Request<B>,
+        mut request: Box<Request<B>>,
         start: &HeadStart,
     ) -> Result<(Response<Incoming>, Link<B>), Problem> {
         let first_line = request.method().as_str().len() + PLAIN_LINE.len();
@@ -48,20 +48,21 @@ where
                 None => (Box::pin(self.connector.connect()).await?, false),
             };
             link.output.lock().splice.replace(first_line, &start.0);
-            let mut failed = match link.sender.try_send_request(request).await {
+            let sent = link.sender.try_send_request(*request);
+            let mut failed = match sent.await {
                 Ok(response) => return Ok((response, link)),
                 Err(failed) => failed,
             };
             request = match failed.take_message() {
-                Some(unwritten) if was_free => unwritten,
+                Some(unwritten) if was_free => Box::new(unwritten),
                 _ => return Err(no_response(&failed.into_error())),
             };
         }
     }
 
     /// Keeps a connection whose request and response have ended.
-    pub(crate) fn give_back(&self, link: Link<B>, now: Instant) {
-        self.free.lock().push_back((link, now + POOL_IDLE));
+    pub(crate) fn give_back(&self, link: Link<B>) {
+        self.free.lock().push_back((link, Instant::now() + POOL_IDLE));
     }
 
     /// Closes the connections that were unused for too long.
