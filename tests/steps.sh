@@ -7,7 +7,7 @@ fixed_seed=1
 seed=${BRAMA_SEED:-$((RANDOM << 15 | RANDOM))}
 
 # `clients_but [LANGUAGE..]`: prints the folders of all other clients. The program `brama` uses the
-# Rust client only for `dev --demo`.
+# Rust client only for `dev --demo` and `proxy`.
 clients_but() {
   local language
   for language in elixir go java python typescript; do
@@ -22,9 +22,9 @@ pages="$notes README.md docs"
 # The steps install these too, but one installation is quicker than twenty. It also updates no
 # library after a step has passed with it.
 install_packages() {
-  have chromium curl dnsmasq-base faketime gunicorn haproxy iproute2 libnginx-mod-http-echo nftables nginx \
-    nodejs npm openssl pgbouncer postgresql prometheus prometheus-alertmanager python3 python3-venv redis-server \
-    shellcheck uwsgi-plugin-python3 valgrind zstd || true
+  have chromium curl dnsmasq-base faketime gunicorn haproxy iproute2 libnginx-mod-http-echo nats-server nftables \
+    nginx nodejs npm openssl pgbouncer postgresql prometheus prometheus-alertmanager python3 python3-venv \
+    rabbitmq-server redis-server ruby shellcheck uwsgi-plugin-python3 valgrind zstd || true
 }
 
 # `tests_with_programs JOBS PATTERN`: a test skips itself if it misses one of these packages.
@@ -68,6 +68,7 @@ for language in python typescript go elixir; do
   ignores="$pages $(clients_but $language)" step computing $language-lints clients/$language/check lint api
 done
 ignores="$pages $(clients_but go)" step computing servers-lints bench/servers/check lint
+ignores="$pages $(clients_but python go)" step computing queues-lints tests/queues/run lint
 step computing build-old-node build_old_node
 for_rust="$pages $(clients_but rust)"
 needs=build-tool-tests ignores=$for_rust \
@@ -92,7 +93,7 @@ ignores="$notes $(clients_but python)" node_step dashboard tests/dashboard/run
 ignores='' step waiting site tests/site/run
 ignores="$notes $(clients_but)" node_step monitoring tests/monitoring/run
 ignores="$notes $(clients_but)" node_step chart packaging/checks/run chart
-ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring released-tests runtimes
+ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring kafka released-tests runtimes
 # The lints and the tests of a client share their folders.
 after=python-lints ignores="$notes $(clients_but python)" \
   node_step python clients/python/check test released-tests conformance released runtimes
@@ -112,6 +113,8 @@ for language in python typescript go elixir java; do
   ignores="$pages $(clients_but $language)" node_step $language-sdks tests/sdks/run $language
 done
 ignores="$notes $(clients_but python)" node_step sdks-page tests/sdks/python/page
+ignores="$notes $(clients_but python rust)" node_step proxy tests/proxy/run
+after=queues-lints ignores="$pages $(clients_but python go)" node_step queues tests/queues/run
 
 # These use less than one processor, like the steps that follow `programs`.
 needs=build-node after=programs ignores="$pages $(clients_but)" step light openapi tests/openapi/run --phases coverage
@@ -143,6 +146,9 @@ needs=build-faults long_step upgrade-from-release env BUILD=debug scripts/faults
 needs="build-node build-old-node" long_step many-procedures tests/procedures/run --rounds 3 {4..21}
 needs=build-services long_step sdk-fleets tests/sdks/run --fleets
 long_step job-queue tests/sdks/python/jobs
+long_step job-outage tests/sdks/python/outage
+long_step queues-in-full tests/queues/run --long
+long_step kafka-in-full clients/java/check kafka-in-full
 long_step alert-causes tests/monitoring/run --faults
 needs='' long_step all-faults optimized scripts/faults --all --minutes 10
 needs='' long_step soak optimized scripts/soak --minutes 0.7 --rate 1000 --smoke

@@ -41,6 +41,7 @@ jobs:
           - { job: go, steps: go-lints go servers-lints servers go-comparison go-sdks }
           - { job: elixir, steps: elixir-lints elixir elixir-sdks }
           - { job: java, steps: java java-comparison java-sdks }
+          - { job: recipes, steps: proxy queues-lints queues }
           - { job: rust, steps: rust rust-sdks six-languages }
           - { job: project, steps: dependencies packaging-lints scripts }
     steps:
