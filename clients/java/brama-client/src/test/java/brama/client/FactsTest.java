@@ -7,10 +7,12 @@ import brama.client.internal.admission.Gate;
 import brama.client.internal.admission.Handle;
 import brama.client.internal.admission.items.FactCounts;
 import brama.client.internal.admission.items.Outcomes;
+import brama.client.internal.admission.items.Tally;
 import brama.client.internal.api.Guard;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Throwables;
+import brama.client.internal.outcome.Cause;
 import brama.client.internal.outcome.Chains;
 import brama.client.internal.outcome.FailureKind;
 import java.io.FileNotFoundException;
@@ -320,6 +322,48 @@ final class FactsTest {
     };
     assertEquals("[{status:403},{status:403,retry_after_ms:250,failures:2}]", factsOf(errors));
     assertFalse(itemsOf(errors).get(0).has("retry_after_ms"));
+  }
+
+  @Test
+  void oldOutcomesKeepTheClassesAndFactsThatFitIntoAnItem() {
+    Gate gate =
+        gateAfter(
+            Stream.iterate(0, i -> i < 40, i -> i + 1)
+                .map(i -> new Refusal(400 + i / 2, "c" + i / 2))
+                .toArray(Throwable[]::new));
+    for (int generation = 2; generation < 42; generation++) {
+      var cause = new Cause("", "", "Error" + generation % 20, null);
+      var item = gate.recorder.outcomes.itemFor(generation, "", null, cause, 0);
+      item.add(Tally.Kind.FAILURES, 1, cause, false);
+    }
+    gate.recorder.outcomes.expire(Clock.NEVER);
+    var items = gate.recorder.take(true, 0);
+    assertEquals(1, items.size());
+    Json old = Json.parse(Json.write(items.get(0).item()));
+    assertEquals(0, old.integer("generation", -1));
+    assertEquals(80, old.object("summary").integer("failures", 0));
+    assertEquals(16, old.object("classes").map().size());
+    assertEquals(40, old.object("classes").integer("FactsTest$Refusal", 0));
+    assertEquals(2, old.object("classes").integer("Error2", 0));
+    assertEquals(16, old.objects("facts").size());
+    for (Json entry : old.objects("facts")) {
+      assertEquals(2, entry.integer("failures", 0));
+      assertEquals("FactsTest$Refusal", entry.text("class"));
+    }
+  }
+
+  @Test
+  void oldFactsNameNoClassThatTheirItemLacks() {
+    Gate gate = gateAfter(new Refusal(402, "expired_card"));
+    for (int status = 500; status < 516; status++) {
+      var cause = new Cause("", "", String.valueOf(status), null);
+      gate.recorder.outcomes.old().add(Tally.Kind.FAILURES, 1, cause, false);
+    }
+    gate.recorder.outcomes.expire(Clock.NEVER);
+    Json old = gate.recorder.take(true, 0).get(0).item();
+    assertEquals(16, old.object("classes").map().size());
+    assertEquals(1, old.objects("facts").size());
+    assertFalse(old.objects("facts").get(0).has("class"));
   }
 
   @Test

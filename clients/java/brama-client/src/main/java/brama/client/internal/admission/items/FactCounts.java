@@ -47,6 +47,12 @@ public final class FactCounts {
     }
   }
 
+  void addAll(FactCounts other, Tally results) {
+    for (Entry entry : other.entries) {
+      add(results.hasClass(entry.errorClass) ? entry.errorClass : "", entry.facts, entry.failures);
+    }
+  }
+
   @Nullable List<Json> encode() {
     var encoded = new ArrayList<Json>();
     for (Entry entry : entries) {

@@ -154,6 +154,7 @@ public final class Outcomes {
         Item old = old();
         old.summary.addAll(item.summary);
         old.results.addAll(item.results);
+        old.facts.addAll(item.facts, old.results);
         old.hasSlow |= item.hasSlow;
         old.failure = item.failure != null ? item.failure : old.failure;
         waiting.remove();

@@ -84,6 +84,7 @@ public final class Tally {
     add(Kind.SLOW, other.slow, "");
     ignored += other.ignored;
     rejected += other.rejected;
+    other.classes.forEach((errorClass, count) -> countClass(errorClass, count[0]));
   }
 
   Json summary() {
