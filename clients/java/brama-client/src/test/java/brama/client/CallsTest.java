@@ -345,7 +345,7 @@ final class CallsTest {
 
   @Test
   void aTimeoutInterruptsTheCallAndLeavesNoFlag() {
-    try (BramaClient client = standalone().build()) {
+    try (BramaClient client = NoStalls.build(standalone())) {
       Circuit circuit =
           client
               .circuitBuilder("a")
@@ -366,15 +366,13 @@ final class CallsTest {
               });
       assertEquals("late", late);
       assertFalse(Thread.interrupted());
-      // After a stall of the machine, they are ignored.
-      assertEquals(2, outcomes.size());
-      assertFalse(outcomes.contains(Outcome.SUCCESS));
+      assertEquals(List.of(Outcome.FAILURE, Outcome.FAILURE), outcomes);
     }
   }
 
   @Test
   void timeoutsAndCancellationsReachTheWork() throws InterruptedException {
-    try (BramaClient client = standalone().build()) {
+    try (BramaClient client = NoStalls.build(standalone())) {
       Circuit circuit = client.circuit("a");
       var cancelled = new CompletableFuture<String>();
       circuit.callAsync(() -> cancelled).cancel(true);
@@ -391,9 +389,8 @@ final class CallsTest {
                   () -> {
                     throw new IOException();
                   })));
-      assertEquals(4, outcomes.size());
       assertEquals(
-          List.of(Outcome.IGNORED, Outcome.FAILURE), List.of(outcomes.get(0), outcomes.get(3)));
+          List.of(Outcome.IGNORED, Outcome.FAILURE, Outcome.FAILURE, Outcome.FAILURE), outcomes);
     }
   }
 

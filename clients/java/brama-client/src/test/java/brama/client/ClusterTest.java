@@ -201,24 +201,49 @@ final class ClusterTest {
 
   @Test
   void callsThatCannotWaitGetTheirProbe() throws Exception {
-    try (BramaClient client = patient().build()) {
-      Circuit circuit = halfOpen(client.circuit("loop"));
+    try (Client client = NoStalls.build(patient())) {
+      Policy policy = Policy.empty().probeTimeout(HOUR);
+      Circuit circuit = halfOpen(client.circuitBuilder("loop").policy(policy).build());
+      // On a busy machine, a permit can wait long for its call.
+      client.runtime.gates.get(circuit.name()).permits.keepFor = HOUR.toNanos();
       assertInstanceOf(Rejection.class, circuit.admitNow());
       Waiting.until(
           () ->
               circuit.admitNow() instanceof Call call
                   && call.isProbe()
                   && call.succeed() == Outcome.SUCCESS);
-      Waiting.until(() -> circuit.snapshot().state() == State.CLOSED);
-      halfOpen(circuit);
-      // A stall of the machine can cost a call its permit.
-      Waiting.until(
-          () ->
-              circuit
-                  .callAsync(() -> CompletableFuture.completedFuture(true))
-                  .exceptionally(error -> false)
-                  .join());
-      Waiting.until(() -> circuit.snapshot().state() == State.CLOSED);
+      assertEquals(State.CLOSED, circuit.status().join().state());
+
+      Circuit async = halfOpen(client.circuitBuilder("async").policy(policy).build());
+      client.runtime.gates.get(async.name()).permits.keepFor = HOUR.toNanos();
+      assertTrue(async.callAsync(() -> CompletableFuture.completedFuture(true)).join());
+      assertEquals(State.CLOSED, async.status().join().state());
+    }
+  }
+
+  @Test
+  void oldWrongRequestsCountAsSuch() throws Exception {
+    try (Client client = NoStalls.build(patient())) {
+      Circuit circuit =
+          client.circuitBuilder("old outcomes").policy(Policy.empty().adaptive(true)).build();
+      circuit.register().join();
+      circuit.run(() -> {});
+      Gate gate = client.runtime.gates.get(circuit.name());
+      List<Exception> errors =
+          List.of(
+              new FactsTest.Refusal(404, ""),
+              new FactsTest.Refusal(402, "expired_card"),
+              new FactsTest.Refusal(503, ""),
+              new IOException());
+      // With the lock, no report takes an outcome before it is old.
+      gate.change(
+          () -> {
+            errors.forEach(error -> circuit.pastCall(Duration.ZERO).fail(error));
+            gate.recorder.outcomes.expire(Clock.NEVER);
+          });
+      var status = circuit.status().join();
+      assertEquals(4, status.failures());
+      assertEquals(2, new Json(status.data()).integer("wrong_requests", 0));
     }
   }
 

@@ -23,6 +23,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.LongSupplier;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 
@@ -41,6 +42,7 @@ public final class BramaCircuitBreakerRegistry
   private final Function<String, Sharing> sharing;
   private final Predicate<String> sharesTransition;
   private final Predicate<String> showsPauses;
+  private final LongSupplier nanoTime;
   private final Set<String> warnings = ConcurrentHashMap.newKeySet();
 
   private BramaCircuitBreakerRegistry(Builder builder) {
@@ -50,6 +52,7 @@ public final class BramaCircuitBreakerRegistry
     sharing = builder.sharing;
     sharesTransition = builder.sharesTransition;
     showsPauses = builder.showsPauses;
+    nanoTime = builder.nanoTime;
     configurations.putAll(builder.configs);
     getEventPublisher()
         .onEntryRemoved(event -> detach(event.getRemovedEntry()))
@@ -71,6 +74,7 @@ public final class BramaCircuitBreakerRegistry
     private Function<String, Sharing> sharing = name -> Sharing.SHARED;
     private Predicate<String> sharesTransition = name -> true;
     private Predicate<String> showsPauses = name -> true;
+    private LongSupplier nanoTime = System::nanoTime;
 
     private Builder(BramaClient client) {
       this.client = requireNonNull(client);
@@ -128,6 +132,12 @@ public final class BramaCircuitBreakerRegistry
      */
     public Builder showPauses(Predicate<String> shows) {
       showsPauses = requireNonNull(shows);
+      return this;
+    }
+
+    /** Lets a test supply the clock of probes and holds. */
+    Builder nanoTime(LongSupplier nanoTime) {
+      this.nanoTime = nanoTime;
       return this;
     }
 
@@ -227,7 +237,14 @@ public final class BramaCircuitBreakerRegistry
     }
     boolean ownRules = choice == Sharing.SHARED;
     return new SharedBreaker(
-        config, tags, client, circuit, ownRules, showsPauses.test(name), sharesTransition);
+        config,
+        tags,
+        client,
+        circuit,
+        ownRules,
+        showsPauses.test(name),
+        sharesTransition,
+        nanoTime);
   }
 
   /** The start of one process must not change the state of the fleet. */

@@ -17,6 +17,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
+import java.util.function.LongSupplier;
 
 /**
  * The calls of this process in one state, so that sums over processes are right. It counts like a
@@ -45,6 +46,7 @@ final class Meter implements CircuitBreaker.Metrics {
   private final AtomicBoolean slowCallsExceeded = new AtomicBoolean();
   private final LongAdder notPermitted = new LongAdder();
   private final long slow;
+  private final LongSupplier nanoTime;
 
   /** Whether the window can have a failed or slow call. */
   private volatile boolean suspect;
@@ -60,6 +62,16 @@ final class Meter implements CircuitBreaker.Metrics {
       CircuitBreakerConfig rules,
       State state,
       Consumer<CircuitBreakerEvent> exceeded) {
+    this(name, rules, state, exceeded, System::nanoTime);
+  }
+
+  Meter(
+      String name,
+      CircuitBreakerConfig rules,
+      State state,
+      Consumer<CircuitBreakerEvent> exceeded,
+      LongSupplier nanoTime) {
+    this.nanoTime = nanoTime;
     boolean probing = state == State.HALF_OPEN;
     int size =
         probing ? rules.getPermittedNumberOfCallsInHalfOpenState() : rules.getSlidingWindowSize();
@@ -122,19 +134,19 @@ final class Meter implements CircuitBreaker.Metrics {
     } else if (holds() || holds.get() >= (bad ? MOST_HOLDS : 1)) {
       return false;
     }
-    holdUntil = System.nanoTime() + Math.min(wait.toNanos(), HOLD.toNanos());
+    holdUntil = nanoTime.getAsLong() + Math.min(wait.toNanos(), HOLD.toNanos());
     holds.incrementAndGet();
     return true;
   }
 
   /** Returns whether calls are rejected, to give the cluster time to open the circuit. */
   boolean holds() {
-    return holds.get() > 0 && System.nanoTime() - holdUntil < 0;
+    return holds.get() > 0 && nanoTime.getAsLong() - holdUntil < 0;
   }
 
   /** Returns the nanoseconds until the last hold ends. */
   long restOfHold() {
-    return Math.max(holdUntil - System.nanoTime(), 0);
+    return Math.max(holdUntil - nanoTime.getAsLong(), 0);
   }
 
   void countNotPermitted() {

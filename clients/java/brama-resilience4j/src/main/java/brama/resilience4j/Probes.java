@@ -11,6 +11,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -33,7 +34,7 @@ final class Probes {
   record Wait(long askedAt, CompletableFuture<Boolean> end) {}
 
   private static final class Probe {
-    final long admitted = System.nanoTime();
+    final long admitted;
     final Thread thread = Thread.currentThread();
     final Call call;
     final CompletableFuture<Boolean> ended = new CompletableFuture<>();
@@ -44,7 +45,8 @@ final class Probes {
     /** Whether the probe's caller has the call, and ends that itself. */
     boolean owned = true;
 
-    Probe(Call call, Siblings.@Nullable OfProbe siblings) {
+    Probe(Call call, Siblings.@Nullable OfProbe siblings, long admitted) {
+      this.admitted = admitted;
       this.call = call;
       this.siblings = siblings;
     }
@@ -56,6 +58,7 @@ final class Probes {
 
   private final int slots;
   private final long pause;
+  private final LongSupplier nanoTime;
 
   /** The lifetime of a probe without a permit, which keeps no other process waiting. */
   private final long lifetimeWithoutPermit;
@@ -75,7 +78,8 @@ final class Probes {
   private Object period = new Object();
 
   /** {@code wait} is the time for which the breaker stays open. */
-  Probes(CircuitBreakerConfig config, Duration wait) {
+  Probes(CircuitBreakerConfig config, Duration wait, LongSupplier nanoTime) {
+    this.nanoTime = nanoTime;
     slots = config.getPermittedNumberOfCallsInHalfOpenState();
     pause = wait.toNanos();
     lifetimeWithoutPermit =
@@ -83,10 +87,10 @@ final class Probes {
   }
 
   synchronized void add(Call call, boolean hasWaited) {
-    running.add(new Probe(call, rule.onProbe(period, hasWaited)));
+    running.add(new Probe(call, rule.onProbe(period, hasWaited), nanoTime.getAsLong()));
     inUse = true;
     taken++;
-    takenAt = System.nanoTime();
+    takenAt = nanoTime.getAsLong();
   }
 
   synchronized boolean isIdle() {
@@ -126,7 +130,7 @@ final class Probes {
    * waits, or passes when it is overdue. {@code last} is its previous wait.
    */
   synchronized Decision decideSibling(@Nullable Wait last, boolean canWait, Supplier<Call> call) {
-    long now = System.nanoTime();
+    long now = nanoTime.getAsLong();
     long askedAt = last == null ? now : last.askedAt();
     long waited = now - askedAt;
     boolean overdue = !canWait || waited >= OVERDUE_AFTER || canBeInsideProbe();
@@ -159,7 +163,7 @@ final class Probes {
     Probe probe = find(call);
     return probe != null
         && probe.siblings != null
-        && probe.siblings.onProbeCancelled(System.nanoTime());
+        && probe.siblings.onProbeCancelled(nanoTime.getAsLong());
   }
 
   /** Notes a success or a failure, before that changes the state. */
@@ -223,7 +227,7 @@ final class Probes {
     if (!inUse) {
       return null;
     }
-    long start = System.nanoTime() - nanos;
+    long start = nanoTime.getAsLong() - nanos;
     synchronized (this) {
       for (int index = running.size() - 1; index >= 0; index--) {
         Probe probe = running.get(index);
@@ -289,7 +293,7 @@ final class Probes {
   }
 
   private Call addWithoutPlace(Call call) {
-    running.add(new Probe(call, null));
+    running.add(new Probe(call, null, nanoTime.getAsLong()));
     return call;
   }
 
@@ -313,7 +317,7 @@ final class Probes {
     return running.stream().filter(probe -> probe.call.equals(call)).findFirst().orElse(null);
   }
 
-  private static long age(long time) {
-    return System.nanoTime() - time;
+  private long age(long time) {
+    return nanoTime.getAsLong() - time;
   }
 }

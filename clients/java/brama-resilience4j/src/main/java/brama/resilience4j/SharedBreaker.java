@@ -21,6 +21,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.TimeUnit;
+import java.util.function.LongSupplier;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -52,6 +53,7 @@ final class SharedBreaker implements CircuitBreaker {
    * @param ownRules whether {@code config} has the rules of the circuit, also offline
    * @param showsPauses whether the breaker shows its pauses as OPEN
    * @param sharesTransition says by the name whether a transition of this moment goes to the fleet
+   * @param nanoTime the clock of probes and holds
    */
   SharedBreaker(
       CircuitBreakerConfig config,
@@ -60,16 +62,17 @@ final class SharedBreaker implements CircuitBreaker {
       Circuit circuit,
       boolean ownRules,
       boolean showsPauses,
-      Predicate<String> sharesTransition) {
+      Predicate<String> sharesTransition,
+      LongSupplier nanoTime) {
     this.name = circuit.name().identifier();
     this.config = config;
     this.tags = tags;
     clock = Configs.clock(config);
     this.circuit = circuit;
     Duration wait = Configs.firstWait(config);
-    probes = new Probes(config, wait);
+    probes = new Probes(config, wait, nanoTime);
     Pauses pauses = showsPauses ? Pauses.of(circuit) : null;
-    tracker = new Tracker(config, client, circuit, pauses, ownRules, events, probes);
+    tracker = new Tracker(config, client, circuit, pauses, ownRules, events, probes, nanoTime);
     gate = new Gate(circuit, tracker, probes);
     outcomes = new Outcomes(config, circuit, tracker, events, probes, ownRules ? wait : null);
     commands = new Commands(circuit, tracker, events, sharesTransition);

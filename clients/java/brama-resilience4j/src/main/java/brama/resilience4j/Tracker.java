@@ -20,6 +20,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import java.util.function.LongSupplier;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -48,6 +49,7 @@ final class Tracker {
   private final boolean standsInOffline;
   private final Events events;
   private final Probes probes;
+  private final LongSupplier nanoTime;
   private final ReentrantLock lock = new ReentrantLock();
   private volatile Phase phase;
   private volatile boolean awaitsFirstView = true;
@@ -72,7 +74,8 @@ final class Tracker {
       @Nullable Pauses pauses,
       boolean standsInOffline,
       Events events,
-      Probes probes) {
+      Probes probes,
+      LongSupplier nanoTime) {
     this.name = circuit.name().identifier();
     this.rules = Configs.rulesOf(config);
     this.client = client;
@@ -81,6 +84,7 @@ final class Tracker {
     this.standsInOffline = standsInOffline;
     this.events = events;
     this.probes = probes;
+    this.nanoTime = nanoTime;
     lastSnapshot = circuit.snapshot();
     phase = new Phase(State.CLOSED, State.CLOSED, newMeter(State.CLOSED), null);
   }
@@ -336,7 +340,7 @@ final class Tracker {
   }
 
   private Meter newMeter(State state) {
-    return new Meter(name, rules, state, this::exceeded);
+    return new Meter(name, rules, state, this::exceeded, nanoTime);
   }
 
   /** A breaker of this process would open now, so its calls must not wait for the next report. */

@@ -1,5 +1,6 @@
 package brama.resilience4j;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -10,6 +11,7 @@ import brama.client.junit.BramaExtension;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -19,6 +21,7 @@ import org.junit.jupiter.api.extension.ExtendWith;
 @Timeout(120)
 @ExtendWith(BramaExtension.class)
 final class InterruptsTest {
+  private final AtomicLong now = new AtomicLong();
   private CircuitBreaker breaker;
 
   @BeforeEach
@@ -27,22 +30,21 @@ final class InterruptsTest {
     breaker =
         BramaCircuitBreakerRegistry.builder(client)
             .shareTransitions(name -> false)
+            .nanoTime(now::get)
             .build()
             .circuitBreaker("a", config);
     breaker.transitionToOpenState();
   }
 
   @Test
-  void lateInterruptsFailUntilASiblingMayPass() throws Exception {
-    int rounds = 0;
-    // After a stall, the second call is no sibling, so there can be further rounds.
-    while (!beginProbeAndSibling()) {
-      Thread.sleep(260);
+  void lateInterruptsFailUntilASiblingMayPass() {
+    for (int round = 0; round < 3; round++) {
+      assertFalse(beginProbeAndSibling());
+      now.addAndGet(MILLISECONDS.toNanos(251));
       breaker.onError(0, NANOSECONDS, new InterruptedException());
       assertEquals(State.OPEN, breaker.getState());
-      rounds++;
     }
-    assertTrue(rounds >= 3, rounds + " rounds");
+    assertTrue(beginProbeAndSibling());
     breaker.onSuccess(0, NANOSECONDS);
     assertEquals(State.CLOSED, breaker.getState());
   }
@@ -50,16 +52,16 @@ final class InterruptsTest {
   @Test
   void earlyInterruptsOpenItInTheSecondRound() {
     assertFalse(beginProbeAndSibling());
+    now.addAndGet(MILLISECONDS.toNanos(250));
     breaker.onError(0, NANOSECONDS, new InterruptedException());
-    if (breaker.tryAcquirePermission()) { // After a stall, it is open already.
-      var sibling = ((SharedBreaker) breaker).decideAsync();
-      for (int further = 0; further < 20; further++) {
-        sibling = ((SharedBreaker) breaker).decideAsync();
-      }
-      breaker.onError(0, NANOSECONDS, new InterruptedException());
-      assertEquals(State.OPEN, breaker.getState());
-      assertFalse(sibling.join().admitted());
+    assertTrue(breaker.tryAcquirePermission());
+    var sibling = ((SharedBreaker) breaker).decideAsync();
+    for (int further = 0; further < 20; further++) {
+      sibling = ((SharedBreaker) breaker).decideAsync();
     }
+    breaker.onError(0, NANOSECONDS, new InterruptedException());
+    assertEquals(State.OPEN, breaker.getState());
+    assertFalse(sibling.join().admitted());
   }
 
   private boolean beginProbeAndSibling() {

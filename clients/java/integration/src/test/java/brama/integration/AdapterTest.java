@@ -66,6 +66,7 @@ class AdapterTest {
   private static final String SCOPE = "adapter";
   private static final Exception FAILURE = new IllegalStateException("the dependency is down");
 
+  private final BreakerClock clock = new BreakerClock();
   private Logs logs;
   private String name;
   private Link link;
@@ -226,12 +227,12 @@ class AdapterTest {
                 .slidingWindowType(SlidingWindowType.TIME_BASED)
                 .slidingWindowSize(60)
                 .minimumNumberOfCalls(5));
-    long began = System.nanoTime();
+    clock.stop();
     for (int call = 0; call < 5; call++) {
       breaker.onError(0, NANOSECONDS, FAILURE);
     }
-    // Only a stall can outlast the hold.
-    assertTrue(!breaker.tryAcquirePermission() || System.nanoTime() - began > 900_000_000);
+    assertFalse(breaker.tryAcquirePermission());
+    clock.resume();
     await(
         OPEN,
         () -> {
@@ -463,7 +464,8 @@ class AdapterTest {
   private CircuitBreaker join(BramaClient process, CircuitBreakerConfig config, Sharing sharing)
       throws Exception {
     CircuitBreaker joined =
-        BramaCircuitBreakerRegistry.builder(process)
+        clock
+            .registry(process)
             .scope(SCOPE)
             .sharing(any -> sharing)
             .build()

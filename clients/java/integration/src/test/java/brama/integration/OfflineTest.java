@@ -12,7 +12,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import brama.client.BramaClient;
 import brama.integration.Link.Condition;
 import brama.resilience4j.AsyncAdmission;
-import brama.resilience4j.BramaCircuitBreakerRegistry;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import io.github.resilience4j.reactor.circuitbreaker.operator.CircuitBreakerOperator;
@@ -32,6 +31,7 @@ import reactor.core.scheduler.Schedulers;
 class OfflineTest {
   private static final String SCOPE = "offline";
 
+  private final BreakerClock clock = new BreakerClock();
   private Link link;
   private BramaClient client;
   private CircuitBreaker breaker;
@@ -46,11 +46,7 @@ class OfflineTest {
             .permittedNumberOfCallsInHalfOpenState(1)
             .waitDurationInOpenState(Duration.ofHours(1))
             .build();
-    breaker =
-        BramaCircuitBreakerRegistry.builder(client)
-            .scope(SCOPE)
-            .build()
-            .circuitBreaker(name, config);
+    breaker = clock.registry(client).scope(SCOPE).build().circuitBreaker(name, config);
     var circuit = client.circuitBuilder(name).scope(SCOPE).build();
     circuit.open(null, Duration.ofMillis(1)).get();
     await(HALF_OPEN, breaker::getState);
@@ -88,16 +84,13 @@ class OfflineTest {
 
   @Test
   void anInterruptFailsAProbeOnlyWithoutARejectedSibling() {
-    long began = System.nanoTime();
+    clock.stop();
     assertTrue(breaker.tryAcquirePermission());
     assertFalse(breaker.tryAcquirePermission());
     breaker.onError(0, NANOSECONDS, new InterruptedException());
-    // After a stall, the second call is no sibling, or the interrupt is late.
-    if (System.nanoTime() - began < 100_000_000) {
-      assertTrue(breaker.tryAcquirePermission());
-      breaker.onError(0, NANOSECONDS, new InterruptedException());
-      assertEquals(OPEN, breaker.getState());
-    }
+    assertTrue(breaker.tryAcquirePermission());
+    breaker.onError(0, NANOSECONDS, new InterruptedException());
+    assertEquals(OPEN, breaker.getState());
   }
 
   @Test

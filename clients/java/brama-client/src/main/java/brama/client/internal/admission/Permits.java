@@ -21,6 +21,8 @@ public final class Permits {
   /** Until this time, calls are rejected without a request for a permit. */
   long askAt;
 
+  public volatile long keepFor = KEEP_PERMIT;
+
   private final Gate gate;
   private @Nullable Permit permit;
 
@@ -34,7 +36,7 @@ public final class Permits {
     askAt = nextAskAt;
     gate.unansweredAt = NEVER;
     gate.offlineCalls.onOnline();
-    permit = origin == null ? null : new Permit(origin, id, now + KEEP_PERMIT);
+    permit = origin == null ? null : new Permit(origin, id, now + keepFor);
     returnOldPermit(now);
   }
 

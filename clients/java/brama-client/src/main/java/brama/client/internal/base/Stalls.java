@@ -26,6 +26,9 @@ public final class Stalls {
   /** The time of the last standstill. Earlier calls and outcomes are old. */
   public volatile long resumedAt = -NEVER;
 
+  /** A test turns this off, so that a busy machine changes no outcome. */
+  public volatile boolean enabled = true;
+
   private final List<Stall> stalls = new CopyOnWriteArrayList<>();
   private final ReentrantLock lock = new ReentrantLock();
   private final Runnable onResume;
@@ -47,7 +50,7 @@ public final class Stalls {
     lock.lock();
     try {
       long now = Clock.read();
-      if (now - tickedAt >= LATE) {
+      if (enabled && now - tickedAt >= LATE) {
         stalls.add(new Stall(tickedAt + TICK, now));
         if (stalls.size() > KEPT_STALLS) {
           stalls.remove(0);
