@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from clocks import Clock
 
-from brama import Client, Policy, Rejected
+from brama import Circuit, Client, Policy, Rejected
 from brama._admission.late_rounds import LateRounds
 from conformance.expect import until
 from support import fail, half_open, throw
@@ -91,27 +91,30 @@ def test_probes_that_run_together_are_one_round() -> None:
     assert rounds.are_enough()
 
 
-@pytest.mark.parametrize(("fixture", "count"), [("client", 50), ("brama_client", 3)])
-def test_a_group_that_cancels_late_closes_the_circuit(
-    request: pytest.FixtureRequest, fixture: str, count: int
-) -> None:
-    policy = Policy(probe_timeout=600, half_open_successes=2) if fixture == "client" else None
-    circuit = half_open(request.getfixturevalue(fixture).circuit("late", policy))
+async def is_served(circuit: Circuit, count: int) -> bool:
+    """Makes a group of calls that cancels its probe long after a rejection."""
+    rejected = False
 
-    async def is_served() -> bool:
-        rejected = False
+    @circuit
+    async def call() -> None:
+        await asyncio.sleep(0.15)
+        await asyncio.sleep(600 * rejected)
 
-        @circuit
-        async def call() -> None:
-            await asyncio.sleep(0.15)
-            await asyncio.sleep(600 * rejected)
+    try:
+        await asyncio.gather(*(call() for _ in range(count)))
+    except Rejected:
+        rejected = True
+        await asyncio.sleep(0.3)
+    return not rejected  # The end of the loop cancels the probe.
 
-        try:
-            await asyncio.gather(*(call() for _ in range(count)))
-        except Rejected:
-            rejected = True
-            await asyncio.sleep(0.3)
-        return not rejected  # `asyncio.run` cancels the probe.
 
-    until(lambda: asyncio.run(is_served()), True)
+def test_a_group_that_cancels_late_closes_the_circuit(brama_client: Client) -> None:
+    rounds = Rounds(brama_client)
+    assert [rounds.clock.run(is_served(rounds.circuit, 3)) for _ in range(4)] == [False, False, False, True]
+    assert rounds.circuit.status().state == "closed"
+
+
+def test_a_group_that_cancels_late_closes_a_shared_circuit(client: Client) -> None:
+    circuit = half_open(client.circuit("late", Policy(probe_timeout=600, half_open_successes=2)))
+    until(lambda: asyncio.run(is_served(circuit, 50)), True)
     assert circuit.status().state == "closed"

@@ -1,16 +1,16 @@
 """A cancelled block is a timeout only if it has made no progress. Time is virtual here."""
 
 import asyncio
-import selectors
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import closing, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import anyio
 import pytest
 import trio
 import trio.testing
+from clocks import Clock
 
 from brama import Circuit, Client
 from support import totals
@@ -18,25 +18,6 @@ from support import totals
 TIMEOUT, LIMIT = 100, 1000
 FAILURE, IGNORED = (0, 1, 0, 0), (0, 0, 1, 0)
 Work = Callable[[], Awaitable[object]]
-
-
-class Selector(selectors.SelectSelector):
-    """Moves the time forward, and never waits."""
-
-    now = 0.0
-
-    def select(self, timeout: float | None = None) -> Any:
-        self.now += timeout or 0
-        return []
-
-
-class Loop(asyncio.SelectorEventLoop):
-    def __init__(self) -> None:
-        self.selector = Selector()
-        super().__init__(self.selector)
-
-    def time(self) -> float:
-        return self.selector.now
 
 
 @pytest.fixture
@@ -50,9 +31,8 @@ async def enter(circuit: Circuit, block: Work) -> None:
 
 
 def counts_after(circuit: Circuit, block: Work, limit: float = LIMIT) -> tuple[int, ...]:
-    with closing(loop := Loop()), suppress(asyncio.TimeoutError):
-        circuit._gate().shared.now = loop.time
-        loop.run_until_complete(asyncio.wait_for(enter(circuit, block), limit))
+    with suppress(asyncio.TimeoutError):
+        Clock(circuit).run(asyncio.wait_for(enter(circuit, block), limit))
     return totals(circuit)
 
 
@@ -155,10 +135,9 @@ def test_a_driver_that_polls_makes_no_progress(
 def test_a_block_leaves_no_timer(circuit: Circuit) -> None:
     async def main() -> None:
         await enter(circuit, lambda: asyncio.sleep(TIMEOUT))
-        assert all(timer.cancelled() for timer in vars(loop)["_scheduled"])
+        assert all(timer.cancelled() for timer in vars(asyncio.get_running_loop())["_scheduled"])
 
-    with closing(loop := Loop()):
-        loop.run_until_complete(main())
+    Clock(circuit).run(main())
 
 
 @pytest.mark.parametrize("way", ["await", "in_anyio_group"])

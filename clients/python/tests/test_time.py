@@ -2,17 +2,51 @@
 
 import asyncio
 import socket
+import threading
 import time
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack
+from math import ceil, inf
 from typing import Any
 
 import pytest
 import trio
+from clocks import Clock
 from freezegun import freeze_time
 
-from brama import CallTimeout, Client, Policy, Rejected
+from brama import CallTimeout, Circuit, Client, Policy
+from brama._base.clock import real_time
+from brama._base.stalls import Stalls
 from conformance.expect import until
 from support import run, totals
+
+
+class WatchedClock(Clock):
+    """A clock that does the work of the thread that finds stalls. So the process never stalls."""
+
+    def __init__(self, circuit: Circuit) -> None:
+        super().__init__(circuit)
+        self.now = real_time()
+        self.stalls = circuit._gate().shared.stalls
+
+    def advance(self, seconds: float) -> None:
+        """If the code of an event loop calls this, it blocks that loop."""
+        steps = ceil(seconds / 0.05)
+        for _ in range(steps):
+            self.now += seconds / steps
+            self.stalls._tick()
+            self.stalls._find_blockers()
+
+
+@pytest.fixture
+def clock(brama_client: Client, monkeypatch: pytest.MonkeyPatch) -> Iterator[WatchedClock]:
+    clock = WatchedClock(brama_client.circuit("pay"))
+    monkeypatch.setattr("brama._base.stalls.real_time", lambda: clock.now)
+    # This is `Stalls.start` without the thread.
+    clock.stalls._stop, clock.stalls._done = threading.Semaphore(0), threading.Lock()
+    clock.stalls._tick()
+    yield clock
+    clock.stalls.stop(0)
 
 
 @pytest.fixture
@@ -36,17 +70,18 @@ def test_a_timeout_cancels_a_task(brama_client: Client, library: Any) -> None:
     assert circuit.state == "open"
 
 
-def test_a_thread_fails_at_its_timeout_while_it_still_hangs(client: Client) -> None:
+def test_a_thread_fails_at_its_timeout_while_it_still_hangs(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # This client finds no stall, and no delay of the admission excuses a timeout.
+    monkeypatch.setattr(Stalls, "start", lambda _: None)
+    monkeypatch.setattr("brama._admission.ticket._MIN_LOST_SECONDS", inf)
     circuit = client.circuit("hangs", Policy(max_attempts=1))
-
-    def hang() -> str:
-        earlier = sum(totals(circuit))
-        with circuit.guard(timeout=0.05):
-            until(lambda: sum(totals(circuit)), earlier + 1)
-            return circuit.state
-
-    until(hang, "open")  # A stall of the machine makes a call `ignored`.
-    assert totals(circuit)[:2] == (0, 1)
+    circuit.register()
+    circuit.call(int)
+    with circuit.guard(timeout=0.05):
+        until(lambda: circuit.status().state, "open")
+    assert totals(circuit) == (1, 1, 0, 0)
 
 
 @pytest.mark.parametrize(("drop_limit", "counts"), [(None, (0, 1)), (60, (0, 1)), (0.001, (1, 0))])
@@ -66,33 +101,46 @@ def test_a_cancelled_call_fails_after_the_drop_limit(
     assert totals(circuit)[1:3] == counts
 
 
-def test_a_blocked_loop_is_charged_only_to_the_call_that_blocks(client: Client) -> None:
-    victim, culprit = client.circuit("victim", timeout=0.5), client.circuit("culprit", timeout=0.5)
-    assert victim.state == culprit.state == "closed"
+def test_a_blocked_loop_is_charged_only_to_the_call_that_blocks(
+    brama_client: Client, clock: WatchedClock
+) -> None:
+    victim, culprit = (brama_client.circuit(name, timeout=0.5) for name in ("victim", "culprit"))
 
     async def block() -> None:
-        time.sleep(1.5)
+        clock.advance(1.5)
         await asyncio.sleep(60)
 
-    async def main() -> None:
+    async def main() -> list[type]:
         calls = victim.call_async(asyncio.sleep, 60), culprit.call_async(block)
-        assert {type(error) for error in await asyncio.gather(*calls, return_exceptions=True)} == {
-            CallTimeout
-        }
+        return [type(error) for error in await asyncio.gather(*calls, return_exceptions=True)]
 
-    until(lambda: asyncio.run(main()) or culprit.status().failures, 1)
-    assert victim.status().failures == 0
+    assert clock.run(main()) == [CallTimeout, CallTimeout]
+    assert (totals(victim), totals(culprit)) == ((0, 0, 1, 0), (0, 1, 0, 0))
 
 
-def test_a_loop_that_is_blocked_for_a_part_of_a_call_excuses_no_timeout(client: Client) -> None:
-    circuit = client.circuit("busy", Policy(max_attempts=1), timeout=1.5)
+@pytest.mark.parametrize(("seconds", "counts"), [(0.7, (0, 1, 0, 0)), (0.9, (0, 0, 1, 0))])
+def test_a_blocked_loop_excuses_a_timeout_only_if_it_took_most_of_the_call(
+    brama_client: Client, clock: WatchedClock, seconds: float, counts: tuple[int, ...]
+) -> None:
+    circuit = brama_client.circuit("busy", timeout=1.5)
 
     async def main() -> None:
-        asyncio.get_running_loop().call_later(0.1, time.sleep, 0.55)
-        with suppress(CallTimeout, Rejected):
+        asyncio.get_running_loop().call_later(0.15, clock.advance, seconds)
+        with pytest.raises(CallTimeout):
             await circuit.call_async(asyncio.sleep, 60)
 
-    until(lambda: asyncio.run(main()) or circuit.status().state, "open")
+    clock.run(main())
+    assert totals(circuit) == counts
+
+
+def test_the_thread_of_a_client_finds_the_task_that_blocks_a_loop(client: Client) -> None:
+    circuit = client.circuit("blocker")
+
+    async def block() -> None:
+        ticks = circuit._gate().shared.stalls.of_loop(asyncio.get_running_loop())
+        until(lambda: ticks and ticks.blocker, id(asyncio.current_task()))
+
+    asyncio.run(circuit.call_async(block))
 
 
 def test_trio_gets_its_first_view_and_a_probe(client: Client) -> None:
