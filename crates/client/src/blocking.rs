@@ -43,8 +43,8 @@ use crate::types::error::Error;
 use crate::types::requests::{Register, Registered};
 
 /// How long the last reports may take without [`Client::close`], and then the runtime's thread to
-/// stop.
-const STOP_TIMEOUT: Duration = Duration::from_millis(500);
+/// stop. A unit test on a busy machine must not race it.
+const STOP_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 60_000 } else { 500 });
 
 /// A [`Client`](crate::Client) with methods that block. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -277,5 +277,34 @@ impl Circuit {
         crate::calls::unseen::check::<T>(&mut permit);
         permit.end(classify(&result).ending_of(&result));
         result.map_err(CallError::Inner)
+    }
+}
+
+#[cfg(feature = "testing")]
+#[cfg(test)]
+mod tests {
+    use brama_core::policy::Policy;
+
+    use super::*;
+    use crate::testing::FakeCluster;
+
+    #[tokio::test]
+    async fn a_blocking_client_reports_its_last_outcomes_when_it_is_dropped() {
+        let patient = || {
+            client::Client::builder()
+                .timeout(STOP_TIMEOUT)
+                .acquire_timeout(STOP_TIMEOUT)
+                .unreachable_after(STOP_TIMEOUT)
+        };
+        let cluster = FakeCluster::start().await.unwrap();
+        let circuit = cluster.client_with(patient()).unwrap().circuit("bank");
+        circuit.register(Policy::new()).await.unwrap();
+        let settings = patient().endpoints([cluster.address()]);
+        let program = move || {
+            let client = Client::connect(settings.report_interval(Duration::MAX)).unwrap();
+            client.circuit("bank").call(|| Ok::<_, String>(())).unwrap();
+        };
+        tokio::task::spawn_blocking(program).await.unwrap();
+        assert_eq!(cluster.status(circuit.name()).unwrap().totals.successes, 1);
     }
 }

@@ -157,3 +157,70 @@ impl<P: Admitted> Drop for Running<P> {
         self.end_pending();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use brama_core::policy::Policy;
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::base::lost_time::MIN_LOST;
+    use crate::client::Client;
+
+    /// A client that has only the stalls that the test supplies, and the outcomes of its calls.
+    async fn without_stalls() -> (Client, Arc<Mutex<Vec<CallOutcome>>>) {
+        let outcomes = Arc::new(Mutex::new(Vec::new()));
+        let seen = outcomes.clone();
+        // With a drop limit, the client measures each call with the paused clock.
+        let mut settings = Client::builder()
+            .standalone(true)
+            .drop_limit(Duration::from_secs(3600))
+            .on_call(move |_, outcome, _| seen.lock().push(outcome));
+        settings.ignores_deadlines = true;
+        let client = settings.connect().await.unwrap();
+        client.circuit("bank").register(Policy::new()).await.unwrap();
+        (client, outcomes)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_counts_if_other_code_has_blocked_the_runtime_for_a_part_of_it() {
+        for (ms, expected) in [(1400, CallOutcome::Failure), (1600, CallOutcome::Ignored)] {
+            let (client, outcomes) = without_stalls().await;
+            let circuit = client.circuit("bank");
+            let call = circuit.call_within(Duration::from_secs(3), pending::<Result<(), String>>());
+            let blocks = async {
+                let from = Instant::now();
+                // A call looks for stalls only if it was pending for so much real time.
+                std::thread::sleep(MIN_LOST);
+                client
+                    .state()
+                    .stalls
+                    .supply(from, from + Duration::from_millis(ms));
+            };
+            let (result, ()) = tokio::join!(biased; call, blocks);
+            result.unwrap_err();
+            assert_eq!(*outcomes.lock(), [expected], "a stall of {ms} ms");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timeout_counts_if_the_call_itself_has_blocked_the_runtime() {
+        let (client, outcomes) = without_stalls().await;
+        let (circuit, limit) = (client.circuit("bank"), Duration::from_millis(50));
+        let blocks = async {
+            let from = Instant::now();
+            std::thread::sleep(limit);
+            client.state().stalls.supply(from, Instant::now());
+            pending::<Result<(), String>>().await
+        };
+        // A call looks for stalls only if it was pending for so much real time.
+        let delays = async { std::thread::sleep(MIN_LOST) };
+        let (result, ()) = tokio::join!(biased; circuit.call_within(limit, blocks), delays);
+        result.unwrap_err();
+        assert_eq!(*outcomes.lock(), [CallOutcome::Failure]);
+    }
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
-use brama_client::{CallError, Circuit, Client, ClientBuilder, Policy, blocking};
+use brama_client::{CallError, Circuit, Client, ClientBuilder, Policy};
 use http::header::RETRY_AFTER;
 use http::{Response, StatusCode};
 use opentelemetry::KeyValue;
@@ -16,7 +16,7 @@ use opentelemetry_sdk::metrics::exporter::PushMetricExporter;
 use opentelemetry_sdk::metrics::{SdkMeterProvider, Temporality};
 use parking_lot::Mutex;
 
-use crate::support::{patient, within};
+use crate::support::patient;
 
 fn with_metrics(meter: &Meter) -> ClientBuilder {
     let bounds = vec![0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -136,25 +136,6 @@ async fn a_hook_that_panics_or_hangs_stops_no_call_and_no_report() {
     cluster.settle().await;
     let status = cluster.status(circuit.name()).unwrap();
     assert_eq!((status.totals.failures, status.last_reason), (1, None));
-}
-
-#[tokio::test]
-async fn a_blocking_client_reports_its_last_outcomes_when_it_is_dropped() {
-    let cluster = FakeCluster::start().await.unwrap();
-    let circuit = cluster.client_with(patient()).unwrap().circuit("bank");
-    circuit.register(Policy::new()).await.unwrap();
-    within("an outcome", async {
-        // A busy machine can take longer than the client waits.
-        while cluster.status(circuit.name()).unwrap().totals.successes == 0 {
-            let settings = patient().endpoints([cluster.address()]);
-            let program = move || {
-                let client = blocking::Client::connect(settings.report_interval(Duration::MAX)).unwrap();
-                client.circuit("bank").call(|| Ok::<_, String>(())).unwrap();
-            };
-            tokio::task::spawn_blocking(program).await.unwrap();
-        }
-    })
-    .await;
 }
 
 fn unavailable<E: Display>(circuit: &Circuit, error: &CallError<E>) -> Option<Response<String>> {

@@ -2,13 +2,13 @@
 
 use std::future::pending;
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use brama_client::{CallOutcome, Circuit, Client, ClientBuilder, Policy, StateName};
 use brama_harness::ports::Port;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{Cluster, LONG, Outcomes, TIMEOUT, fragile, within};
+use crate::support::{Cluster, LONG, Outcomes, fragile, within};
 
 async fn works() -> Result<(), String> {
     Ok(())
@@ -134,34 +134,4 @@ async fn a_timeout_is_ignored_if_other_code_has_blocked_the_runtime() {
     let mut seen = outcomes.take();
     seen.sort_by_key(|outcome| outcome.name());
     assert_eq!(seen, [CallOutcome::Failure, CallOutcome::Ignored]);
-}
-
-#[tokio::test]
-async fn a_timeout_counts_if_other_code_has_blocked_the_runtime_for_a_part_of_it() {
-    let (circuit, outcomes) = standalone().await;
-    let began = Instant::now();
-    // A busy machine can stall the process for longer.
-    while outcomes.take() != [CallOutcome::Failure] {
-        assert!(began.elapsed() < TIMEOUT, "no timeout counts");
-        let call = circuit.call_within(Duration::from_secs(3), hangs());
-        let _ = tokio::join!(biased; call, async { block_the_runtime() });
-    }
-}
-
-#[tokio::test]
-async fn a_timeout_counts_if_the_call_itself_has_blocked_the_runtime() {
-    let (circuit, outcomes) = standalone().await;
-    let began = Instant::now();
-    // A busy machine can stall the process.
-    while outcomes.take() != [CallOutcome::Failure] {
-        assert!(began.elapsed() < TIMEOUT, "no timeout counts");
-        let blocks = async {
-            block_the_runtime();
-            hangs().await
-        };
-        circuit
-            .call_within(Duration::from_millis(100), blocks)
-            .await
-            .unwrap_err();
-    }
 }
