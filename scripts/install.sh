@@ -7,6 +7,8 @@ is_installed() {
     libnginx-mod-http-echo) [ -e /usr/lib/nginx/modules/ngx_http_echo_module.so ] ;;
     nftables) command -v nft ;;
     nodejs) command -v node ;;
+    php-cli) command -v php ;;
+    php-curl) php --re curl ;;
     postgresql) compgen -G '/usr/lib/postgresql/*/bin/initdb' ;;
     python3-venv) python3 -c 'import venv, ensurepip' ;;
     uwsgi-plugin-python3) command -v uwsgi_python3 ;;

@@ -23,8 +23,8 @@ pages="$notes README.md docs"
 # library after a step has passed with it.
 install_packages() {
   have chromium curl dnsmasq-base faketime gunicorn haproxy iproute2 libnginx-mod-http-echo nats-server nftables \
-    nginx nodejs npm openssl pgbouncer postgresql prometheus prometheus-alertmanager python3 python3-venv \
-    rabbitmq-server redis-server ruby shellcheck uwsgi-plugin-python3 valgrind zstd || true
+    nginx nodejs npm openssl pgbouncer php-cli php-curl postgresql prometheus prometheus-alertmanager python3 \
+    python3-venv rabbitmq-server redis-server ruby shellcheck uwsgi-plugin-python3 valgrind zstd || true
 }
 
 # `tests_with_programs JOBS PATTERN`: a test skips itself if it misses one of these packages.
@@ -101,7 +101,7 @@ for language in typescript go elixir; do
   after=$language-lints ignores="$pages $(clients_but $language)" \
     node_step $language clients/$language/check test released-tests conformance runtimes
 done
-ignores="$pages $(clients_but go)" node_step servers bench/servers/check test
+ignores="$pages $(clients_but go rust)" node_step servers bench/servers/check test
 needs=build-services after="typescript-lints elixir-lints" ignores=$pages node_step six-languages tests/conformance/mixed/run
 needs="build-node build-tool-tests" ignores=$for_rust node_step scenarios tests_with_programs $((2 * cores)) '^waiting '
 needs="build-faults build-old-node" ignores=$for_rust \

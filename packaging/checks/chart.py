@@ -92,6 +92,8 @@ def main() -> None:
         check_proxy()
         check_pause()
         check_secrets_per_pod()
+    with step("kube-apiserver accepts the sidecar"):
+        check_sidecar()
     cluster = Cluster(Kubelet(api, network, Image.of_binary(binary)))
     for name, check in [
         ("install", cluster.install),
@@ -244,6 +246,19 @@ def check_secrets_per_pod() -> None:
     expect(ca_file(pod) == {"/etc/brama/tls/$(POD_NAME).ca.crt"}, str(pod))
     shared = voter_pod({"tls": {"secretPerPod": True, "secretName": "trust"}})
     expect(ca_file(shared) == {"/etc/brama/tls/ca.crt"}, str(shared))
+
+
+def check_sidecar() -> None:
+    """The manifest of the proxy's page has no unknown field, and suits a restricted namespace."""
+    [manifest] = re.findall(r"```yaml\n(.*?)```", (PROJECT / "docs/service/proxy.md").read_text(), re.S)
+    (WORK / "sidecar.yaml").write_text(manifest)
+    create = "kubectl create --dry-run=server --validate=strict -o json -f"
+    template = json.loads(shell(f"{create} sidecar.yaml"))["spec"]["template"]
+    # Only a pod must meet the namespace's rules.
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "checkout"}, "spec": template["spec"]}
+    (WORK / "sidecar.json").write_text(json.dumps(pod))
+    [sidecar] = json.loads(shell(f"{create} sidecar.json"))["spec"]["initContainers"]
+    expect(sidecar["restartPolicy"] == "Always", str(sidecar))
 
 
 def expect_refused(command: str, problem: str) -> None:

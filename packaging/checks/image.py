@@ -6,9 +6,9 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from containers import Container, Image, Mount, Network
+from containers import GATEWAY, Container, Image, Mount, Network
 from control_plane import Json
-from support import DEADLINE, WORK, Page, attempt, expect, run, shell, step, wait_for
+from support import DEADLINE, WORK, Page, attempt, expect, run, shell, start, step, wait_for
 
 BUILDAH = ["buildah", f"--root={WORK}/storage", f"--runroot={WORK}/run", "--storage-driver=vfs"]
 # The commands of `docker compose` that reach into a running container.
@@ -29,6 +29,8 @@ def check(network: Network, page: Page) -> None:
         name, image, command = unpack(shlex.split(load, comments=True)[-1])
         expect(load.rstrip().endswith(name), f"the image is {name}")
         check_one_node(network, image, command)
+    with step("the root folder of the image runs the proxy"):
+        check_proxy(network, image)
     with step("compose.yaml"):
         check_compose(network, page, name, image)
 
@@ -73,6 +75,24 @@ def check_one_node(network: Network, image: Image, command: list[str]) -> None:
     stop(node)
 
 
+def check_proxy(network: Network, image: Image) -> None:
+    """The proxy forwards a request while its cluster is unreachable."""
+    (WORK / "upstream").mkdir()
+    (WORK / "upstream/hello").write_text("from the upstream")
+    upstream = start(
+        "upstream", "python3", "-m", "http.server", "8080", "-b", GATEWAY, "-d", f"{WORK}/upstream"
+    )
+    container = Container(network, image, image.user, {"BRAMA_ENDPOINTS": "127.0.0.1:7401", "BRAMA_TIMEOUT": "5s"}, [])
+    address = f"{container.host.address}:8401"
+    flags = f"proxy files --listen {address} --allow-remote --upstream http://{GATEWAY}:8080 --timeout 30s"
+    proxy = container.start("proxy", image.entrypoint + flags.split())
+    request = ["curl", "--silent", "--noproxy", "*", f"http://{address}/hello"]
+    wait_for("the upstream's response", lambda: attempt(*request).stdout == "from the upstream")
+    stop(proxy)
+    upstream.terminate()
+    upstream.wait(DEADLINE)
+
+
 def check_compose(network: Network, page: Page, image_name: str, image: Image) -> None:
     config = json.loads(run("docker-compose", "--profile=init", "config", "--format=json"))
     services: Json = config["services"]
@@ -88,8 +108,8 @@ def check_compose(network: Network, page: Page, image_name: str, image: Image) -
         (WORK / "services" / name).symlink_to(containers[name].root)
     network.publish({name: container.host.address for name, container in containers.items()})
 
-    start, use = page.take("Compose")
-    init, up, status = (shlex.split(line, comments=True) for line in start.splitlines())
+    first_start, use = page.take("Compose")
+    init, up, status = (shlex.split(line, comments=True) for line in first_start.splitlines())
     expect(init[:-1] == ["docker", "compose", "run", "--rm"], f"unknown command {init}")
     run(*containers[init[-1]].enter, *image.entrypoint, *services[init[-1]]["command"])
     expect(up == ["docker", "compose", "up", "--wait"], f"unknown command {up}")
