@@ -10,9 +10,13 @@
   <description>A circuit breaker that all processes of a service share.</description>
 
   <licenses>
-    <license><name>MIT</name></license>
-    <license><name>Apache-2.0</name></license>
+    <license><name>MIT</name><url>https://opensource.org/license/mit</url></license>
+    <license><name>Apache-2.0</name><url>https://www.apache.org/licenses/LICENSE-2.0</url></license>
   </licenses>
+
+  <developers>
+    <developer><name>The Brama authors</name></developer>
+  </developers>
 
   <modules>
     <module>brama-client</module>
@@ -108,6 +112,32 @@
       <modules>
         <module>../../examples/fleet/spring</module>
       </modules>
+    </profile>
+    <!-- The jars of sources and Javadoc that a public repository requires. -->
+    <profile>
+      <id>publish</id>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-source-plugin</artifactId>
+            <version>3.3.1</version>
+            <executions>
+              <execution><goals><goal>jar-no-fork</goal></goals></execution>
+            </executions>
+          </plugin>
+          <plugin>
+            <artifactId>maven-javadoc-plugin</artifactId>
+            <version>3.11.2</version>
+            <configuration>
+              <doclint>all,-missing</doclint>
+              <excludePackageNames>*.internal:*.internal.*</excludePackageNames>
+            </configuration>
+            <executions>
+              <execution><goals><goal>jar</goal></goals></execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
     </profile>
     <!-- `check` uses this. Without it, the new warnings of a later JDK fail no installation. -->
     <profile>
