@@ -89,8 +89,8 @@ class Site:
         if path.endswith(".md"):
             self.write(place(path), CODE_OR_TARGET.sub(lambda match: self.follow(path, match), read(path)))
         elif Path(path).suffix in PICTURES:
-            (self.output / path).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(path, self.output / path)
+            (self.output / place(path)).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(path, self.output / place(path))
         else:
             self.write(place(path), show_source(Path(path)))
 
@@ -157,6 +157,8 @@ def resolve(page: str, target: str) -> str:
 
 def place(path: str) -> str:
     """Where a file or folder of the project is among the site's sources."""
+    # GitHub's action that uploads a site leaves out folders such as `.github`.
+    path = re.sub(r"(^|/)\.(?=\w)", r"\1dot-", path)
     if path.endswith(".md") or Path(path).suffix in PICTURES:
         return re.sub(r"(^|/)README\.md$", r"\1index.md", path)
     return f"source/{path}.md"

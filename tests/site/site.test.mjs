@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
-import { mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readFile, readdir, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
@@ -16,6 +16,10 @@ const SITE = process.env.SITE ?? assert.fail("set SITE to the site's folder, or 
 const PREFIX = "/some/prefix/";
 /** A reader looks at this many results of a search. */
 const FIRST_RESULTS = 3;
+
+const settings = await readFile(new URL("../../packaging/site/book.toml", import.meta.url), "utf8");
+/** Each old address, and where it leads from there. */
+const MOVED = [...settings.matchAll(/^"\/(.+)" = "(.+)"$/gm)].map(([, old = "", target = ""]) => ({ old, target }));
 
 // The site must need no other host, so the browser resolves none.
 const browser = await startBrowser(["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]);
@@ -47,7 +51,7 @@ for (const prefix of ["/", PREFIX]) {
     assert.deepEqual(problems, []);
 
     const files = await readdir(SITE, { recursive: true });
-    const expected = files.filter((file) => file.endsWith(".html") && !file.startsWith("reference/"));
+    const expected = files.filter((file) => file.endsWith(".html") && !file.startsWith("reference/") && !MOVED.some(({ old }) => old === file));
     const references = existsSync(join(SITE, "reference")) ? await readdir(join(SITE, "reference")) : [];
     assert.deepEqual(expected.filter((file) => !pages.includes(url + file)), [], "no link leads to these");
     for (const language of references) {
@@ -65,6 +69,27 @@ for (const prefix of ["/", PREFIX]) {
     assert.deepEqual(errors, []);
   });
 }
+
+test("the site has no page that the upload to GitHub Pages leaves out", async () => {
+  const files = await readdir(SITE, { recursive: true });
+  assert.ok(files.includes("source/dot-github/workflows/ci.yml.html"));
+  assert.deepEqual(files.filter((file) => /(^|\/)\./.test(file) && file.endsWith(".html")), []);
+});
+
+test("an old address leads to the section that has moved", async (t) => {
+  const { page, url, errors } = await open(t);
+  assert.ok(MOVED.length > 0);
+  for (const { old, target } of MOVED) {
+    // A page that has moved as a whole keeps the anchor of the address.
+    const anchor = old.includes("#") ? "" : "#older-clients";
+    const expected = new URL(target + anchor, url + old);
+    await page.goto("about:blank");
+    await page.goto(url + old + anchor, { waitUntil: "commit" });
+    await page.waitForURL(expected.href);
+    await page.waitForSelector(`main [id="${expected.hash.slice(1)}"]`);
+  }
+  assert.deepEqual(errors, []);
+});
 
 test("the crawler finds a missing page, anchor and picture, and a link that leaves the prefix", async (t) => {
   const folder = await mkdtemp(join(tmpdir(), "site-"));
@@ -87,6 +112,8 @@ test("a search finds the recipe", async (t) => {
   const results = page.locator("#mdbook-searchresults a");
   for (const [words, recipe] of [
     ["duplicate key", "docs/service/databases.html"],
+    ["Kafka", "docs/service/queues.html"],
+    ["PHP", "docs/service/proxy.html"],
     ["Retry-After", "docs/service/rate-limits.html"],
   ]) {
     // mdBook searches when a key is released.
@@ -110,7 +137,7 @@ for (const [colorScheme, theme] of /** @type {const} */ ([["light", "light"], ["
     const { page, errors } = await open(t, { colorScheme });
     assert.ok(await page.evaluate((theme) => document.documentElement.classList.contains(theme), theme));
     await keepPicture(page, `${colorScheme}-home`);
-    const titles = process.env.SCREENSHOTS ? ["Concepts", "Databases and caches", "Rust", "Benchmarks"] : ["Concepts"];
+    const titles = process.env.SCREENSHOTS ? ["How it works", "Databases and caches", "Rust", "Benchmarks"] : ["How it works"];
     for (const title of titles) {
       await page.locator("#mdbook-sidebar").getByRole("link", { name: title, exact: true }).click();
       await page.waitForSelector(`main h1:has-text("${title}")`);

@@ -1,6 +1,7 @@
 """Follows the pages. A command that the page shows with its output is repeated until they agree."""
 
 import os
+import re
 import signal
 import tempfile
 import time
@@ -8,7 +9,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-from conformance.cluster import reserve_for_nodes
+from conformance.cluster import reserve_for_nodes, timing
 from conformance.expect import until
 
 from .page import PROJECT, Block, blocks, shows
@@ -49,8 +50,9 @@ def payment(owner: ExitStack, home: Path) -> None:
     assert "CardDeclined " * 10 + "TimeoutError " * 5 + "Rejected" in terminal.output(), terminal.output()
 
 
-def readme(owner: ExitStack, home: Path) -> None:
-    start, program, commands, sample = blocks("README.md", reserve_for_nodes(owner, 3), "Share a circuit")
+def shared_circuit(owner: ExitStack, home: Path) -> None:
+    port = reserve_for_nodes(owner, 3)
+    start, program, commands, sample = blocks("docs/start/demo.md", port, "Share a circuit")
     (home / "clients").symlink_to(PROJECT / "clients")
     (home / "checkout.py").write_text(program.text)
     (home / "target/debug").mkdir(parents=True)
@@ -67,6 +69,58 @@ def readme(owner: ExitStack, home: Path) -> None:
         return printed
 
     expect(output, sample)
+
+
+def guide(owner: ExitStack, home: Path) -> None:
+    """Runs the examples of the guide's pages against one cluster."""
+    # The port after those of the three nodes is that of a dependency, and then of a dead cluster.
+    port = reserve_for_nodes(owner, 4)
+    cluster, terminal = Terminal(owner, home, home), Terminal(owner, home, home)
+    cluster.type(" ".join([f"brama dev --port {port}", *timing(False)]))
+    until(cluster.output, {"$has": "BRAMA_ENDPOINTS"})
+    terminal.run(f"export PYTHONPATH='{PROJECT}/clients/python/src' BRAMA_ENDPOINTS=127.0.0.1:{port}")
+
+    def observe(command: Block, sample: Block) -> None:
+        def output() -> str:
+            # On a busy machine a client can begin offline, which the next attempt makes up for.
+            has_succeeded = terminal.attempt(command.text)
+            return terminal.output() if has_succeeded else f"an error: {terminal.output()!r}"
+
+        expect(output, sample)
+
+    def read(page: str) -> None:
+        steps = blocks(f"docs/guide/{page}.md", port)
+        assert any(step.language == "text" for step in steps), f"{page} shows no output"
+        while steps:
+            step = steps.pop(0)
+            if step.language == "python":
+                # The first line is a comment with the name of the file.
+                (home / step.text.splitlines()[0].removeprefix("# ")).write_text(step.text)
+            elif steps and steps[0].language == "text":
+                observe(step, steps.pop(0))
+            else:
+                assert step.language == "sh", f"nothing checks this block:\n{step.text}"
+                terminal.run(step.text)
+
+    ask = Block("sh", """python3 -c 'import prices; print(prices.price("tea"))'""")
+    with ExitStack() as shop:
+        # While this server answers, only a rejection makes the price unknown.
+        (home / "tea").write_text("cheap")
+        server = Terminal(shop, home, home)
+        server.type(f"python3 -u -m http.server --bind 127.0.0.1 {port + 3}")
+        until(server.output, {"$has": "Serving"})
+        read("guard")
+        observe(ask, Block("text", "cheap"))
+    observe(ask, Block("text", "unknown"))
+    for page in ("how-it-works", "failures", "policy", "limits"):
+        read(page)
+
+    terminal.run("brama register flags")
+    table = (PROJECT / "docs/guide/policy.md").read_text("utf-8")
+    rows = re.findall(r"\| `(--[^`]+)` \|$", table, flags=re.M)
+    assert rows
+    for flags in rows:
+        terminal.run(f"brama configure flags {flags}")
 
 
 def tutorial(owner: ExitStack, home: Path) -> None:
@@ -128,7 +182,7 @@ def expect(read: Callable[[], str], sample: Block) -> None:
 
 # The terminals have process groups of their own, so only the unwinding of the stack ends them.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
-for follow in (payment, readme, tutorial):
+for follow in (payment, shared_circuit, guide, tutorial):
     began = time.monotonic()
     with ExitStack() as stack:
         follow(stack, Path(stack.enter_context(tempfile.TemporaryDirectory())))
