@@ -38,7 +38,7 @@ struct Arguments {
     /// Runs of each scenario. The table has their means
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1000))]
     seeds: u64,
-    /// Scenarios that run side by side. From 10 on, they reduce each other's picked calls
+    /// Scenarios that run side by side. From 10 on, they reduce each other's sampled calls
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
     parallel: u16,
     /// Run the logic of the nodes and of the clients in simulated time

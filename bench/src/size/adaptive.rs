@@ -53,7 +53,7 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
     Ok(findings)
 }
 
-/// Lets one client report a picked success for each circuit, in its part of the rounds.
+/// Lets one client report a sampled success for each circuit, in its part of the rounds.
 async fn report(test_cluster: &TestCluster, client: u64, circuits: u64) -> anyhow::Result<()> {
     let mut node = FleetClient::new(test_cluster.channels[client as usize].clone());
     let success = v1::Summary {
@@ -61,7 +61,7 @@ async fn report(test_cluster: &TestCluster, client: u64, circuits: u64) -> anyho
         leading_successes: 1,
         ..Default::default()
     };
-    let picked = |n| v1::ReportItem {
+    let sampled = |n| v1::ReportItem {
         name: item(n).name,
         summary: Some(success),
         consecutive: Some(success),
@@ -81,7 +81,7 @@ async fn report(test_cluster: &TestCluster, client: u64, circuits: u64) -> anyho
                 ..Default::default()
             }),
             session: Some(session(client, sequence)),
-            items: (first..circuits.min(first + BATCH)).map(picked).collect(),
+            items: (first..circuits.min(first + BATCH)).map(sampled).collect(),
             timeout_ms: 30_000,
             ..Default::default()
         };

@@ -81,7 +81,7 @@ impl CountedCalls {
             return Self::default();
         }
         let summary = &calls.summary;
-        let (successes, failures) = match calls.picked {
+        let (successes, failures) = match calls.sampled {
             Some(sample) => (sample.calls - sample.failures - sample.slow, sample.failures),
             // A failure brings earlier successes along, and those can be old.
             None if summary.trailing_failures > 0 => (0, summary.trailing_failures),

@@ -3,9 +3,9 @@
 //! They are written to the Raft log. [`crate::feature_level`] says how to change them.
 
 pub mod bulk;
-mod picked;
 pub mod query;
 pub mod reply;
+mod sampled;
 
 use std::sync::Arc;
 

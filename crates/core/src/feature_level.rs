@@ -85,7 +85,7 @@ impl FeatureLevel {
     /// - The [rules for fleets](crate::circuit::level_8), and the option `adaptive`.
     /// - With `min_reporters`, a rate must be reached without the worst clients.
     /// - If the table of sessions is full, reports of new sessions count at least once.
-    /// - The state machine, not the node, counts unpicked failures in a long run.
+    /// - The state machine, not the node, counts unsampled failures in a long run.
     /// - A command changes the limits of the cluster, and tokens have limits of their own.
     /// - Webhooks have a minimum duration and the format of PagerDuty, and send the end of each
     ///   start.
@@ -257,7 +257,7 @@ features! {
     /// Each change of a layer has an audited event, also if no effective value changes.
     audits_layers: NINTH,
     /// One log entry examines the outages of a limited number of circuits.
-    releases_outages_in_steps: TENTH,
+    scans_outages_in_steps: TENTH,
     /// A release that has lost applies again only when one of its processes has settled.
     remembers_lost_releases: TENTH,
     /// The rules for the classes `4xx` and `5xx` apply to all such HTTP statuses.

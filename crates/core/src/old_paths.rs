@@ -12,8 +12,10 @@ pub use crate::policy::{effects, entries, layers, profile};
 pub use crate::status::{mode, ramp, shedding, state};
 pub use crate::types::{idempotency_key, ids, metadata, time};
 
+use crate::command::ReportItem;
 use crate::machine::{CircuitHealth, SuspendedClient};
-use crate::{CircuitName, ClusterTime, Machine};
+use crate::webhook::Webhook;
+use crate::{CircuitName, ClusterTime, Machine, Summary};
 use apply_counters::ApplyCounters;
 use circuit_counts::CircuitCounts;
 use event_log::KeptEvent;
@@ -87,5 +89,21 @@ impl KeptEvent {
     #[deprecated(note = "use `detached`")]
     pub fn alone(&self) -> Self {
         self.detached()
+    }
+}
+
+#[doc(hidden)]
+impl ReportItem {
+    #[deprecated(note = "use `sampled`")]
+    pub fn picked(&self) -> Option<&Summary> {
+        self.sampled()
+    }
+}
+
+#[doc(hidden)]
+impl Webhook {
+    #[deprecated(note = "use `scan_at`")]
+    pub fn release_at(&self) -> Option<ClusterTime> {
+        self.scan_at()
     }
 }

@@ -145,7 +145,7 @@ pub enum Step {
         problem: Option<Arc<str>>,
     },
     /// Adds the incidents that have reached the minimum duration, and the ends of the outages of
-    /// recovered circuits. See [`Webhook::release_at`].
+    /// recovered circuits. See [`Webhook::scan_at`].
     Release,
     /// See [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
     Swept {

@@ -1,4 +1,4 @@
-//! Estimates the calls a second of a circuit from its picks.
+//! Estimates the calls a second of a circuit from its samples.
 //!
 //! A short average follows a change at once, but it is noisy, and each new share costs a view for
 //! each stream. So a long average stands beside it. That begins again when the two differ by more
@@ -34,11 +34,12 @@ impl CallRate {
         }
     }
 
-    /// Returns the long average after another tick. `share`: the share of the calls that is picked.
+    /// Returns the long average after another tick. `share`: the share of the calls that is
+    /// sampled.
     pub(crate) fn tick(&mut self, share: f64, now: Instant) -> f64 {
         let (recent, (steady, age)) = (self.recent.at(now), self.steady);
-        // The short average is as exact as a count of `2 * MEMORY * share * rate` picks. Twice the
-        // square root of such a count has a standard deviation of 1.
+        // The short average is as exact as a count of `2 * MEMORY * share * rate` samples. Twice
+        // the square root of such a count has a standard deviation of 1.
         let scaled = |rate: f64| 2.0 * (2.0 * MEMORY.as_secs_f64() * share * rate).sqrt();
         let age = match (scaled(recent) - scaled(steady)).abs() > DEVIATIONS {
             true => TICK,

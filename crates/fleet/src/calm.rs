@@ -1,16 +1,16 @@
-//! Calm circuits. A circuit is *calm* while this node asks its clients for no picks, because
+//! Calm circuits. A circuit is *calm* while this node asks its clients for no samples, because
 //! nothing has failed for a while. Only the circuit of a large fleet can be calm.
 //!
 //! A success changes a decision only next to a failure. So the clients of a calm circuit report
-//! each failure at once, and pick nothing. These failures are no run, because the successes between
-//! them are unknown. The first failure ends the calm.
+//! each failure at once, and sample nothing. These failures are no run, because the successes
+//! between them are unknown. The first failure ends the calm.
 //!
-//! An adaptive circuit also needs the times of healthy calls. So it keeps a part of its picks, and
-//! a [rise of the latency](crate::latency) ends its calm too.
+//! An adaptive circuit also needs the times of healthy calls. So it keeps a part of its samples,
+//! and a [rise of the latency](crate::latency) ends its calm too.
 //!
 //! Sending a view to thousands of streams takes longer than an opening needs. So when a calm ends,
-//! a random part of the streams gets the view first, with a raised share. That part picks about as
-//! many failures as all streams would.
+//! a random part of the streams gets the view first, with a raised share. That part samples about
+//! as many failures as all streams would.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -29,12 +29,12 @@ use crate::shares::Shares;
 use crate::watcher::{Deliver, Watcher};
 use crate::{CHEAP_STREAMS, LocalState, SAVING_STREAMS};
 
-/// How long a circuit picks calls after a failure or a transition, before it can become calm.
-const PICKING_TIME: Duration = Duration::from_secs(10);
+/// How long a circuit samples calls after a failure or a transition, before it can become calm.
+const SAMPLING_TIME: Duration = Duration::from_secs(10);
 /// The most streams of all calm circuits together. One sick client can end the calm of all
 /// circuits, and the resulting views must not delay an opening.
 const MAX_STREAMS: usize = 20_000;
-/// The part of its picks that a calm adaptive circuit keeps.
+/// The part of its samples that a calm adaptive circuit keeps.
 const ADAPTIVE_PART: f64 = 0.25;
 /// The most streams of a calm adaptive circuit. With more, the views that begin and end a short
 /// calm cost more than it saves, and they could delay a stop.
@@ -57,7 +57,7 @@ pub(crate) struct Calm {
     streams: usize,
     /// The number of adaptive ones among `circuits`, as of the last tick.
     adaptive: usize,
-    /// The circuits of which only some streams pick again, and the fast ticks until all do.
+    /// The circuits of which only some streams sample again, and the fast ticks until all do.
     ending: HashMap<CircuitName, u32>,
     /// Rotates the choice of the streams that learn first that a calm has ended.
     turn: u64,
@@ -68,12 +68,12 @@ impl Calm {
         self.circuits.contains(name)
     }
 
-    /// Whether any circuit picks nothing.
+    /// Whether any circuit samples nothing.
     pub(crate) fn has_plain(&self) -> bool {
         self.circuits.len() > self.adaptive
     }
 
-    /// Whether only a part of the circuit's streams picks calls.
+    /// Whether only a part of the circuit's streams samples calls.
     pub(crate) fn is_ending(&self, name: &CircuitName) -> bool {
         self.ending.contains_key(name)
     }
@@ -82,7 +82,7 @@ impl Calm {
         !self.ending.is_empty()
     }
 
-    /// Lets a circuit with picks become calm, unless a success can change anything.
+    /// Lets a circuit with samples become calm, unless a success can change anything.
     pub(crate) fn try_begin(
         &mut self,
         name: &CircuitName,
@@ -94,8 +94,8 @@ impl Calm {
     ) {
         if is_allowed(name, feed, shares, now)
             && (!feed.is_adaptive
-                || (shares.has_spare_picks(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS))
-            && feed.picks_until.is_none_or(|until| until <= now)
+                || (shares.has_spare_samples(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS))
+            && feed.samples_until.is_none_or(|until| until <= now)
             && self.streams + feed.streams.len() <= MAX_STREAMS
             && !self.has(name)
             && is_healthy(replica, name)
@@ -107,7 +107,7 @@ impl Calm {
         }
     }
 
-    /// Lets a circuit pick calls, because it has a failure or a transition.
+    /// Lets a circuit sample calls, because it has a failure or a transition.
     pub(crate) fn on_trouble(
         &mut self,
         name: &CircuitName,
@@ -115,7 +115,7 @@ impl Calm {
         streams: &mut HashMap<StreamId, Watcher>,
         now: Instant,
     ) {
-        feed.picks_until = Some(now + PICKING_TIME);
+        feed.samples_until = Some(now + SAMPLING_TIME);
         if !self.circuits.remove(name) {
             return;
         }
@@ -191,7 +191,7 @@ fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) ->
 fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     let now = replica.now();
     replica.read(|machine| {
-        let is_old = |at| now.since(at) >= PICKING_TIME;
+        let is_old = |at| now.since(at) >= SAMPLING_TIME;
         // Only the controller knows that a client of a calm circuit can be silent for long.
         machine.feature_level().has_controller()
             && !machine.has_suspended_clients(name)
@@ -204,7 +204,7 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     })
 }
 
-/// Whether the rules of a view need picks, and can do without the first failure. With
+/// Whether the rules of a view need samples, and can do without the first failure. With
 /// `slow_call_duration`, a limit can begin far below the timeout.
 pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
     view.report
@@ -213,19 +213,19 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
         && view.classes.values().all(|class| class.hold_after != 1)
 }
 
-/// Removes a burst from the picks of a client with the view of a calm circuit. Clients with a
+/// Removes a burst from the samples of a client with the view of a calm circuit. Clients with a
 /// coarse clock find a burst even if `burst_ms` is 0.
-pub(crate) fn unpick_burst(item: &mut ReportItem) {
+pub(crate) fn unsample_burst(item: &mut ReportItem) {
     let details = item.details.as_mut().filter(|_| item.permit.is_none());
-    let picked = details.and_then(|details| details.consecutive.as_mut());
-    if let Some(picked) = picked.filter(|picked| picked.successes == 0) {
-        *picked = Summary::default();
+    let sampled = details.and_then(|details| details.consecutive.as_mut());
+    if let Some(sampled) = sampled.filter(|sampled| sampled.successes == 0) {
+        *sampled = Summary::default();
     }
 }
 
-/// Turns the view of a circuit with picks into the view of a calm circuit. The share is not 0,
+/// Turns the view of a circuit with samples into the view of a calm circuit. The share is not 0,
 /// which a client could take for no share: all its failures would then count.
-pub(crate) fn reduce_picks(report: &mut v1::Reporting) {
+pub(crate) fn reduce_samples(report: &mut v1::Reporting) {
     let part = if report.load { ADAPTIVE_PART } else { 0.0 };
     report.share = report.share.map(|share| (part * share).max(MIN_SHARE));
     (report.failure_factor, report.burst_ms) = (1.0, 0);

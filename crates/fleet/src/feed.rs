@@ -23,7 +23,7 @@ const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
 pub(crate) struct Feed {
     /// The streams that watch the circuit, with the index of the circuit in each stream.
     pub(crate) streams: HashMap<StreamId, usize>,
-    /// Whether the circuit has a large fleet, so that only some of its calls are picked.
+    /// Whether the circuit has a large fleet, so that only some of its calls are sampled.
     pub(crate) is_large: bool,
     /// The revision of the last change.
     pub(crate) changed_at: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Feed {
     /// Whether the policy and the fleet let the circuit be calm, as of the last view.
     pub(crate) can_be_calm: bool,
     /// The circuit is not [calm](crate::calm) before this time.
-    pub(crate) picks_until: Option<Instant>,
+    pub(crate) samples_until: Option<Instant>,
     /// Only for an adaptive circuit.
     pub(crate) latency: Latency,
     /// Whether the circuit was closed, and had consecutive failures after its last event.
@@ -60,8 +60,8 @@ pub(crate) struct News {
 }
 
 impl Feed {
-    /// Whether only picked calls are reported at once.
-    pub(crate) fn picks_calls(&self) -> bool {
+    /// Whether only sampled calls are reported at once.
+    pub(crate) fn samples_calls(&self) -> bool {
         self.is_large || self.is_adaptive
     }
 
@@ -169,7 +169,7 @@ impl Feed {
         self.has_run = event.failure_count > 0 && event.new_state == Some(StateName::Closed);
         news.has_trouble |= event.kind == EventKind::Failure || event.changes_state();
         if event.is_report() {
-            news.changes_view |= !self.picks_calls() && (had_run || event.failure_count > 0);
+            news.changes_view |= !self.samples_calls() && (had_run || event.failure_count > 0);
             news.has_run = self.is_large && event.failure_count > 0;
             return;
         }

@@ -68,7 +68,7 @@ pub(crate) struct Feeds {
     calm: Calm,
     /// The memory that is reserved for `circuits`, and for the circuits of `streams`.
     memory: Reservation,
-    /// The circuits of large fleets that wait for a picked success before they open, and whether
+    /// The circuits of large fleets that wait for a sampled success before they open, and whether
     /// their shares are raised for that.
     waiting: HashMap<CircuitName, bool>,
     /// The strained windows of calls, and when to check them again. See [`call_window`].
@@ -225,7 +225,7 @@ impl Feeds {
         self.clients.crowd(self.streams.len(), self.watched)
     }
 
-    /// The limit for all sampling rates during a flood of picks.
+    /// The limit for all sampling rates during a flood of samples.
     pub(crate) fn flood_share(&self) -> f64 {
         self.shares.flood_share
     }
@@ -327,7 +327,7 @@ impl Feeds {
     }
 
     /// Whether nothing waits for this batch, or for the next one of its client. That is so if the
-    /// batch ends no run of failures, and the client reports nothing early but picked calls.
+    /// batch ends no run of failures, and the client reports nothing early but sampled calls.
     pub(crate) fn is_quiet(&self, instance: &str, batch: &ReportBatch) -> bool {
         let ids = ClientId::of_report(instance, batch).map_or(&[][..], |id| self.clients.streams_of(id));
         let watched = ids.iter().filter_map(|id| self.streams.get(id));
@@ -338,7 +338,7 @@ impl Feeds {
         };
         !ids.is_empty()
             && (batch.items.iter()).all(|item| item.summary.slow == 0 && has_no_run(&item.name))
-            && watched.all(|watched| watched.known.only_picks)
+            && watched.all(|watched| watched.known.only_samples)
     }
 
     /// Wakes streams that have not seen the last epoch, until the woken streams have `circuits`
@@ -378,7 +378,7 @@ impl Feeds {
         !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.calm.needs_fast_tick()
     }
 
-    /// Raises the shares of the circuits that have waited for a picked success for too long, and
+    /// Raises the shares of the circuits that have waited for a sampled success for too long, and
     /// lowers them afterwards. Wakes the next streams after a change of all policies, or after the
     /// end of a calm.
     pub(crate) fn fast_tick(&mut self, replica: &impl LocalState) {
@@ -508,10 +508,11 @@ impl Feeds {
                 ids.iter().rev().find_map(watched)
             });
             let known = stream.map(|(watcher, index)| watcher.circuits[*index].known);
-            let (picks, was_told_calm) = known.map_or((None, false), |known| (known.picks(), known.is_calm));
-            let picks_calls = feed.as_ref().is_some_and(|feed| feed.picks_calls());
-            let is_picked = picks_calls || (stream.is_none() && batch.is_deciding);
-            if !is_picked || !(self.shares.has(name) || is_registered(replica, name)) {
+            let (samples, was_told_calm) =
+                known.map_or((None, false), |known| (known.samples(), known.is_calm));
+            let samples_calls = feed.as_ref().is_some_and(|feed| feed.samples_calls());
+            let is_sampled = samples_calls || (stream.is_none() && batch.is_deciding);
+            if !is_sampled || !(self.shares.has(name) || is_registered(replica, name)) {
                 continue;
             }
             // `None`: the circuit is not adaptive.
@@ -527,18 +528,18 @@ impl Feeds {
             let current_share =
                 |shares: &Shares| shares.sampling(name).adaptive(admitted.unwrap_or(1.0)).share;
             let of_stream = stream
-                .zip(picks)
+                .zip(samples)
                 .map(|((watcher, _), (share, factor))| (share.min(watcher.max_share), factor));
             let share = of_stream.map_or(current_share(&self.shares).min(max_share), |(share, _)| share);
             let streams = feed.as_ref().map_or(0, |feed| feed.streams.len());
-            // The picks of a client that has lost its node are seconds old. Successes from before
-            // an outage would keep ending its run, so the picks of the other clients decide.
+            // The samples of a client that has lost its node are seconds old. Successes from before
+            // an outage would keep ending its run, so the samples of the other clients decide.
             // Those can all be sick, and only an adaptive circuit ends a wrong stop at once.
             let is_outdated = has_moved
                 && admitted.is_some()
                 && item.permit.is_none()
                 && streams > PROMPT_STREAMS
-                && self.shares.has_spare_picks(name, now);
+                && self.shares.has_spare_samples(name, now);
             if is_outdated {
                 item.details.get_or_insert_default().consecutive = Some(Summary::default());
             }
@@ -554,13 +555,13 @@ impl Feeds {
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
                 },
-                has_picks: sampling::has_picks(item),
+                has_samples: sampling::has_samples(item),
                 streams,
                 syncing: regular.filter(|_| stream.is_none()),
             };
             let has_changed = self.shares.count(name, &reported, now);
             // Sending the new share costs less than the reports until the next heartbeat.
-            if let Some(((watcher, _), (share, _))) = stream.zip(picks)
+            if let Some(((watcher, _), (share, _))) = stream.zip(samples)
                 && (2.0 * current_share(&self.shares) < share || (is_calm && !was_told_calm))
             {
                 watcher.wake.wake_by_ref();
@@ -576,7 +577,7 @@ impl Feeds {
                 details.calls_per_pick = calls_per_pick(share);
             }
             if was_told_calm && admitted.is_none() {
-                calm::unpick_burst(item);
+                calm::unsample_burst(item);
             }
         }
         for id in ids {
@@ -645,8 +646,8 @@ impl Feeds {
         }
     }
 
-    /// The context of a view for a client without a stream. Such a client always picks: nobody can
-    /// ask it for its next success.
+    /// The context of a view for a client without a stream. Such a client always samples: nobody
+    /// can ask it for its next success.
     pub(crate) fn context_without_stream(&self, replica: &impl LocalState, name: &CircuitName) -> Context {
         let sampling = self.shares.sampling(name);
         Context {
@@ -683,12 +684,12 @@ fn on_new_load(
     streams: &mut HashMap<StreamId, Watcher>,
 ) {
     feed.update_size(streams, shares.syncing(name));
-    if feed.picks_calls() {
+    if feed.samples_calls() {
         feed.mark(streams, Deliver::WithHeartbeat);
     }
 }
 
-/// Whether a circuit has waited for a picked success for too long. `None`: it does not wait.
+/// Whether a circuit has waited for a sampled success for too long. `None`: it does not wait.
 fn raises_share(replica: &impl LocalState, name: &CircuitName) -> Option<bool> {
     let since = replica.read(|machine| machine.waits_since(name))?;
     Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)

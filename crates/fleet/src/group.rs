@@ -1,7 +1,7 @@
 //! Delays reports that can wait, so that they share a log entry.
 //!
-//! A report that cannot wait takes the delayed ones along, and follows them. If picked failures
-//! overtook picked successes, they would look consecutive.
+//! A report that cannot wait takes the delayed ones along, and follows them. If sampled failures
+//! overtook sampled successes, they would look consecutive.
 //!
 //! Successes change a decision only next to a failure. So *quiet* reports, the reports of a healthy
 //! fleet, stay for as long as further ones keep coming: their senders would bring a failure just as
@@ -41,22 +41,22 @@ pub struct BatchOptions {
 pub enum Priority {
     /// The report changes totals and rates. An overloaded node refuses such reports first.
     Regular,
-    /// The report has picked successes, which can end a run of failures.
-    Picked,
+    /// The report has sampled successes, which can end a run of failures.
+    Sampled,
     /// The report can cause a transition, or a caller waits for it.
     Urgent,
 }
 
 impl Priority {
     pub(crate) fn of(batch: &ReportBatch, can_wait: bool) -> Self {
-        let mut picked = batch.items.iter().filter_map(ReportItem::picked);
+        let mut sampled = batch.items.iter().filter_map(ReportItem::sampled);
         if !can_wait
-            || picked.clone().any(|calls| calls.failures > 0)
+            || sampled.clone().any(|calls| calls.failures > 0)
             || batch.items.iter().any(|item| item.permit.is_some())
         {
             Self::Urgent
-        } else if picked.any(|calls| calls.successes > 0) {
-            Self::Picked
+        } else if sampled.any(|calls| calls.successes > 0) {
+            Self::Sampled
         } else {
             Self::Regular
         }
@@ -116,7 +116,7 @@ impl<C> Group<C> {
     pub fn add(&mut self, queued: Queued<C>, now: Instant) {
         let report = &queued.report;
         self.bytes += report.options.bytes;
-        // A pick must not inherit the long delay of a calm circuit's report.
+        // A sample must not inherit the long delay of a calm circuit's report.
         if self
             .reports
             .first()

@@ -1,7 +1,7 @@
 //! Notices when the calls of an adaptive circuit become slower, which ends its [calm](crate::calm).
 //!
-//! It errs towards a rise, which costs only picks. The controller limits calls when they take about
-//! half of their timeout, or fail. So it has all picks well before that.
+//! It errs towards a rise, which costs only samples. The controller limits calls when they take
+//! about half of their timeout, or fail. So it has all samples well before that.
 
 use brama_core::command::ReportItem;
 
@@ -32,10 +32,10 @@ impl Latency {
         self.reports >= KNOWN_REPORTS
     }
 
-    /// Counts an item, picked or not. Returns whether the latency may have risen, as it may for a
+    /// Counts an item, sampled or not. Returns whether the latency may have risen, as it may for a
     /// client that states no time.
     pub(crate) fn count(&mut self, item: &ReportItem) -> bool {
-        if item.summary.successes == 0 || item.picked().is_none() {
+        if item.summary.successes == 0 || item.sampled().is_none() {
             return false;
         }
         let Some(load) = item.details.as_ref().and_then(|details| details.load) else {

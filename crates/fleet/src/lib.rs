@@ -38,7 +38,7 @@ pub use self::view::Wanted;
 const SMALL_FLEET: usize = 8;
 /// The most streams of a circuit for which a view costs so little that all get each one at once.
 const CHEAP_STREAMS: usize = 64;
-/// From this many streams on, their regular reports use up the budget of a node. Saving picks and
+/// From this many streams on, their regular reports use up the budget of a node. Saving samples and
 /// views is then worthwhile, and those reports still show a change within tens of milliseconds.
 const SAVING_STREAMS: usize = 25;
 /// The time between two updates of the shares.

@@ -10,7 +10,7 @@ use brama_proto::v1;
 use crate::SMALL_FLEET;
 use crate::clients::Crowd;
 use crate::group::MAX_QUIET_DELAY;
-use crate::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
+use crate::sampling::{self, BUSY_SAMPLES, QUIET_SAMPLES, Rate};
 
 /// A limit for one kind of load, which a node keeps by asking its clients for longer intervals.
 struct Budget {
@@ -78,21 +78,21 @@ pub(crate) const MAX_DELAY: Duration = Duration::from_millis(100);
 const SLOW_REPORT: Duration = Duration::from_millis(200);
 /// The largest factor by which slow reports lengthen the interval of regular reports.
 const MAX_SLOWDOWN: f64 = 4.0;
-/// How long `max_share` applies after a flood of picks.
+/// How long `max_share` applies after a flood of samples.
 const FLOOD_TIME: Duration = Duration::from_secs(4);
 
 /// The clients and the load of this node.
 #[derive(Debug)]
 pub(crate) struct Pace {
     pub(crate) crowd: Crowd,
-    /// The `max_share` during a flood of picks.
+    /// The `max_share` during a flood of samples.
     pub(crate) flood_share: f64,
     /// Whether any circuit is [calm](crate::calm) and not adaptive.
     pub(crate) has_calm: bool,
     /// The moving average of the reports a second that can wait.
     reports: Rate,
-    /// The moving average of the reports a second that can wait and have picked calls.
-    picks: Rate,
+    /// The moving average of the reports a second that can wait and have sampled calls.
+    samples: Rate,
     flood_until: Instant,
     /// An exponential moving average of the time that reports take.
     latency: Duration,
@@ -106,7 +106,7 @@ impl Pace {
             flood_share: 1.0,
             has_calm: false,
             reports: rate,
-            picks: rate,
+            samples: rate,
             flood_until: now,
             latency: Duration::ZERO,
         }
@@ -122,14 +122,14 @@ impl Pace {
         now: Instant,
     ) -> Duration {
         self.reports.add(1.0, now);
-        let has_picks = batch.items.iter().any(sampling::has_picks);
-        if has_picks {
-            self.picks.add(1.0, now);
-            if self.picks.at(now) > BUSY_PICKS + QUIET_PICKS {
+        let has_samples = batch.items.iter().any(sampling::has_samples);
+        if has_samples {
+            self.samples.add(1.0, now);
+            if self.samples.at(now) > BUSY_SAMPLES + QUIET_SAMPLES {
                 self.flood_until = now + FLOOD_TIME;
             }
         }
-        if is_calm || (is_quiet && self.has_calm && !has_picks) {
+        if is_calm || (is_quiet && self.has_calm && !has_samples) {
             // Such reports are too few for the delay below, and each would need a log entry.
             return MAX_QUIET_DELAY;
         }

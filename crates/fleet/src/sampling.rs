@@ -1,7 +1,7 @@
 //! Which share of the calls of a large fleet counts for consecutive failures.
 //!
 //! A large fleet cannot report each call at once. If it reports only failures at once, stray ones
-//! look consecutive. So clients pick calls at random, and report the picks. The *share* is the
+//! look consecutive. So clients sample calls at random, and report the samples. The *share* is the
 //! sampling rate. A wrong share changes the cost and the time until a circuit opens, but not the
 //! chance of a wrong opening.
 
@@ -11,23 +11,23 @@ use tokio::time::Instant;
 
 use brama_core::command::ReportItem;
 
-/// The picks a second that a node wants for all busy circuits together. A busy circuit has more
-/// calls than it needs picks.
-pub(crate) const BUSY_PICKS: f64 = 160.0;
-/// The picks a second that a node wants for all quiet circuits together. A quiet circuit has no
-/// more calls than it needs picks.
-pub(crate) const QUIET_PICKS: f64 = 320.0;
-/// The most picks a second of all circuits together during a flood. If their sampling rates give
+/// The samples a second that a node wants for all busy circuits together. A busy circuit has more
+/// calls than it needs samples.
+pub(crate) const BUSY_SAMPLES: f64 = 160.0;
+/// The samples a second that a node wants for all quiet circuits together. A quiet circuit has no
+/// more calls than it needs samples.
+pub(crate) const QUIET_SAMPLES: f64 = 320.0;
+/// The most samples a second of all circuits together during a flood. If their sampling rates give
 /// more, `flood_share` limits all of them.
-const MAX_PICKS: f64 = 1000.0;
-/// The largest factor by which the counted calls of an item exceed the calls that its picks make
+const MAX_SAMPLES: f64 = 1000.0;
+/// The largest factor by which the counted calls of an item exceed the calls that its samples make
 /// likely.
 const MAX_LUCK: f64 = 8.0;
-/// The most picks of one item that count in `stated_calls`. An item with more picks has the calls
-/// of a long time.
-const MAX_PICKS_OF_ITEM: u64 = 64;
-/// The picks a second that each circuit gets, however many circuits there are.
-const MIN_PICKS: f64 = 1.0;
+/// The most samples of one item that count in `stated_calls`. An item with more samples has the
+/// calls of a long time.
+const MAX_SAMPLES_OF_ITEM: u64 = 64;
+/// The samples a second that each circuit gets, however many circuits there are.
+const MIN_SAMPLES: f64 = 1.0;
 
 /// A moving average of a count a second, with exponential decay.
 #[derive(Clone, Copy, Debug)]
@@ -63,49 +63,49 @@ impl Rate {
     }
 }
 
-/// The most picks a second of one circuit, so that all circuits stay within `budget` (max-min
-/// fairness). Rarely called circuits get all the picks that they want.
+/// The most samples a second of one circuit, so that all circuits stay within `budget` (max-min
+/// fairness). Rarely called circuits get all the samples that they want.
 pub(crate) fn fair_limit(mut wanted: Vec<f64>, budget: f64) -> f64 {
     wanted.sort_unstable_by(f64::total_cmp);
     let mut left = budget;
-    for (served, picks) in wanted.iter().enumerate() {
+    for (served, samples) in wanted.iter().enumerate() {
         let each = left / (wanted.len() - served) as f64;
-        if *picks > each {
-            return each.max(MIN_PICKS);
+        if *samples > each {
+            return each.max(MIN_SAMPLES);
         }
-        left -= picks;
+        left -= samples;
     }
     budget
 }
 
-/// The limit for all sampling rates that keeps the picks within [`MAX_PICKS`]. The limit is a power
-/// of two, so that it rarely changes. `circuits`: the calls a second and the sampling rate of each
-/// circuit.
+/// The limit for all sampling rates that keeps the samples within [`MAX_SAMPLES`]. The limit is a
+/// power of two, so that it rarely changes. `circuits`: the calls a second and the sampling rate of
+/// each circuit.
 pub(crate) fn flood_share(circuits: &[(f64, f64)]) -> f64 {
-    let picks = |limit: f64| {
+    let samples = |limit: f64| {
         circuits
             .iter()
             .map(|(calls, share)| calls * share.min(limit))
             .sum::<f64>()
     };
     let mut limit = 1.0;
-    while picks(limit) > MAX_PICKS {
+    while samples(limit) > MAX_SAMPLES {
         limit /= 2.0;
     }
     limit
 }
 
-pub(crate) fn has_picks(item: &ReportItem) -> bool {
-    item.picked().is_some_and(|picked| picked.calls() > 0)
+pub(crate) fn has_samples(item: &ReportItem) -> bool {
+    item.sampled().is_some_and(|sampled| sampled.calls() > 0)
 }
 
-/// The number of calls for which the picks of an item stand. Calls that are not picked are reported
-/// much later, so they do not show a change of the rate.
+/// The number of calls for which the samples of an item stand. Calls that are not sampled are
+/// reported much later, so they do not show a change of the rate.
 pub(crate) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64) -> f64 {
-    match item.picked() {
+    match item.sampled() {
         // `calls = (successes + min(failures, 1) / failure_factor) / share`. Only one failure
-        // counts, because a burst has failures that were not picked by chance.
-        Some(picked) => (picked.successes as f64 + picked.failures.min(1) as f64 / failure_factor) / share,
+        // counts, because a burst has failures that were not sampled by chance.
+        Some(sampled) => (sampled.successes as f64 + sampled.failures.min(1) as f64 / failure_factor) / share,
         None => item.summary.sample().calls as f64,
     }
 }
@@ -114,11 +114,11 @@ pub(crate) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64
 /// current sampling rate of the circuit.
 pub(crate) fn stated_calls(item: &ReportItem, share: f64) -> f64 {
     let calls = item.summary.sample().calls as f64;
-    match item.picked() {
+    match item.sampled() {
         _ if item.generation == Some(0) => 0.0,
-        // `calls <= MAX_LUCK * (min(picks, MAX_PICKS_OF_ITEM) + 1) / share`, so that an item with
-        // the calls of a long time does little.
-        Some(picked) => calls.min(MAX_LUCK * (picked.calls().min(MAX_PICKS_OF_ITEM) + 1) as f64 / share),
+        // `calls <= MAX_LUCK * (min(samples, MAX_SAMPLES_OF_ITEM) + 1) / share`, so that an item
+        // with the calls of a long time does little.
+        Some(sampled) => calls.min(MAX_LUCK * (sampled.calls().min(MAX_SAMPLES_OF_ITEM) + 1) as f64 / share),
         None => calls,
     }
 }
@@ -131,7 +131,7 @@ mod tests {
     fn busy_circuits_share_what_rare_ones_leave() {
         assert_eq!(fair_limit(vec![100.0, 3.0], 160.0), 160.0);
         assert_eq!(fair_limit([vec![100.0; 10], vec![5.0; 20]].concat(), 160.0), 6.0);
-        assert_eq!(fair_limit(vec![100.0; 10_000], 160.0), MIN_PICKS);
+        assert_eq!(fair_limit(vec![100.0; 10_000], 160.0), MIN_SAMPLES);
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! The shares (sampling rates) of the circuits whose calls are picked, and the rates of calls from
+//! The shares (sampling rates) of the circuits whose calls are sampled, and the rates of calls from
 //! which the shares follow.
 //!
-//! Calls are picked in large fleets, for adaptive circuits, and by all clients without a stream.
+//! Calls are sampled in large fleets, for adaptive circuits, and by all clients without a stream.
 //! Each circuit has a share of its own. Quiet and busy circuits have separate budgets, so a busy
 //! one never lowers the share of a quiet one.
 
@@ -12,33 +12,33 @@ use tokio::time::Instant;
 
 use brama_core::CircuitName;
 use brama_core::command::ReportItem;
-use brama_proto::view::{Sampling, wanted_picks};
+use brama_proto::view::{Sampling, wanted_samples};
 
 use crate::call_rate::{CallRate, MEMORY};
 use crate::clients::ClientId;
-use crate::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
+use crate::sampling::{self, BUSY_SAMPLES, QUIET_SAMPLES, Rate};
 use crate::{SAVING_STREAMS, SMALL_FLEET, TICK};
 
 /// The calls a second below which a circuit is forgotten, unless it has clients without a stream.
 const MIN_RATE: f64 = 0.01;
-/// The calls a second below which the picks of a circuit cost next to nothing.
+/// The calls a second below which the samples of a circuit cost next to nothing.
 const IN_USE_RATE: f64 = 1.0;
-/// `share = picks / (long average - RATE_MARGIN)`, in calls a second. Without the margin, a quiet
-/// circuit gets up to a tenth fewer picks than with the noisy short average, and stops later.
+/// `share = samples / (long average - RATE_MARGIN)`, in calls a second. Without the margin, a quiet
+/// circuit gets up to a tenth fewer samples than with the noisy short average, and stops later.
 const RATE_MARGIN: f64 = 0.5;
-/// The picks a second from which a circuit can do without some.
-const SPARE_PICKS: f64 = 6.0;
-/// The number of a circuit's reports with picks in one tick from which its share can fall without
+/// The samples a second from which a circuit can do without some.
+const SPARE_SAMPLES: f64 = 6.0;
+/// The number of a circuit's reports with samples in one tick from which its share can fall without
 /// waiting for the tick.
 const FLOOD_REPORTS: u32 = 32;
 
-/// All circuits with recent picks. They are registered, which limits their number.
+/// All circuits with recent samples. They are registered, which limits their number.
 #[derive(Debug)]
 pub(crate) struct Shares {
     circuits: HashMap<CircuitName, Load>,
-    /// The most picks a second of a busy circuit.
+    /// The most samples a second of a busy circuit.
     busy_limit: f64,
-    /// The limit for all sampling rates during a flood of picks. Below 1 only with very many
+    /// The limit for all sampling rates during a flood of samples. Below 1 only with very many
     /// circuits.
     pub(crate) flood_share: f64,
 }
@@ -47,8 +47,8 @@ pub(crate) struct Shares {
 #[derive(Debug)]
 struct Load {
     calls: CallRate,
-    /// The items with picks a second.
-    picks: Rate,
+    /// The items with samples a second.
+    samples: Rate,
     since: Instant,
     sampling: Sampling,
     /// The number of streams that watched the circuit at its last report.
@@ -57,14 +57,14 @@ struct Load {
     /// `SMALL_FLEET + 1` clients, which is enough to recognize a large fleet.
     syncing: Vec<(ClientId, Instant)>,
     calls_in_tick: f64,
-    picks_in_tick: u32,
+    samples_in_tick: u32,
 }
 
 /// One item of a report.
 pub(crate) struct Reported {
     /// The number of calls that the item stands for.
     pub(crate) calls: f64,
-    pub(crate) has_picks: bool,
+    pub(crate) has_samples: bool,
     /// The number of streams that watch the item's circuit.
     pub(crate) streams: usize,
     /// The client of the report, if it reports regularly and does not watch the circuit.
@@ -72,11 +72,11 @@ pub(crate) struct Reported {
 }
 
 impl Load {
-    /// The picks a second that the circuit wants. `syncing`: the number of clients without a stream
-    /// on this node.
-    fn wanted_picks(&self, syncing: usize) -> f64 {
+    /// The samples a second that the circuit wants. `syncing`: the number of clients without a
+    /// stream on this node.
+    fn wanted_samples(&self, syncing: usize) -> f64 {
         let known = self.syncing.len();
-        wanted_picks(self.streams + if known > SMALL_FLEET { syncing } else { known })
+        wanted_samples(self.streams + if known > SMALL_FLEET { syncing } else { known })
     }
 
     /// Notes the report of a client without a stream. Returns whether the list of clients has
@@ -98,7 +98,7 @@ impl Shares {
     pub(crate) fn new() -> Self {
         Self {
             circuits: HashMap::new(),
-            busy_limit: BUSY_PICKS,
+            busy_limit: BUSY_SAMPLES,
             flood_share: 1.0,
         }
     }
@@ -113,9 +113,9 @@ impl Shares {
             .map_or(Sampling::ALL, |load| load.sampling)
     }
 
-    /// Whether a circuit gets so many picks that it can do without some.
-    pub(crate) fn has_spare_picks(&self, name: &CircuitName, now: Instant) -> bool {
-        (self.circuits.get(name)).is_some_and(|load| load.picks.at(now) >= SPARE_PICKS)
+    /// Whether a circuit gets so many samples that it can do without some.
+    pub(crate) fn has_spare_samples(&self, name: &CircuitName, now: Instant) -> bool {
+        (self.circuits.get(name)).is_some_and(|load| load.samples.at(now) >= SPARE_SAMPLES)
     }
 
     /// The calls a second of a circuit.
@@ -123,7 +123,7 @@ impl Shares {
         (self.circuits.get(name)).map_or(0.0, |load| load.calls.recent.at(now))
     }
 
-    /// The circuits whose rate is known, and high enough for their picks to matter.
+    /// The circuits whose rate is known, and high enough for their samples to matter.
     pub(crate) fn in_use(&self, now: Instant) -> impl Iterator<Item = &CircuitName> {
         let is_in_use =
             move |load: &Load| load.since + MEMORY <= now && load.calls.recent.at(now) >= IN_USE_RATE;
@@ -149,31 +149,31 @@ impl Shares {
     pub(crate) fn count(&mut self, name: &CircuitName, item: &Reported, now: Instant) -> bool {
         let load = self.circuits.entry(name.clone()).or_insert_with(|| Load {
             calls: CallRate::new(now),
-            picks: Rate::new(MEMORY, now),
+            samples: Rate::new(MEMORY, now),
             since: now,
             sampling: Sampling::ALL,
             streams: 0,
             syncing: Vec::new(),
             calls_in_tick: 0.0,
-            picks_in_tick: 0,
+            samples_in_tick: 0,
         });
         load.streams = item.streams;
         load.calls.recent.add(item.calls, now);
-        load.picks.add(item.has_picks.into(), now);
+        load.samples.add(item.has_samples.into(), now);
         load.calls_in_tick += item.calls;
-        load.picks_in_tick += u32::from(item.has_picks);
+        load.samples_in_tick += u32::from(item.has_samples);
         let has_new_client = item.syncing.is_some_and(|client| load.on_client(client, now));
-        if load.picks_in_tick < FLOOD_REPORTS {
+        if load.samples_in_tick < FLOOD_REPORTS {
             return has_new_client;
         }
         // The moving average needs seconds to reach the rate of a fleet that begins to call.
         let calls = load.calls_in_tick / TICK.as_secs_f64();
-        let picks = load.wanted_picks(0).min(self.busy_limit);
-        let is_flood = calls * load.sampling.share > 4.0 * picks;
+        let samples = load.wanted_samples(0).min(self.busy_limit);
+        let is_flood = calls * load.sampling.share > 4.0 * samples;
         if is_flood {
             load.calls.recent.raise_to(calls, now);
         }
-        (is_flood && load.sampling.update(load.calls.recent.at(now), picks)) || has_new_client
+        (is_flood && load.sampling.update(load.calls.recent.at(now), samples)) || has_new_client
     }
 
     /// Adapts the shares to the rates of calls. Returns the circuits whose shares or clients have
@@ -191,20 +191,20 @@ impl Shares {
     ) -> Vec<CircuitName> {
         let (mut quiet, mut busy) = (Vec::new(), Vec::new());
         for load in self.circuits.values() {
-            match (load.calls.recent.at(now), load.wanted_picks(syncing)) {
+            match (load.calls.recent.at(now), load.wanted_samples(syncing)) {
                 (calls, wanted) if calls <= wanted => quiet.push(calls),
                 (_, wanted) => busy.push(wanted),
             }
         }
-        let quiet_limit = sampling::fair_limit(quiet, QUIET_PICKS);
-        let busy_limit = sampling::fair_limit(busy, BUSY_PICKS);
+        let quiet_limit = sampling::fair_limit(quiet, QUIET_SAMPLES);
+        let busy_limit = sampling::fair_limit(busy, BUSY_SAMPLES);
         let (mut changed, mut rates) = (Vec::new(), Vec::new());
         self.circuits.retain(|name, load| {
-            let wanted = load.wanted_picks(syncing);
+            let wanted = load.wanted_samples(syncing);
             let is_quiet = load.calls.recent.at(now) <= wanted;
-            let picks = wanted.min(if is_quiet { quiet_limit } else { busy_limit });
+            let samples = wanted.min(if is_quiet { quiet_limit } else { busy_limit });
             if is_stalled && load.sampling.share < 1.0 {
-                load.calls.recent.raise_to(picks / load.sampling.share, now);
+                load.calls.recent.raise_to(samples / load.sampling.share, now);
             }
             let (calls, clients) = (load.calls.recent.at(now), load.syncing.len());
             load.syncing.retain(|(_, at)| now < *at + keep);
@@ -214,10 +214,10 @@ impl Shares {
             } else {
                 calls
             };
-            if load.sampling.update(estimate, picks) || load.syncing.len() != clients {
+            if load.sampling.update(estimate, samples) || load.syncing.len() != clients {
                 changed.push(name.clone());
             }
-            (load.calls_in_tick, load.picks_in_tick) = (0.0, 0);
+            (load.calls_in_tick, load.samples_in_tick) = (0.0, 0);
             rates.push((calls, load.sampling.share));
             calls >= MIN_RATE || !load.syncing.is_empty()
         });
@@ -236,10 +236,10 @@ mod tests {
         CircuitName::new(None, &number.to_string()).unwrap()
     }
 
-    fn picked(calls: f64) -> Reported {
+    fn sampled(calls: f64) -> Reported {
         Reported {
             calls,
-            has_picks: true,
+            has_samples: true,
             streams: 12,
             syncing: None,
         }
@@ -250,9 +250,9 @@ mod tests {
         let (mut shares, mut now) = (Shares::new(), Instant::now());
         for _ in 0..40 {
             now += TICK;
-            shares.count(&name(0), &picked(2.5), now);
+            shares.count(&name(0), &sampled(2.5), now);
             for busy in 1..=200 {
-                shares.count(&name(busy), &picked(2500.0), now);
+                shares.count(&name(busy), &sampled(2500.0), now);
             }
             shares.tick(0, TICK, false, now);
             assert_eq!((shares.sampling(&name(0)).share, shares.flood_share), (1.0, 1.0));
@@ -262,33 +262,34 @@ mod tests {
         assert!(shares.circuits.is_empty());
     }
 
-    /// The picks of 200 circuits in 30 s, after a warm-up. `rate`: the calls a second of each.
-    fn picks_of_many_circuits(rate: f64, streams: usize) -> f64 {
+    /// The samples of 200 circuits in 30 s, after a warm-up. `rate`: the calls a second of each.
+    fn samples_of_many_circuits(rate: f64, streams: usize) -> f64 {
         let (mut shares, mut now) = (Shares::new(), Instant::now());
-        let (mut random, mut picks) = (StdRng::seed_from_u64(1), 0.0);
+        let (mut random, mut samples) = (StdRng::seed_from_u64(1), 0.0);
         for tick in 0..240 {
             now += TICK;
             for name in (0..200).map(name) {
                 let share = shares.sampling(&name).share;
                 let item = Reported {
                     streams,
-                    ..picked(share.recip())
+                    ..sampled(share.recip())
                 };
                 let chance = rate * share * TICK.as_secs_f64() / 16.0;
                 for _ in (0..16).filter(|_| random.random_bool(chance)) {
                     shares.count(&name, &item, now);
-                    picks += f64::from(tick >= 120);
+                    samples += f64::from(tick >= 120);
                 }
             }
             shares.tick(0, TICK, false, now);
         }
-        picks
+        samples
     }
 
     #[test]
-    fn the_long_average_costs_quiet_circuits_no_picks() {
+    fn the_long_average_costs_quiet_circuits_no_samples() {
         let ratios = [3.0, 4.0, 6.0, 9.0].map(|rate| {
-            picks_of_many_circuits(rate, SAVING_STREAMS) / picks_of_many_circuits(rate, SAVING_STREAMS - 1)
+            samples_of_many_circuits(rate, SAVING_STREAMS)
+                / samples_of_many_circuits(rate, SAVING_STREAMS - 1)
         });
         let is_near = |ratio| (0.95..1.5).contains(ratio);
         assert!(ratios.iter().all(is_near), "{ratios:?}");
@@ -300,7 +301,7 @@ mod tests {
         let (mut calls, mut reports) = (0.0, 0);
         while calls < 25_000.0 {
             let stands_for = shares.sampling(&name(0)).share.recip();
-            shares.count(&name(0), &picked(stands_for), now);
+            shares.count(&name(0), &sampled(stands_for), now);
             (calls, reports) = (calls + stands_for, reports + 1);
         }
         assert!(reports < 150, "{reports}");

@@ -18,11 +18,11 @@ use crate::{LocalState, call_window, calm};
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) sampling: Sampling,
-    /// Whether calls are picked whatever the policy. An adaptive circuit always picks them.
+    /// Whether calls are sampled whatever the policy. An adaptive circuit always samples them.
     pub(crate) is_large: bool,
-    /// Whether the circuit needs no picks. See [`calm`].
+    /// Whether the circuit needs no samples. See [`calm`].
     pub(crate) is_calm: bool,
-    /// Whether the circuit needs more picks for a moment.
+    /// Whether the circuit needs more samples for a moment.
     pub(crate) is_share_raised: bool,
     /// Whether the circuit's window of calls was strained a moment ago. See [`call_window`].
     pub(crate) is_strained: bool,
@@ -54,8 +54,8 @@ pub(crate) struct View {
     pub(crate) can_be_calm: bool,
     /// Whether the circuit is calm.
     is_calm: bool,
-    /// See [`Known::only_picks`].
-    only_picks: bool,
+    /// See [`Known::only_samples`].
+    only_samples: bool,
     pub(crate) built_at: Instant,
 }
 
@@ -77,12 +77,12 @@ pub(crate) struct Known {
     /// client never had the circuit.
     seen: u64,
     /// The `share` and the `failure_factor` of the client.
-    picks: Option<(f32, f32)>,
+    samples: Option<(f32, f32)>,
     /// Whether the client's view has a suspension from the replicated state.
     pub(crate) has_suspension: bool,
     /// Whether the client's view admits all calls or none, and asks for early reports only of
-    /// picked calls, or of the failure that ends the calm.
-    pub(crate) only_picks: bool,
+    /// sampled calls, or of the failure that ends the calm.
+    pub(crate) only_samples: bool,
     /// Whether the client has the view of a calm circuit.
     pub(crate) is_calm: bool,
 }
@@ -100,9 +100,9 @@ impl Wanted {
             known: Known {
                 tag: parse_tag(tag),
                 seen: if seen > 0 { seen } else { u64::MAX },
-                picks: None,
+                samples: None,
                 has_suspension: false,
-                only_picks: false,
+                only_samples: false,
                 is_calm: false,
             },
             has_any_view: !tag.is_empty(),
@@ -132,8 +132,8 @@ impl Known {
     }
 
     /// The `share` and the `failure_factor` of the client.
-    pub(crate) fn picks(&self) -> Option<(f64, f64)> {
-        self.picks.map(|(share, factor)| (share.into(), factor.into()))
+    pub(crate) fn samples(&self) -> Option<(f64, f64)> {
+        self.samples.map(|(share, factor)| (share.into(), factor.into()))
     }
 
     pub(crate) fn has(&self, view: &View) -> bool {
@@ -154,13 +154,13 @@ impl Known {
         sessions: &[u128],
         with_status: bool,
     ) -> Option<v1::CircuitView> {
-        self.picks = view
+        self.samples = view
             .message
             .report
             .and_then(|report| Some((report.share? as f32, report.failure_factor as f32)));
         let suspended = view.suspended(replica, name, sessions);
         (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
-        self.only_picks = view.only_picks && suspended.is_none();
+        self.only_samples = view.only_samples && suspended.is_none();
         let own = suspended.or_else(|| view.exempted(sessions));
         if self.has_tag(&own.as_ref().unwrap_or(&view.message).tag) {
             return None;
@@ -213,14 +213,14 @@ impl View {
     }
 }
 
-fn has_only_picks(view: &v1::CircuitView) -> bool {
-    let is_picked = |report: v1::Reporting| {
+fn has_only_samples(view: &v1::CircuitView) -> bool {
+    let is_sampled = |report: v1::Reporting| {
         report.share.is_some()
             && !(report.failures || report.rates || report.slow_calls || report.retry_after)
     };
     matches!(view.admit(), v1::Admit::All | v1::Admit::None)
         && view.ramp.is_none()
-        && view.report.is_some_and(is_picked)
+        && view.report.is_some_and(is_sampled)
 }
 
 /// The view by the local state.
@@ -248,11 +248,11 @@ pub(crate) fn build(
         if has_call_window && !is_strained {
             call_window::relax(&mut message, machine, name);
         }
-        let only_picks = context.is_large && has_only_picks(&message);
+        let only_samples = context.is_large && has_only_samples(&message);
         let can_be_calm = context.is_large && calm::is_possible(&message);
         let is_calm = context.is_calm && can_be_calm;
         if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
-            calm::reduce_picks(report);
+            calm::reduce_samples(report);
         }
         let stopped = message.limit.and_then(|_| machine.health(name));
         let built = View {
@@ -260,7 +260,7 @@ pub(crate) fn build(
                 .into_iter()
                 .flat_map(CircuitHealth::exempt_clients)
                 .collect(),
-            only_picks,
+            only_samples,
             can_be_calm,
             is_calm,
             unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),

@@ -67,7 +67,7 @@ pub(crate) struct Report<'a> {
     classes: &'a [(Name, u64)],
     retry_after_ms: Option<u64>,
     results: Option<&'a CallResults>,
-    picked: Option<Summary>,
+    sampled: Option<Summary>,
     /// It can be the sum of several items.
     is_shared: bool,
     late: bool,
@@ -106,7 +106,7 @@ impl<'a> Report<'a> {
             classes: report.map_or(&[], |report| &report.classes),
             retry_after_ms: report.and_then(|report| report.retry_after_ms),
             results: report.and_then(|report| report.results.as_deref()),
-            picked: report.and_then(|report| report.consecutive),
+            sampled: report.and_then(|report| report.consecutive),
             is_shared: report.is_some_and(|report| report.shares_events),
             late: details.is_some_and(|details| details.late),
         })
@@ -130,7 +130,7 @@ impl<'a> Report<'a> {
         if !self.late {
             return Slice {
                 ended,
-                picked: self.picked,
+                sampled: self.sampled,
                 ended_sample,
                 calls,
                 calls_sample,
@@ -251,7 +251,7 @@ impl Outcomes {
             is_rounded: false,
             is_merged: true,
             ended: self.summary,
-            picked: None,
+            sampled: None,
             ended_sample: self.sample,
             calls: self.summary.sample(),
             calls_sample: self.sample,

@@ -29,8 +29,8 @@ pub(crate) struct Slice {
     pub(crate) ended: Summary,
     /// What that adds to the rates.
     pub(crate) ended_sample: Sample,
-    /// The calls that count for consecutive failures, if clients have picked them.
-    pub(crate) picked: Option<Summary>,
+    /// The calls that count for consecutive failures, if clients have sampled them.
+    pub(crate) sampled: Option<Summary>,
     /// Each call once: a slow call when it exceeds the limit.
     pub(crate) calls: Sample,
     /// What that adds to the rates.
@@ -44,7 +44,7 @@ pub(crate) struct Slice {
 impl Slice {
     /// The calls that count for consecutive failures.
     pub(crate) fn consecutive(&self) -> &Summary {
-        self.picked.as_ref().unwrap_or(&self.ended)
+        self.sampled.as_ref().unwrap_or(&self.ended)
     }
 
     fn then(&self, next: &Self) -> Self {
@@ -54,9 +54,9 @@ impl Slice {
             is_rounded: self.is_rounded || next.is_rounded,
             is_merged: true,
             ended: self.ended.then(&next.ended),
-            picked: self
-                .picked
-                .or(next.picked)
+            sampled: self
+                .sampled
+                .or(next.sampled)
                 .map(|_| self.consecutive().then(next.consecutive())),
             ended_sample: self.ended_sample.plus(&next.ended_sample),
             calls: self.calls.plus(&next.calls),

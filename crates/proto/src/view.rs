@@ -30,9 +30,9 @@ const TOLERANCE: f64 = 1.3;
 const BURST_CALLS: f64 = 4.0;
 /// Or if each takes at most this long: no report of another client comes between them.
 const MIN_BURST_MS: u32 = 3;
-/// A circuit that has waited this long for a picked success gets more picks, in milliseconds.
+/// A circuit that has waited this long for a sampled success gets more samples, in milliseconds.
 pub const RAISE_SHARE_AFTER_MS: u64 = 100;
-/// The factor of those picks.
+/// The factor of those samples.
 const RAISED_SHARE: f64 = 16.0;
 /// The shortest interval of reports that a suspension asks for, in milliseconds.
 const MIN_SUSPENDED_REPORT_MS: u32 = 500;
@@ -49,23 +49,24 @@ const WRONG_REQUESTS: [&str; 17] = [
     "ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE",
 ];
 
-/// What the clients of a circuit pick.
+/// What the clients of a circuit sample.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampling {
-    /// The probability with which a success is picked.
+    /// The probability with which a success is sampled.
     pub share: f64,
     /// See `Reporting.burst_ms`.
     pub burst_ms: u32,
 }
 
 impl Sampling {
-    /// Each call is picked.
+    /// Each call is sampled.
     pub const ALL: Self = Self {
         share: 1.0,
         burst_ms: MIN_BURST_MS,
     };
 
-    /// How much more often failures are picked than successes, if `limit` of them open the circuit.
+    /// How much more often failures are sampled than successes, if `limit` of them open the
+    /// circuit.
     ///
     /// With a share `s`, a factor `f` and a failure rate `p`, a call begins such a run by chance
     /// with a probability of at most `s f p (f p)^(limit - 1)`. This factor makes that `p^limit`,
@@ -75,7 +76,7 @@ impl Sampling {
     }
 
     /// The sampling while a circuit waits for the outcomes of other clients. Those can have few of
-    /// the picks: the failing client was the busiest, or many circuits share the node.
+    /// the samples: the failing client was the busiest, or many circuits share the node.
     #[must_use]
     pub fn raised(self) -> Self {
         Self {
@@ -85,7 +86,7 @@ impl Sampling {
     }
 
     /// The sampling of an adaptive circuit that admits this share of the calls. It has as many
-    /// picks as with all calls. Failures are picked like successes, and bursts add none.
+    /// samples as with all calls. Failures are sampled like successes, and bursts add none.
     #[must_use]
     pub fn adaptive(self, admitted: f64) -> Self {
         Self {
@@ -94,20 +95,20 @@ impl Sampling {
         }
     }
 
-    /// Adapts to the calls and the wanted picks a second. Returns whether it has changed.
-    pub fn update(&mut self, calls: f64, picks: f64) -> bool {
-        let next = if calls <= picks {
+    /// Adapts to the calls and the wanted samples a second. Returns whether it has changed.
+    pub fn update(&mut self, calls: f64, samples: f64) -> bool {
+        let next = if calls <= samples {
             Self::ALL
         } else {
             Self {
-                share: (picks / calls).max(MIN_SHARE),
+                share: (samples / calls).max(MIN_SHARE),
                 burst_ms: MIN_BURST_MS.max((BURST_CALLS * 1000.0 / calls) as u32),
             }
         };
         let factor = (next.share / self.share).max(self.share / next.share);
-        // The rate is estimated from the picks, so it is noisy if they are few.
+        // The rate is estimated from the samples, so it is noisy if they are few.
         let changes =
-            factor > TOLERANCE.max(1.0 + 1.5 / picks.sqrt()) || (next == Self::ALL && *self != next);
+            factor > TOLERANCE.max(1.0 + 1.5 / samples.sqrt()) || (next == Self::ALL && *self != next);
         if changes {
             *self = next;
         }
@@ -115,12 +116,12 @@ impl Sampling {
     }
 }
 
-/// Picked calls a second that a node wants of a circuit with this many clients.
-pub fn wanted_picks(clients: usize) -> f64 {
+/// Sampled calls a second that a node wants of a circuit with this many clients.
+pub fn wanted_samples(clients: usize) -> f64 {
     (16.0 + clients as f64 / 24.0).min(32.0)
 }
 
-/// `ReportDetails::calls_per_pick` of a client that picks this share.
+/// `ReportDetails::calls_per_pick` of a client that samples this share.
 pub fn calls_per_pick(share: f64) -> u32 {
     (1000.0 / share.clamp(MIN_SHARE, 1.0)) as u32
 }
@@ -400,7 +401,7 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
         relevance::failure_matters(policy)
     };
     let counts = status.state == StateName::Closed && status.underlying_state() != StateName::Open;
-    let picks = sampling.filter(|_| policy.adaptive || relevance::has_run_rules(policy));
+    let samples = sampling.filter(|_| policy.adaptive || relevance::has_run_rules(policy));
     let limit_of = |rule: &ClassRule| {
         if let ClassRule::MaxAttempts(max) = rule {
             unless_off(*max)
@@ -430,10 +431,10 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
             && relevance::success_matters(status.failure_count),
         slow_calls: has_count && policy.slow_as_failure,
         retry_after: policy.honor_retry_after,
-        share: picks.map(|picks| picks.share),
-        failure_factor: (picks.filter(|_| !policy.adaptive))
-            .map_or(1.0, |picks| picks.failure_factor(longest_limit)),
-        burst_ms: picks.map_or(0, |picks| picks.burst_ms),
+        share: samples.map(|samples| samples.share),
+        failure_factor: (samples.filter(|_| !policy.adaptive))
+            .map_or(1.0, |samples| samples.failure_factor(longest_limit)),
+        burst_ms: samples.map_or(0, |samples| samples.burst_ms),
         every_ms,
         every_calls,
         rates,
@@ -517,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn picked_calls_have_no_more_runs_by_chance_than_all_calls() {
+    fn sampled_calls_have_no_more_runs_by_chance_than_all_calls() {
         use rand::{Rng, SeedableRng};
         let mut random = rand::rngs::SmallRng::seed_from_u64(1);
         let mut runs_of_three = |share: f64| {
@@ -536,8 +537,8 @@ mod tests {
             }
             runs
         };
-        let (all, picked) = (runs_of_three(1.0), runs_of_three(0.02));
-        assert!((all / 4..all).contains(&picked), "{picked} of {all}");
+        let (all, sampled) = (runs_of_three(1.0), runs_of_three(0.02));
+        assert!((all / 4..all).contains(&sampled), "{sampled} of {all}");
     }
 
     #[test]

@@ -209,7 +209,7 @@ fn a_large_fleet_stops_within_a_third_of_a_second() {
 #[test]
 fn a_calm_fleet_sends_fewer_reports_and_is_stopped_and_limited_as_soon() {
     for name in ["down", "hang", "overload"] {
-        let [(calm, few), (picking, many)] = [0.0, 0.005].map(|noise| {
+        let [(calm, few), (sampling, many)] = [0.0, 0.005].map(|noise| {
             let parameters = Parameters {
                 noise,
                 from: 12.0,
@@ -225,7 +225,7 @@ fn a_calm_fleet_sends_fewer_reports_and_is_stopped_and_limited_as_soon() {
             )
         });
         assert!(few < many, "{name}: {few} and {many} requests");
-        let is_as_good = calm.wasted <= 1.15 * picking.wasted && calm.good >= picking.good - 5.0;
-        assert!(is_as_good, "{name}: {calm:?} and {picking:?}");
+        let is_as_good = calm.wasted <= 1.15 * sampling.wasted && calm.good >= sampling.good - 5.0;
+        assert!(is_as_good, "{name}: {calm:?} and {sampling:?}");
     }
 }

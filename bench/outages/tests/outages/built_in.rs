@@ -255,13 +255,13 @@ fn a_fleet_without_failures_sends_fewer_requests_and_stops_as_soon() {
             ..fleet_of(replicas, rate)
         };
         let down = Scenario::named("down", &parameters).unwrap();
-        let [picking, calm] =
+        let [sampling, calm] =
             [FeatureLevel::EIGHTH, FeatureLevel::NEWEST].map(|level| compare_at(level, size(6, 20), &down));
         let requests = |run: &Compared| run.decisions.iter().map(|decided| decided.requests).sum::<u32>();
-        println!("requests: {} instead of {}", requests(&calm), requests(&picking));
+        println!("requests: {} instead of {}", requests(&calm), requests(&sampling));
         // They include those of the start and of the outage.
-        assert!(5 * requests(&calm) < 4 * requests(&picking));
-        assert!(calm.brama.wasted <= 1.3 * picking.brama.wasted + 10.0);
+        assert!(5 * requests(&calm) < 4 * requests(&sampling));
+        assert!(calm.brama.wasted <= 1.3 * sampling.brama.wasted + 10.0);
     }
 }
 
@@ -295,7 +295,8 @@ fn a_slow_api_with_quick_errors_stays_closed_after_an_outage() {
         };
         let compared = compare(&Scenario::named("slow-api", &parameters).unwrap());
         // In the largest fleet, successes of long calls arrive throughout the outage, between few
-        // picks. So it is chance whether the circuit opens or the clients are suspended one by one.
+        // samples. So it is chance whether the circuit opens or the clients are suspended one by
+        // one.
         let expected = if replicas < 1000 { 1..=1 } else { 0..=1 };
         assert!(
             (compared.decisions.iter()).all(|decided| expected.contains(&decided.openings)),

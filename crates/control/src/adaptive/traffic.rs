@@ -196,9 +196,9 @@ impl Calls {
     /// The calls of a report, without their time and their latency.
     fn of(calls: &ReportedCalls, details: &AdaptiveCalls, clients: usize) -> Self {
         let all = &calls.summary;
-        let (weight, successes, failures) = match calls.picked.filter(|_| clients > MAX_UNSAMPLED_CLIENTS) {
+        let (weight, successes, failures) = match calls.sampled.filter(|_| clients > MAX_UNSAMPLED_CLIENTS) {
             Some(of) => (
-                details.calls_per_pick,
+                details.calls_per_sample,
                 of.calls - of.failures - of.slow,
                 of.failures,
             ),
@@ -252,7 +252,7 @@ impl Traffic {
         {
             new.latency.add(took, 1.0);
         }
-        let has_sampled_success = match calls.picked {
+        let has_sampled_success = match calls.sampled {
             Some(sample) => sample.calls > sample.failures,
             None => calls.summary.successes > 0,
         };

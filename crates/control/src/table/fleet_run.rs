@@ -82,14 +82,14 @@ impl FleetRun {
     /// Begins or continues the run with the last failures of a report.
     pub(super) fn on_failures(&mut self, new: &NewFailures, calls: &ReportedCalls, at: ClusterTime) {
         if let Start::NotBegun = self.start {
-            let has_no_sample = calls.picked.is_some_and(|sample| sample.calls == 0);
+            let has_no_sample = calls.sampled.is_some_and(|sample| sample.calls == 0);
             self.start = match calls.adaptive.is_none() && has_no_sample {
                 true => Start::WithoutSampling(at),
                 false => Start::WhileReporting(at),
             };
         }
         self.counted += new.counted;
-        self.is_sampled = calls.picked.is_some();
+        self.is_sampled = calls.sampled.is_some();
         if new.are_proven {
             self.proven += new.counted;
         }

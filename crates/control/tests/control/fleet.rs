@@ -296,7 +296,7 @@ impl Fleet {
         self.lead();
     }
 
-    /// A failure of a client that reports it although it is not picked.
+    /// A failure of a client that reports it although it is not sampled.
     pub(crate) fn fail_unsampled(&mut self, client: u128) {
         let details = ReportDetails {
             consecutive: Some(Summary::default()),

@@ -218,18 +218,18 @@ impl<'a> RuleInput<'a> {
     }
 
     /// The calls that count for runs of failures, unless all do.
-    pub(super) fn picked(&self) -> Option<Summary> {
-        self.consecutive.map(|picked| {
+    pub(super) fn sampled(&self) -> Option<Summary> {
+        self.consecutive.map(|sampled| {
             if self.ended().ignores_failures() {
-                without_failures(picked)
+                without_failures(sampled)
             } else {
-                *picked
+                *sampled
             }
         })
     }
 
-    /// Whether only picked calls count for runs of failures.
-    pub(super) fn has_picks(&self) -> bool {
+    /// Whether only sampled calls count for runs of failures.
+    pub(super) fn has_samples(&self) -> bool {
         self.consecutive.is_some()
     }
 
@@ -268,7 +268,7 @@ impl<'a> RuleInput<'a> {
                 rejected,
                 ..self.ended().summary
             },
-            picked: self.picked().map(|picked| picked.sample()),
+            sampled: self.sampled().map(|sampled| sampled.sample()),
             class: class.cloned(),
             limit,
             reason: item.reason.clone(),
@@ -282,7 +282,7 @@ impl<'a> RuleInput<'a> {
         let load = item.details.as_ref().and_then(|details| details.load);
         AdaptiveCalls {
             load: load.filter(|_| self.reporter.decides).map(Load::bounded),
-            calls_per_pick: self
+            calls_per_sample: self
                 .consecutive
                 .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
             timeouts: self.meanings.timeouts,

@@ -49,7 +49,7 @@ pub struct ReportedCalls {
     /// rejected.
     pub summary: Summary,
     /// The successes and failures that count for the fleet's run. `None`: all of them.
-    pub picked: Option<Sample>,
+    pub sampled: Option<Sample>,
     /// The class of the failures, if it has a rule of its own.
     pub class: Option<Name>,
     /// How many such failures in a row meet their rule. [`u64::MAX`]: the rule is off.
@@ -69,8 +69,8 @@ pub struct ReportedCalls {
 pub struct AdaptiveCalls {
     /// `None`: the client is older than 0.9.0, or does not decide. The values are only its claim.
     pub load: Option<Load>,
-    /// The calls for which a picked one stands. At least 1.
-    pub calls_per_pick: f64,
+    /// The calls for which a sampled one stands. At least 1.
+    pub calls_per_sample: f64,
     /// The failures that have timed out.
     pub timeouts: u64,
     /// The failures with which the dependency has asked for fewer calls.

@@ -35,7 +35,7 @@ impl Machine {
         )?;
         let mut changed = self.set_by_hand(id, &layers, &configure.set, &None, &configure.caller);
         if configure.release {
-            changed |= self.release(id, &configure.caller);
+            changed |= self.stop_following(id, &configure.caller);
         }
         let now = self.state.time;
         self.change(id, |circuit, _| circuit.active_at = now);

@@ -115,7 +115,7 @@ impl Machine {
     }
 
     /// Forgets the service whose deployments a circuit follows. Returns whether there was one.
-    pub(super) fn release(&mut self, id: CircuitId, caller: &Caller) -> bool {
+    pub(super) fn stop_following(&mut self, id: CircuitId, caller: &Caller) -> bool {
         let Some(declarer) = self.circuits.get(id).and_then(|circuit| circuit.declarer()) else {
             return false;
         };

@@ -68,8 +68,8 @@ impl SharedReport {
         let sample = details.sample.unwrap_or(item.summary.sample());
         details.sample = Some(sample.plus(&added.sample.unwrap_or(next.summary.sample())));
         if details.consecutive.is_some() || added.consecutive.is_some() {
-            let picked = details.consecutive.unwrap_or(item.summary);
-            details.consecutive = Some(picked.then(&added.consecutive.unwrap_or(next.summary)));
+            let sampled = details.consecutive.unwrap_or(item.summary);
+            details.consecutive = Some(sampled.then(&added.consecutive.unwrap_or(next.summary)));
         }
         if item.summary.failures == 0 {
             details.classes.clone_from(&added.classes);

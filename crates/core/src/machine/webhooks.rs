@@ -15,7 +15,7 @@ use crate::webhook::{Action, Change, MAX_WEBHOOKS, Outage, Step, Webhook, Webhoo
 
 /// The circuits that one step of a release reads. It examines at most [`MAX_FIRE`] of them that
 /// have an incident or an outage.
-const MAX_RELEASE_READS: usize = 10_000;
+const MAX_SCAN_READS: usize = 10_000;
 
 impl Machine {
     pub(super) fn change_webhook(&mut self, command: &WebhookCommand) -> Answer {
@@ -30,9 +30,9 @@ impl Machine {
             (Action::Progress { id, sequence, step }, found) => {
                 match found.filter(|webhook| (webhook.id, webhook.sequence) == (*id, *sequence)) {
                     Some(webhook) if *step == Step::Release && webhook.follows_outages(level) => {
-                        match self.state.webhooks.release_continues_at() {
-                            Some(next) => self.continue_release(next),
-                            None => self.release_outages(),
+                        match self.state.webhooks.scan_continues_at() {
+                            Some(next) => self.continue_scan(next),
+                            None => self.scan_outages(),
                         }
                     }
                     Some(webhook) => webhook.advance(step, &self.circuits, now, level),
@@ -51,16 +51,16 @@ impl Machine {
             (Action::Add(settings), None) => {
                 let mut webhook = Webhook::new(name.clone(), revision, settings.clone(), now);
                 if level.webhooks_follow_incidents() && !webhook.follows_outages(level) {
-                    webhook.release(&self.circuits, now, level);
+                    webhook.scan_incidents(&self.circuits, now, level);
                 }
                 webhooks.add(webhook);
-                self.release_outages();
+                self.scan_outages();
                 ("add", Reply::Done)
             }
             (Action::Remove, None) => return Ok(Reply::WebhookRemoved { existed: false }),
             (Action::Remove, Some(_)) => {
                 webhooks.remove(name);
-                self.release_outages();
+                self.scan_outages();
                 ("remove", Reply::WebhookRemoved { existed: true })
             }
             (Action::Pause | Action::Resume { .. }, None) => {
@@ -87,22 +87,21 @@ impl Machine {
 
     /// Begins to examine all circuits. It begins, sends and ends their outages, as far as the time
     /// requires it.
-    fn release_outages(&mut self) {
+    fn scan_outages(&mut self) {
         let (now, level) = (self.state.time, self.state.feature_level);
         if level.has_outages() {
-            self.state.webhooks.begin_release(now, level);
-            self.continue_release(CircuitId(0));
+            self.state.webhooks.begin_scan(now, level);
+            self.continue_scan(CircuitId(0));
         }
     }
 
     /// Examines the circuits from `first` on: from level 10 as many as one log entry may, and
     /// below that level all.
-    fn continue_release(&mut self, first: CircuitId) {
+    fn continue_scan(&mut self, first: CircuitId) {
         let level = self.state.feature_level;
         let (mut affected, mut next) = (Vec::new(), None);
         for (reads, (id, circuit)) in self.circuits.iter_from(first).enumerate() {
-            if level.releases_outages_in_steps() && (reads == MAX_RELEASE_READS || affected.len() == MAX_FIRE)
-            {
+            if level.scans_outages_in_steps() && (reads == MAX_SCAN_READS || affected.len() == MAX_FIRE) {
                 next = Some(id);
                 break;
             }
@@ -111,7 +110,7 @@ impl Machine {
             }
         }
         self.replace_outages(affected, Webhooks::follow_outages);
-        self.state.webhooks.continue_release_at(next, level);
+        self.state.webhooks.continue_scan_at(next, level);
     }
 
     /// Lets pagers get outages, when the cluster reaches the level for that. O(n).
@@ -119,7 +118,7 @@ impl Machine {
         let all = self.circuits.iter().map(|(id, _)| id).collect();
         self.replace_outages(all, Webhooks::sent_outages);
         self.state.webhooks.iter_mut().for_each(Webhook::drop_held);
-        self.release_outages();
+        self.scan_outages();
     }
 
     fn replace_outages(

@@ -10,7 +10,7 @@ use crate::types::ids::CircuitId;
 use crate::types::time::ClusterTime;
 
 /// The shortest time between two releases of a webhook: each reads all circuits.
-pub(crate) const RELEASE_INTERVAL_MS: u64 = 500;
+pub(crate) const SCAN_INTERVAL_MS: u64 = 500;
 /// Clients register the circuits of a lost time again. A sweep waits this long for them.
 const SWEEP_MS: u64 = 3_600_000;
 
@@ -40,11 +40,11 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn release_at(&self) -> Option<ClusterTime> {
+    pub(crate) fn scan_at(&self) -> Option<ClusterTime> {
         if self.continues_at.is_some() {
             return Some(self.released_at);
         }
-        Some(self.due_at?.max(self.released_at.plus_ms(RELEASE_INTERVAL_MS)))
+        Some(self.due_at?.max(self.released_at.plus_ms(SCAN_INTERVAL_MS)))
     }
 }
 

@@ -3,7 +3,7 @@
 //! The clients report like the Rust client: failures at once, with an empty sample, and the calls
 //! of the whole interval once in each interval, which is a tenth of the window.
 
-mod picked_calls;
+mod sampled_calls;
 
 use brama_core::Summary;
 use brama_core::circuit::StateName;

@@ -102,7 +102,7 @@ scripts! {
     offline_probes
     offline_successes
     one_sick_client_stops_alone
-    only_picked_calls_continue_a_run
+    only_sampled_calls_continue_a_run
     open
     open_circuit
     operators_options

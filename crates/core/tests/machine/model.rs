@@ -75,7 +75,7 @@ proptest! {
     }
 
     #[test]
-    fn long_runs_of_picked_calls_agree_with_the_reference_model(operations in operation::long_runs()) {
+    fn long_runs_of_sampled_calls_agree_with_the_reference_model(operations in operation::long_runs()) {
         compare_at_both_levels(&operations)?;
     }
 }
@@ -197,18 +197,18 @@ const FLEET_RULES: [&str; 34] = [
     "a failed probe shows that a client is still suspended",
     "a wait ends because no other client is busy",
     "a wait ends without a success",
-    "five picked witnesses end a wait",
+    "five sampled witnesses end a wait",
     "five witnesses shorten a wait",
-    "only picked calls count",
+    "only sampled calls count",
     "other clients have a head start",
     "successes before a failure end no wait",
     "the failures of a stopped client do not count",
     "the run of a class stops a client",
     "the third doubtful probe counts",
-    "the unpicked failures of a stop count",
+    "the unsampled failures of a stop count",
     "the window begins again after a grace period",
     "the window does not decide in a grace period",
-    "unpicked failures count in a long run",
+    "unsampled failures count in a long run",
 ];
 
 /// What the model says when it applies a rule for fleets from level 9 on.
@@ -228,12 +228,12 @@ const CONTROLLED_RULES: [&str; 21] = [
     "a suspension survives an outage",
     "a wait ends without a success",
     "an overdue probe does not count",
-    "only picked calls count",
+    "only sampled calls count",
     "other clients have a head start",
     "the failures of a suspended client do not count",
     "the success of an overdue probe counts",
     "the window begins again after a grace period",
-    "unpicked failures count in a long run",
+    "unsampled failures count in a long run",
 ];
 
 #[test]

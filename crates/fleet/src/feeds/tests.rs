@@ -97,7 +97,7 @@ fn name() -> CircuitName {
     CircuitName::new(None, "a").unwrap()
 }
 
-/// A picked success of this client.
+/// A sampled success of this client.
 fn success(client: u128, load: Option<v1::Load>) -> ReportBatch {
     let summary = v1::Summary {
         successes: 1,
@@ -146,7 +146,7 @@ fn a_stream_is_told_of_another_limit_although_that_has_no_event() {
 
 /// The stream of a client can be on a node that has another share.
 #[test]
-fn a_pick_stands_for_the_share_that_its_client_states() {
+fn a_sample_stands_for_the_share_that_its_client_states() {
     let (mut node, mut feeds) = (Node::with_adaptive_circuit(), feeds());
     let stated = v1::Load {
         running: u32::MAX,
@@ -160,7 +160,7 @@ fn a_pick_stands_for_the_share_that_its_client_states() {
         node.apply(Command::Report(batch));
         let seen = node.0.observations().since(0).last().unwrap();
         let adaptive = seen.calls.as_ref().unwrap().adaptive.unwrap();
-        assert_eq!(adaptive.calls_per_pick, calls);
+        assert_eq!(adaptive.calls_per_sample, calls);
         let bounded = adaptive
             .load
             .map(|load| (load.running, load.success_us, load.timeout_ms));
@@ -219,7 +219,7 @@ impl Busy {
         }
     }
 
-    /// How many streams now get a view without picks, and how many one with picks.
+    /// How many streams now get a view without samples, and how many one with samples.
     fn told(&mut self) -> (usize, usize) {
         let changes = |id: &StreamId| self.feeds.take_changes(*id, &self.node, false, self.now).views;
         let reports = self
@@ -227,9 +227,9 @@ impl Busy {
             .iter()
             .flat_map(changes)
             .filter_map(|view| view.report);
-        let (calm, picking): (Vec<_>, Vec<_>) = reports.partition(|report| report.share == Some(MIN_SHARE));
+        let (calm, sampling): (Vec<_>, Vec<_>) = reports.partition(|report| report.share == Some(MIN_SHARE));
         assert!(calm.iter().all(|report| report.failures && report.burst_ms == 0));
-        (calm.len(), picking.len())
+        (calm.len(), sampling.len())
     }
 }
 
@@ -277,7 +277,7 @@ fn a_crowd_learns_in_two_steps_of_a_failure_on_another_node() {
 }
 
 #[test]
-fn a_circuit_is_calm_only_if_it_needs_no_picks_and_can_begin_them_soon() {
+fn a_circuit_is_calm_only_if_it_needs_no_samples_and_can_begin_them_soon() {
     let mut has_failed = plain_circuit();
     has_failed.apply(Command::Report(failure()));
     for (node, streams) in [

@@ -78,8 +78,8 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
         calls,
         calls_sample,
         late,
-        [retry_after_ms, picked_successes, picked_failures],
-        picked_runs,
+        [retry_after_ms, sampled_successes, sampled_failures],
+        sampled_runs,
     ] = fields;
     let [leading_failures, longest_failures, trailing_failures] = xor(runs, usual_runs(successes, failures));
     let ended = Summary {
@@ -103,11 +103,11 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
         last_ms: first_ms.checked_add(length.saturating_sub(1))?.try_into().ok()?,
         is_rounded: false,
         is_merged: length > 0,
-        picked: picked_successes.checked_sub(1).map(|successes| {
-            let [leading_failures, longest_failures, trailing_failures] = picked_runs;
+        sampled: sampled_successes.checked_sub(1).map(|successes| {
+            let [leading_failures, longest_failures, trailing_failures] = sampled_runs;
             Summary {
                 successes,
-                failures: picked_failures,
+                failures: sampled_failures,
                 leading_failures,
                 longest_failures,
                 trailing_failures,
@@ -124,7 +124,7 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
 }
 
 fn fields(slice: &Slice) -> Fields {
-    let (ended, picked) = (&slice.ended, slice.picked.unwrap_or_default());
+    let (ended, sampled) = (&slice.ended, slice.sampled.unwrap_or_default());
     let length = u64::from(slice.last_ms.saturating_sub(slice.first_ms)) + u64::from(slice.is_merged);
     let runs = [
         ended.leading_failures,
@@ -146,14 +146,14 @@ fn fields(slice: &Slice) -> Fields {
         [
             slice.retry_after_ms,
             slice
-                .picked
-                .map_or(0, |picked| picked.successes.saturating_add(1)),
-            picked.failures,
+                .sampled
+                .map_or(0, |sampled| sampled.successes.saturating_add(1)),
+            sampled.failures,
         ],
         [
-            picked.leading_failures,
-            picked.longest_failures,
-            picked.trailing_failures,
+            sampled.leading_failures,
+            sampled.longest_failures,
+            sampled.trailing_failures,
         ],
     ]
 }

@@ -90,9 +90,9 @@ impl<'a> Step<'a> {
         let has_own_sample = slice.ended_sample != slice.ended.sample() || slice.calls_sample != slice.calls;
         if class == Class::Ignored {
             slice.ended = Summary::of_calls(&without_failures(slice.ended.sample()));
-            slice.picked = slice
-                .picked
-                .map(|picked| Summary::of_calls(&without_failures(picked.sample())));
+            slice.sampled = slice
+                .sampled
+                .map(|sampled| Summary::of_calls(&without_failures(sampled.sample())));
             slice.calls = without_failures(slice.calls);
             if !has_own_sample {
                 (slice.ended_sample, slice.calls_sample) = (slice.ended.sample(), slice.calls);

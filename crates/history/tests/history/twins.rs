@@ -48,7 +48,7 @@ fn a_trial_says_what_a_twin_with_that_policy_did() {
     {
         long_runs += compare(seed, &mut tallies);
     }
-    assert!(long_runs > 0, "no unpicked failure has counted");
+    assert!(long_runs > 0, "no unsampled failure has counted");
     for (kind, tally) in &tallies {
         println!("{kind}: {tally:?}");
         assert!((tally.twins / 3 + 1..tally.twins * 9 / 10).contains(&tally.opened));
@@ -99,8 +99,8 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) -> u32 {
         FeatureLevel::NEWEST
     };
     let mut cluster = Cluster::at_level(1_000_000, level);
-    // With these seeds, clients pick a third of the calls for consecutive failures.
-    let has_picks = seed % 4 == 2;
+    // With these seeds, clients sample a third of the calls for consecutive failures.
+    let has_samples = seed % 4 == 2;
     let has_slow_limit = level == FeatureLevel::NEWEST && random.random_bool(0.3);
     let closed = Policy {
         slow_call_duration_ms: has_slow_limit.then_some(1000),
@@ -125,7 +125,12 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) -> u32 {
             )
         })
         .collect();
-    let long_runs = run(&mut cluster, &[&recorded[..], &twins].concat(), has_picks, random);
+    let long_runs = run(
+        &mut cluster,
+        &[&recorded[..], &twins].concat(),
+        has_samples,
+        random,
+    );
     let opened: Vec<_> = twins.iter().map(|(twin, _)| openings(&cluster, twin)).collect();
 
     for (circuit, _) in &recorded {
@@ -136,14 +141,14 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) -> u32 {
             .iter_mut()
             .flat_map(|(_, minute)| &mut minute.outcomes);
         outcomes.for_each(|outcomes| outcomes.slices = Slices::default());
-        // Version 0.6 got neither results of slow calls nor picked calls.
+        // Version 0.6 got neither results of slow calls nor sampled calls.
         let has_slow = old
             .minutes
             .iter()
             .flat_map(|(_, minute)| &minute.outcomes)
             .any(|outcomes| outcomes.summary.slow > 0);
-        let old =
-            (!has_picks && (!has_slow || level < FeatureLevel::NEWEST)).then_some((", of version 0.6", old));
+        let old = (!has_samples && (!has_slow || level < FeatureLevel::NEWEST))
+            .then_some((", of version 0.6", old));
         for (version, timeline) in [("", timeline)].into_iter().chain(old) {
             for (i, ((_, policy), opened)) in twins.iter().zip(&opened).enumerate() {
                 let answer = cluster.try_policy(circuit, policy, &timeline);
@@ -196,8 +201,13 @@ fn openings(cluster: &Cluster, circuit: &str) -> Vec<ClusterTime> {
     opened.map(|event| event.time).collect()
 }
 
-/// Returns the number of items whose unpicked failures have continued a long run.
-fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], has_picks: bool, random: &mut SmallRng) -> u32 {
+/// Returns the number of items whose unsampled failures have continued a long run.
+fn run(
+    cluster: &mut Cluster,
+    circuits: &[(String, Policy)],
+    has_samples: bool,
+    random: &mut SmallRng,
+) -> u32 {
     cluster.pass(random.random_range(0..MINUTE_MS));
     cluster.timer_delay_ms = pick(random, &[0, 3, 200]);
     for (circuit, policy) in circuits {
@@ -241,12 +251,12 @@ fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], has_picks: bool, ra
                     admitted,
                     has_order && !reports_early,
                 )];
-                if has_picks && status.state == StateName::Closed {
-                    // All circuits get the same picks.
+                if has_samples && status.state == StateName::Closed {
+                    // All circuits get the same samples.
                     let numbered = (earlier_calls - admitted.len()..).zip(admitted);
-                    let picked = numbered.filter(|(number, _)| number % 3 == 0);
-                    let picked = Summary::of_all(picked.map(|(_, (outcome, _))| *outcome));
-                    items[0].details.get_or_insert_default().consecutive = Some(picked);
+                    let sampled = numbered.filter(|(number, _)| number % 3 == 0);
+                    let sampled = Summary::of_all(sampled.map(|(_, (outcome, _))| *outcome));
+                    items[0].details.get_or_insert_default().consecutive = Some(sampled);
                     let mut extended = items.clone();
                     cluster.machine.extend_certain_runs(&mut extended);
                     long_runs += u32::from(extended != items);

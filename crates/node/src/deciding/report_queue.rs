@@ -200,7 +200,7 @@ mod tests {
     async fn a_report_with_little_time_follows_the_delayed_ones() {
         let (queue, receiver) = queue();
         let minute = Duration::from_secs(60);
-        for (priority, time) in [(Priority::Picked, minute), (Priority::Urgent, MIN_TIME / 2)] {
+        for (priority, time) in [(Priority::Sampled, minute), (Priority::Urgent, MIN_TIME / 2)] {
             assert!(
                 queue
                     .propose(report(priority, time, minute))
@@ -215,7 +215,7 @@ mod tests {
             groups.lock().push(priorities);
         })
         .await;
-        assert_eq!(*groups.lock(), [[Priority::Picked], [Priority::Urgent]]);
+        assert_eq!(*groups.lock(), [[Priority::Sampled], [Priority::Urgent]]);
     }
 
     /// When the first group is proposed, in milliseconds. `next` runs every 20 ms, and can add a
@@ -241,7 +241,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn quiet_reports_wait_while_more_come_and_nothing_fails() {
-        let (quiet, other) = (Some((Priority::Picked, true)), Some((Priority::Regular, false)));
+        let (quiet, other) = (Some((Priority::Sampled, true)), Some((Priority::Regular, false)));
         assert_eq!(first_proposal_ms(|_, _| other).await, 50);
         assert_eq!(first_proposal_ms(|_, _| quiet).await, 250);
         assert_eq!(first_proposal_ms(|ms, _| quiet.filter(|_| ms <= 100)).await, 150);
@@ -253,7 +253,7 @@ mod tests {
         );
         let with_crowd = |_, queue: &ReportQueue| {
             for _ in 0..4 {
-                let report = report(Priority::Picked, 2 * MIN_TIME, Duration::from_millis(50));
+                let report = report(Priority::Sampled, 2 * MIN_TIME, Duration::from_millis(50));
                 queue
                     .propose(Report {
                         is_quiet: true,

@@ -239,7 +239,7 @@ async fn another_client_probes_after_the_one_that_opened_the_circuit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_fleet_picks_more_calls_while_its_circuit_waits() {
+async fn a_large_fleet_samples_more_calls_while_its_circuit_waits() {
     let cluster = TestCluster::start().await;
     cluster.register(0, &name("a"), v1::Policy::default()).await;
     let mut stream = watch(&cluster, 0, "").await;

@@ -14,8 +14,8 @@ use tonic_types::{ErrorDetails, StatusExt};
 use crate::history::Item;
 use crate::rpc::timed;
 
-/// The share of the items of `Fleet.Sync` that have picked calls.
-const WITH_PICKS: f64 = 0.3;
+/// The share of the items of `Fleet.Sync` that have sampled calls.
+const WITH_SAMPLES: f64 = 0.3;
 
 /// The service that a client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,10 +30,10 @@ impl Protocol {
     /// Adds what only the items of this protocol have.
     pub(super) fn prepare(self, item: &mut Item, rng: &mut impl Rng) {
         item.details.by_sync = self == Self::Fleet;
-        if item.details.by_sync && rng.random_bool(WITH_PICKS) {
+        if item.details.by_sync && rng.random_bool(WITH_SAMPLES) {
             let successes = rng.random_range(0..=item.count('S'));
-            // Without a picked success, the last failures count if the run is long. The checkers
-            // do not model that, so these are always picked.
+            // Without a sampled success, the last failures count if the run is long. The checkers
+            // do not model that, so these are always sampled.
             let last = item.outcomes.rsplit('S').next().filter(|_| successes == 0);
             let least = last.map_or(0, |last| last.matches('F').count() as u32);
             let failures = rng.random_range(least..=item.count('F'));

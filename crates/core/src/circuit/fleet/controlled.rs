@@ -215,14 +215,14 @@ impl Circuit {
         input: &RuleInput<'_>,
         until_opening: Option<Summary>,
     ) -> Summary {
-        let summary = input.picked().or(until_opening).unwrap_or(input.ended().summary);
+        let summary = input.sampled().or(until_opening).unwrap_or(input.ended().summary);
         let Some(fleet) = self.controlled_mut() else {
             return summary;
         };
         if let Some(grace) = &mut fleet.grace {
             grace.has_success |= input.ended().summary.successes > 0;
         }
-        if fleet.wait.is_some() && !input.has_picks() && summary.trailing_failures > 0 {
+        if fleet.wait.is_some() && !input.has_samples() && summary.trailing_failures > 0 {
             // The first failure of a client brings its earlier successes along.
             return Summary::of_failures(summary.trailing_failures);
         }

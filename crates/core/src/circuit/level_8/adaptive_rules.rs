@@ -74,7 +74,7 @@ impl Circuit {
         let Some(fleet) = self.fleet_8_mut().filter(|fleet| !fleet.stops.contains(client)) else {
             return;
         };
-        let (ended, picked) = (&input.ended().summary, input.picked());
+        let (ended, picked) = (&input.ended().summary, input.sampled());
         let outcomes = Outcomes {
             client,
             calls: &input.calls.summary,

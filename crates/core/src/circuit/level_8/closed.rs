@@ -89,7 +89,7 @@ impl Circuit {
         let window_holds = !has_grace && state.check_window(rules);
         let has_several_runs = rules.rule_set.has_several_runs || state.classes.is_some();
         let counted = opening_call.as_ref().and_then(|call| call.counted.as_ref());
-        let picked = input.picked();
+        let picked = input.sampled();
         let summary = picked.as_ref().or(counted).unwrap_or(&input.ended().summary);
         let of_fleet = self.count_for_fleet(input, summary, rules);
         let summary = of_fleet.as_ref().map_or(summary, |fleet| &fleet.counted);
@@ -251,7 +251,7 @@ impl Circuit {
         let has_probed = fleet.stops.get(id).is_some_and(|stop| stop.has_probed(now));
         let mut counted = if has_probed || (is_stopped && others_are_busy) {
             without_failures(picked)
-        } else if fleet.wait.is_some() && !input.has_picks() && picked.trailing_failures > 0 {
+        } else if fleet.wait.is_some() && !input.has_samples() && picked.trailing_failures > 0 {
             // The first failure of a client brings its earlier successes along.
             Summary::of_failures(picked.trailing_failures)
         } else {
@@ -304,7 +304,7 @@ impl Circuit {
             now
         } else if fleet.witnesses.len() < WITNESSES {
             latest
-        } else if input.has_picks() {
+        } else if input.has_samples() {
             now
         } else {
             fleet.run_began_at.plus_ms(ASK_MS).min(latest)

@@ -16,7 +16,7 @@ use crate::tables::circuit_table::Circuits;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::metadata::Metadata;
 use crate::types::time::ClusterTime;
-use crate::webhook::progress::{Held, RELEASE_INTERVAL_MS, Sweep};
+use crate::webhook::progress::{Held, SCAN_INTERVAL_MS, Sweep};
 use crate::webhook::{Change, Format, Step, Subject, Webhook, Webhooks};
 
 /// The most circuits that a step of a sweep reads, and that it names.
@@ -25,19 +25,19 @@ const MAX_SWEEP_NAMES: usize = 20;
 
 impl Webhook {
     /// When the leader must propose [`Step::Release`]. `None`: it is paused, or nothing waits.
-    pub fn release_at(&self) -> Option<ClusterTime> {
+    pub fn scan_at(&self) -> Option<ClusterTime> {
         if self.is_paused {
             return None;
         }
         let Some(oldest) = self.held.oldest else {
-            return self.schedule.release_at();
+            return self.schedule.scan_at();
         };
         let earliest = self.held.released_until.unwrap_or_default();
-        let start = oldest.max(earliest.plus_ms(RELEASE_INTERVAL_MS));
+        let start = oldest.max(earliest.plus_ms(SCAN_INTERVAL_MS));
         Some(start.plus_ms(self.settings.min_duration_ms))
     }
 
-    fn is_released(&self, started_at: ClusterTime) -> bool {
+    fn has_lasted(&self, started_at: ClusterTime) -> bool {
         self.settings.min_duration_ms == 0 || Some(started_at) <= self.held.released_until
     }
 
@@ -61,7 +61,7 @@ impl Webhook {
 
     pub(crate) fn has_incident_of(&self, circuit: &Circuit) -> bool {
         circuit.ongoing_incident().is_some_and(|ongoing| {
-            self.is_released(ongoing.at_start.started_at)
+            self.has_lasted(ongoing.at_start.started_at)
                 && (circuit.matches(&self.settings.selector) || ongoing.webhooks.contains(&self.id))
         })
     }
@@ -75,7 +75,7 @@ impl Webhook {
         level: FeatureLevel,
     ) {
         match step {
-            Step::Release if self.held.oldest.is_some() => self.release(circuits, now, level),
+            Step::Release if self.held.oldest.is_some() => self.scan_incidents(circuits, now, level),
             Step::Swept { next } if self.message.is_none() => {
                 self.failing = None;
                 self.sweep = self.sweep.zip(*next).map(|(sweep, next)| Sweep { next, ..sweep });
@@ -86,7 +86,7 @@ impl Webhook {
 
     /// Adds the starts of the incidents that have reached the minimum duration since the last
     /// call. The first call finds those that began before the webhook. O(n).
-    pub(crate) fn release(&mut self, circuits: &Circuits, now: ClusterTime, level: FeatureLevel) {
+    pub(crate) fn scan_incidents(&mut self, circuits: &Circuits, now: ClusterTime, level: FeatureLevel) {
         let minimum = self.settings.min_duration_ms.saturating_mul(1000);
         let until = ClusterTime::from_micros(now.as_micros().saturating_sub(minimum));
         let before = self.held.released_until;
@@ -118,7 +118,7 @@ impl Webhook {
         match change.incident() {
             None if self.settings.format == Format::PagerDuty => return,
             Some(_) if self.follows_outages(level) => return,
-            Some(incident) if !self.is_released(incident.started_at) => match incident.ended_at {
+            Some(incident) if !self.has_lasted(incident.started_at) => match incident.ended_at {
                 None => return self.hold(incident.started_at),
                 Some(end) if end < incident.started_at.plus_ms(self.settings.min_duration_ms) => return,
                 // It has lasted long enough, but no leader has released it.
@@ -228,7 +228,7 @@ impl Webhooks {
         for webhook in self.iter_mut().filter(|webhook| !webhook.follows_outages(level)) {
             let selector = &webhook.settings.selector;
             let matched = selector.matches_name(&circuit.name) && selector.matches_metadata(before);
-            let has_start = webhook.is_released(ongoing.at_start.started_at)
+            let has_start = webhook.has_lasted(ongoing.at_start.started_at)
                 && (matched || ongoing.webhooks.contains(&webhook.id));
             match (has_start, circuit.matches(selector), Change::start_of(circuit)) {
                 (true, false, _) => followers.push(webhook.id),

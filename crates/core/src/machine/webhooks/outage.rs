@@ -187,7 +187,7 @@ impl Webhooks {
     }
 
     /// Before [`Webhooks::follow_outages`] sees all circuits, and so finds what is due next.
-    pub(crate) fn begin_release(&mut self, now: ClusterTime, level: FeatureLevel) {
+    pub(crate) fn begin_scan(&mut self, now: ClusterTime, level: FeatureLevel) {
         for webhook in self.iter_mut().filter(|webhook| webhook.follows_outages(level)) {
             webhook.schedule = Schedule {
                 due_at: None,
@@ -198,12 +198,12 @@ impl Webhooks {
     }
 
     /// The first circuit that the current release has not examined. `None`: no release lasts.
-    pub(crate) fn release_continues_at(&self) -> Option<CircuitId> {
+    pub(crate) fn scan_continues_at(&self) -> Option<CircuitId> {
         self.iter().find_map(|webhook| webhook.schedule.continues_at)
     }
 
-    /// Sets [`Webhooks::release_continues_at`].
-    pub(crate) fn continue_release_at(&mut self, next: Option<CircuitId>, level: FeatureLevel) {
+    /// Sets [`Webhooks::scan_continues_at`].
+    pub(crate) fn continue_scan_at(&mut self, next: Option<CircuitId>, level: FeatureLevel) {
         for webhook in self.iter_mut().filter(|webhook| webhook.follows_outages(level)) {
             webhook.schedule.continues_at = next;
         }

@@ -94,7 +94,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// What a report says beyond its outcomes: `classes="timeout:2" retry_after=30s sample=10/2/0`
-    /// (calls, failures, slow calls), and `picked=SF` or `picked=""` for its picked calls.
+    /// (calls, failures, slow calls), and `picked=SF` or `picked=""` for its sampled calls.
     /// `status=402 code=card_error` are the facts of its first class.
     pub(crate) fn details(&mut self) -> Result<Option<Box<ReportDetails>>> {
         let classes = self.pairs("classes")?.unwrap_or_default();

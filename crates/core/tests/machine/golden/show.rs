@@ -518,10 +518,10 @@ fn details(details: &EventDetails) -> Vec<String> {
         );
         let sample = report.sample.as_ref();
         shown.extend(sample.map(|s| format!("sample={}/{}/{}", s.calls, s.failures, s.slow)));
-        if let Some(picked) = &report.consecutive {
+        if let Some(sampled) = &report.consecutive {
             shown.push(format!(
                 "picked: successes={} failures={}",
-                picked.successes, picked.failures
+                sampled.successes, sampled.failures
             ));
         }
     }

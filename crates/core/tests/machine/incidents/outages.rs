@@ -39,7 +39,7 @@ impl Pager {
     fn wait(&mut self, seconds: usize) {
         for _ in 0..seconds {
             if webhook(&self.driver)
-                .release_at()
+                .scan_at()
                 .is_some_and(|at| at <= self.driver.now())
             {
                 self.driver.ok(step(&self.driver, Step::Release));
@@ -108,7 +108,7 @@ proptest! {
             pager.wait(seconds);
         }
         prop_assert_eq!(pager.pages(), expected_pages(&impaired, min_s));
-        prop_assert_eq!(webhook(&pager.driver).release_at(), None);
+        prop_assert_eq!(webhook(&pager.driver).scan_at(), None);
     }
 }
 
@@ -168,7 +168,7 @@ fn an_upgrade_repeats_no_page_and_loses_none() {
 }
 
 #[test]
-fn one_entry_releases_a_limited_number_of_outages_and_the_next_ones_continue() {
+fn one_entry_scans_a_limited_number_of_outages_and_the_next_ones_continue() {
     let mut pager = Pager::new(FeatureLevel::NEWEST, Format::Json, 3);
     let driver = &mut pager.driver;
     let names: Vec<_> = (0..2 * MAX_FIRE + 7).map(|n| n.to_string()).collect();
@@ -178,7 +178,7 @@ fn one_entry_releases_a_limited_number_of_outages_and_the_next_ones_continue() {
     }
     let steps = |driver: &mut Driver| {
         let mut added = Vec::new();
-        while webhook(driver).release_at().is_some_and(|at| at <= driver.now()) {
+        while webhook(driver).scan_at().is_some_and(|at| at <= driver.now()) {
             let before = webhook(driver).backlog();
             driver.ok(step(driver, Step::Release));
             added.push(webhook(driver).backlog() - before);
@@ -194,5 +194,5 @@ fn one_entry_releases_a_limited_number_of_outages_and_the_next_ones_continue() {
     names.iter().for_each(|circuit| drop(driver.ok(close(circuit))));
     driver.advance(DEFAULT_RESOLVE_AFTER_MS);
     assert_eq!(steps(driver), [MAX_FIRE, MAX_FIRE, 7]);
-    assert_eq!(webhook(driver).release_at(), None);
+    assert_eq!(webhook(driver).scan_at(), None);
 }

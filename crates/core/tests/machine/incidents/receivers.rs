@@ -67,7 +67,7 @@ impl World {
     /// The receiver gets the next message. The leader may fail before it records that.
     fn send(&mut self, is_recorded: bool) {
         if webhook(&self.driver)
-            .release_at()
+            .scan_at()
             .is_some_and(|at| at <= self.driver.now())
         {
             self.step(Step::Release);
@@ -233,7 +233,7 @@ fn at_level_8_only_incidents_with_the_minimum_duration_are_sent() {
         .collect();
     assert_eq!(names, ["unreleased", "unreleased", "long"]);
     assert_eq!(world.open, world.lasting(true));
-    assert_eq!(webhook(&world.driver).release_at(), None);
+    assert_eq!(webhook(&world.driver).scan_at(), None);
 }
 
 #[test]

@@ -99,8 +99,8 @@ pub(crate) struct Item {
     pub(crate) generation: Generation,
     pub(crate) permit: Option<PermitId>,
     pub(crate) outcomes: Vec<Outcome>,
-    /// Whether a call is picked. The calls get these values in turn.
-    pub(crate) picks: Option<Vec<bool>>,
+    /// Whether a call is sampled. The calls get these values in turn.
+    pub(crate) samples: Option<Vec<bool>>,
     pub(crate) slow: u64,
     /// The failures get these classes in turn.
     pub(crate) classes: Vec<Option<&'static str>>,
@@ -112,10 +112,10 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    pub(crate) fn picked(&self) -> Option<Vec<Outcome>> {
-        let calls = self.outcomes.iter().zip(self.picks.as_ref()?.iter().cycle());
-        let picked = calls.filter(|(outcome, is_picked)| **is_picked && **outcome != Outcome::Ignored);
-        Some(picked.map(|(outcome, _)| *outcome).collect())
+    pub(crate) fn sampled(&self) -> Option<Vec<Outcome>> {
+        let calls = self.outcomes.iter().zip(self.samples.as_ref()?.iter().cycle());
+        let sampled = calls.filter(|(outcome, is_sampled)| **is_sampled && **outcome != Outcome::Ignored);
+        Some(sampled.map(|(outcome, _)| *outcome).collect())
     }
 
     pub(crate) fn class_of_each_failure(&self) -> Vec<Option<Name>> {
@@ -146,7 +146,7 @@ impl Item {
             retry_after_ms: self.retry_after_ms,
             order: Default::default(),
             results: None,
-            consecutive: self.picked().map(Summary::of_all),
+            consecutive: self.sampled().map(Summary::of_all),
             shares_events: false,
             calls_per_pick: 0,
             load: None,
@@ -418,7 +418,7 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
         ],
         weighted(0.2, select(vec![0, 700, 100_000])),
         weighted(0.2, prop_oneof![Just(Sample::default()), sample]),
-        weighted(0.15, picks()),
+        weighted(0.15, samples()),
     );
     (
         circuit,
@@ -434,7 +434,7 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
                 circuit,
                 generation,
                 (permit, outcomes, slow),
-                (classes, retry_after_ms, sample, picks),
+                (classes, retry_after_ms, sample, samples),
                 rejected,
                 reason,
                 metadata,
@@ -443,7 +443,7 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
                 generation,
                 permit,
                 outcomes,
-                picks,
+                samples,
                 slow,
                 classes,
                 retry_after_ms,
@@ -455,7 +455,7 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
         )
 }
 
-fn picks() -> impl Strategy<Value = Vec<bool>> {
+fn samples() -> impl Strategy<Value = Vec<bool>> {
     vec(any::<bool>(), 1..4)
 }
 

@@ -128,7 +128,7 @@ pub(crate) struct Call<'a> {
     pub(crate) permit: Option<PermitId>,
     pub(crate) outcomes: &'a [Outcome],
     /// The calls that count for consecutive failures. `None`: all.
-    pub(crate) picked: Option<Vec<Outcome>>,
+    pub(crate) sampled: Option<Vec<Outcome>>,
     pub(crate) slow: u64,
     pub(crate) rejected: u64,
     /// The class of each failure.

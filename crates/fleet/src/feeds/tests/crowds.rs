@@ -18,7 +18,7 @@ impl Wake for Wakes {
     }
 }
 
-/// Streams of one circuit. The first client makes all calls, and picks them as its view says.
+/// Streams of one circuit. The first client makes all calls, and samples them as its view says.
 struct Callers {
     node: Node,
     feeds: Feeds,
@@ -72,17 +72,17 @@ impl Callers {
         }
     }
 
-    /// Returns the picks that go into the log.
+    /// Returns the samples that go into the log.
     fn send(&mut self, instance: &str, mut batch: ReportBatch) -> u64 {
         self.feeds
             .count_calls(&self.node, instance, &mut batch, 1.0, self.now);
         self.read_view();
-        batch.items[0].picked().unwrap().calls()
+        batch.items[0].sampled().unwrap().calls()
     }
 
-    /// Returns the picks.
+    /// Returns the samples.
     fn call(&mut self, seconds: u32, rate: u32, load: Option<v1::Load>) -> u64 {
-        let mut picks = 0;
+        let mut samples = 0;
         for _ in 0..4 * seconds {
             for _ in 0..rate / 4 {
                 self.now += Duration::from_secs(1) / rate;
@@ -91,14 +91,14 @@ impl Callers {
                     let (mut batch, calls) = (success(1, load), std::mem::take(&mut self.unreported));
                     let summary = &mut batch.items[0].summary;
                     (summary.successes, summary.leading_successes) = (calls, calls);
-                    picks += self.send("0", batch);
+                    samples += self.send("0", batch);
                 }
             }
             self.feeds
                 .tick(&self.node, Duration::from_secs(20), false, self.now);
             self.read_view();
         }
-        picks
+        samples
     }
 
     /// The streams that a decision wakes.
@@ -123,14 +123,14 @@ fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
 }
 
 #[test]
-fn a_calm_adaptive_circuit_keeps_a_part_of_its_picks_until_a_call_fails() {
+fn a_calm_adaptive_circuit_keeps_a_part_of_its_samples_until_a_call_fails() {
     let (mut callers, load) = (adaptive(40), Some(taking(20, 1000)));
     callers.call(10, 200, load);
     assert!(callers.report.failures && !callers.feeds.has_calm());
     let calm = callers.call(9, 200, load);
-    let mut picked = failure();
-    picked.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
-    assert_eq!(callers.send("0", picked), 1);
+    let mut sampled = failure();
+    sampled.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
+    assert_eq!(callers.send("0", sampled), 1);
     assert!(!callers.report.failures && callers.feeds.take_trouble());
     let all = callers.call(9, 200, load);
     assert!((all / 8..all / 2).contains(&calm), "{calm} of {all}");
@@ -156,7 +156,7 @@ fn slower_calls_end_the_calm_long_before_they_need_a_limit() {
 }
 
 #[test]
-fn an_adaptive_circuit_keeps_all_picks_if_its_reports_could_hide_an_overload() {
+fn an_adaptive_circuit_keeps_all_samples_if_its_reports_could_hide_an_overload() {
     let with_slow_calls = Policy::new()
         .adaptive(true)
         .slow_call_duration(Duration::from_millis(30));
@@ -190,18 +190,18 @@ fn the_share_of_a_crowd_follows_a_change_of_the_calls_but_no_noise() {
     assert!(callers.views <= 6, "{}", callers.views);
     for rate in [2000, 400] {
         callers.call(5, rate, None);
-        let picks = f64::from(rate) * callers.report.share.unwrap();
-        assert!((10.0..30.0).contains(&picks), "{picks}");
+        let samples = f64::from(rate) * callers.report.share.unwrap();
+        assert!((10.0..30.0).contains(&samples), "{samples}");
     }
 }
 
 #[test]
-fn the_backlog_of_a_client_from_another_node_is_not_picked_if_others_pick_enough() {
+fn the_backlog_of_a_client_from_another_node_is_not_sampled_if_others_sample_enough() {
     let batch = |sequence| ReportBatch {
         session: Some(SessionStamp { id: 999, sequence }),
         ..success(999, None)
     };
-    for (is_adaptive, streams, rate, first, picks) in [
+    for (is_adaptive, streams, rate, first, samples) in [
         (true, 1100, 200, 7, 0),
         (true, 1100, 200, 1, 1),
         (true, 1100, 4, 7, 1),
@@ -215,12 +215,12 @@ fn the_backlog_of_a_client_from_another_node_is_not_picked_if_others_pick_enough
         for sequence in [first, first + 1] {
             assert_eq!(
                 callers.send("new", batch(sequence)),
-                picks,
+                samples,
                 "{streams}, {rate}, {sequence}"
             );
         }
         callers.call(4, rate, None);
-        assert_eq!(callers.send("new", batch(first + 2)), picks);
+        assert_eq!(callers.send("new", batch(first + 2)), samples);
         callers.call(1, rate, None);
         assert_eq!(callers.send("new", batch(first + 3)), 1);
     }

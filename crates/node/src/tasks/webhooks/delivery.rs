@@ -75,9 +75,9 @@ impl<'a> Delivery<'a> {
             let Some(webhook) = self.webhook() else {
                 return self.id;
             };
-            let release_in = webhook.release_at().map(|at| replica.until(at));
+            let scan_in = webhook.scan_at().map(|at| replica.until(at));
             let sweep_in = self.sweep_pause.saturating_sub(self.attempted_at.elapsed());
-            if release_in == Some(Duration::ZERO) {
+            if scan_in == Some(Duration::ZERO) {
                 self.record(&webhook, Step::Release).await;
             } else if webhook.is_due() && webhook.message.is_none() {
                 self.linger(&webhook).await;
@@ -88,7 +88,7 @@ impl<'a> Delivery<'a> {
                 self.resolve_next().await;
             } else {
                 let sweep_in = Some(sweep_in).filter(|wait| !wait.is_zero());
-                let wait = release_in.into_iter().chain(sweep_in).min().unwrap_or(MAX_PAUSE);
+                let wait = scan_in.into_iter().chain(sweep_in).min().unwrap_or(MAX_PAUSE);
                 // Both the change and the time are reasons to look again.
                 let _ = timeout(wait, next_change(&mut applied)).await;
             }

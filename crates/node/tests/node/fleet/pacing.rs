@@ -13,7 +13,7 @@ fn batch(client: usize, sequence: u64, item: Value) -> Value {
     })
 }
 
-fn picked_successes(circuit: &str, count: u64) -> Value {
+fn sampled_successes(circuit: &str, count: u64) -> Value {
     let summary = json!({"successes": count, "leading_successes": count});
     json!({"name": {"identifier": circuit}, "summary": summary, "consecutive": summary})
 }
@@ -26,7 +26,7 @@ async fn clients_without_a_stream_get_a_pace_and_a_share_for_each_circuit() {
     }
     let report_all = async |sequence| {
         let batches: Vec<_> = (0..12)
-            .map(|client| batch(client, sequence, picked_successes("busy", 100)))
+            .map(|client| batch(client, sequence, sampled_successes("busy", 100)))
             .collect();
         join_all(batches.iter().map(|batch| sync(&cluster, 0, batch))).await
     };
@@ -44,7 +44,7 @@ async fn clients_without_a_stream_get_a_pace_and_a_share_for_each_circuit() {
         }
     })
     .await;
-    let answer = sync(&cluster, 0, &batch(20, 1, picked_successes("quiet", 1))).await;
+    let answer = sync(&cluster, 0, &batch(20, 1, sampled_successes("quiet", 1))).await;
     assert_eq!(answer["views"][0]["report"]["share"], 1.0, "{answer}");
     assert_eq!(answer["pace"]["max_share"], 1.0);
     cluster.stop().await;

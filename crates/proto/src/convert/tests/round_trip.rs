@@ -382,7 +382,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
 }
 
 #[test]
-fn a_load_states_the_share_of_the_picks() {
+fn a_load_states_the_share_of_the_samples() {
     let with_share = |share| v1::ReportItem {
         load: Some(v1::Load {
             running: 3,

@@ -243,16 +243,16 @@ fn show_item(item: &Item) -> String {
         Outcome::Failure => 'F',
     };
     let outcomes: String = item.outcomes.iter().map(letter).collect();
-    let picked = item
-        .picked
-        .map_or(String::new(), |picked| format!(", picked {picked:?}"));
+    let sampled = item
+        .sampled
+        .map_or(String::new(), |sampled| format!(", sampled {sampled:?}"));
     let generation = item
         .generation
         .map_or(String::new(), |generation| format!(" of generation {generation}"));
     let permit = item
         .permit
         .map_or(String::new(), |permit| format!(" with permit {permit:08x}"));
-    format!("{outcomes}{generation}{permit}{picked}")
+    format!("{outcomes}{generation}{permit}{sampled}")
 }
 
 fn show_output(output: &Output) -> String {

@@ -128,7 +128,7 @@ pub(super) struct Item {
     pub(super) generation: Option<u64>,
     pub(super) permit: Option<u128>,
     /// See [`Details::picked`](crate::history::Details::picked).
-    pub(super) picked: Option<(u8, u8)>,
+    pub(super) sampled: Option<(u8, u8)>,
 }
 
 /// The outcome of a call.
@@ -703,7 +703,7 @@ impl Item {
             outcomes: item.outcomes.chars().map(Outcome::of).collect(),
             generation: item.generation,
             permit: item.permit.as_deref().map(number),
-            picked: item.details.picked,
+            sampled: item.details.picked,
         }
     }
 }

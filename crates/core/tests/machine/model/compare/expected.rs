@@ -323,7 +323,7 @@ impl Pair {
                         generation: report.generation,
                         permit: report.permit,
                         outcomes: &item.outcomes,
-                        picked: item.picked(),
+                        sampled: item.sampled(),
                         slow: item.slow,
                         rejected: item.rejected,
                         classes: item.class_of_each_failure(),

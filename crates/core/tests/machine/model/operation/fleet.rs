@@ -16,7 +16,7 @@ use proptest::option::weighted;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::{Cleared, Control, Generation, Item, Operation, other_options, picks, register_a, text};
+use super::{Cleared, Control, Generation, Item, Operation, other_options, register_a, samples, text};
 use crate::support::five_failures;
 
 pub(crate) const CLIENTS: std::ops::RangeInclusive<u128> = 1..=6;
@@ -178,11 +178,11 @@ fn decision() -> impl Strategy<Value = Operation> {
     })
 }
 
-/// Runs that become so long that failures count although they were not picked.
+/// Runs that become so long that failures count although they were not sampled.
 pub(crate) fn long_runs() -> impl Strategy<Value = Vec<Operation>> {
     let calls = prop_oneof![12 => calls(0..1, 1..9), 1 => calls(1..3, 0..4)];
-    let report = (CLIENTS, calls, weighted(0.9, picks()))
-        .prop_map(|(client, item, picks)| (client, Item { picks, ..item }));
+    let report = (CLIENTS, calls, weighted(0.9, samples()))
+        .prop_map(|(client, item, samples)| (client, Item { samples, ..item }));
     (20_u32..40, any::<bool>(), vec(report, 10..30)).prop_map(|(max_attempts, decides, reports)| {
         let reports = reports.into_iter();
         let reports = reports.map(|(client, item)| self::report(client, decides, item));
@@ -206,7 +206,7 @@ fn plain(outcomes: Vec<Outcome>) -> Item {
         generation: Generation::Relative(0),
         permit: None,
         outcomes,
-        picks: None,
+        samples: None,
         slow: 0,
         classes: Vec::new(),
         retry_after_ms: None,
@@ -222,14 +222,14 @@ fn calls(successes: std::ops::Range<usize>, failures: std::ops::Range<usize>) ->
     let details = (
         weighted(0.4, select(vec!["timeout", "timeout", "timeout", "404"])),
         weighted(0.05, Just(700)),
-        weighted(0.2, picks()),
+        weighted(0.2, samples()),
         weighted(0.05, Just(Generation::Relative(-1))),
         text(),
     );
     (successes, failures, 0_u64..4, details).prop_map(
-        |(successes, failures, slow, (class, retry_after_ms, picks, late, reason))| Item {
+        |(successes, failures, slow, (class, retry_after_ms, samples, late, reason))| Item {
             generation: late.unwrap_or(Generation::Relative(0)),
-            picks,
+            samples,
             slow: if successes + failures == 0 { slow } else { 0 },
             classes: vec![class],
             retry_after_ms,
@@ -246,12 +246,12 @@ fn outage() -> impl Strategy<Value = Vec<Operation>> {
         select(vec![0, 0, 1]),
         any::<bool>(),
     )
-        .prop_map(|(clients, successes, has_picks)| {
+        .prop_map(|(clients, successes, has_samples)| {
             let busy = [5, 6].map(|client| report(client, true, plain(vec![Success; 4])));
             let failing = (1..=clients).map(|client| {
                 let successes = if client == clients { successes } else { 0 };
                 let item = Item {
-                    picks: has_picks.then(|| vec![true]),
+                    samples: has_samples.then(|| vec![true]),
                     ..plain([vec![Success; successes], vec![Failure]].concat())
                 };
                 report(client, true, item)
@@ -262,7 +262,7 @@ fn outage() -> impl Strategy<Value = Vec<Operation>> {
 }
 
 /// A client fails, and calls again after some pauses. Between its first failures, another client
-/// succeeds, or a success of its own is picked.
+/// succeeds, or a success of its own is sampled.
 fn sick_client() -> impl Strategy<Value = Vec<Operation>> {
     // A client reports its own probes with a past generation.
     let call = (
@@ -275,7 +275,7 @@ fn sick_client() -> impl Strategy<Value = Vec<Operation>> {
     let (failures, calls) = (calls(0..1, 2..5), later);
     (1_u128..5, failures, 0..3, calls).prop_map(|(client, failures, between, calls)| {
         let own = Item {
-            picks: Some(vec![true, false]),
+            samples: Some(vec![true, false]),
             ..plain(vec![Success, Failure])
         };
         let between = match between {

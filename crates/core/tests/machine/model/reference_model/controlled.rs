@@ -71,13 +71,13 @@ impl ReferenceModel {
         at: usize,
         all: &[Outcome],
         counted: &[Outcome],
-        has_picks: bool,
+        has_samples: bool,
     ) -> Vec<Outcome> {
         let fleet = &mut self.circuits[at].fleet;
         if let Some(grace) = &mut fleet.grace {
             grace.has_success |= all.contains(&Success);
         }
-        if fleet.wait.is_some() && !has_picks && counted.last() == Some(&Failure) {
+        if fleet.wait.is_some() && !has_samples && counted.last() == Some(&Failure) {
             return vec![Failure; last_failures(counted)];
         }
         if counted.contains(&Success) && fleet.window_rule.is_none() && fleet.wait.take().is_some() {

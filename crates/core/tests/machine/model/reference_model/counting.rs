@@ -229,30 +229,30 @@ impl ReferenceModel {
         }
     }
 
-    /// The item with the picks that count. After 20 failures in a row, all last failures do, unless
-    /// a success was picked.
-    fn with_picks<'a>(&mut self, at: usize, call: &Call<'a>) -> Call<'a> {
+    /// The item with the samples that count. After 20 failures in a row, all last failures do,
+    /// unless a success was sampled.
+    fn with_samples<'a>(&mut self, at: usize, call: &Call<'a>) -> Call<'a> {
         let mut call = call.clone();
-        call.picked.take_if(|_| !self.has_level_7);
+        call.sampled.take_if(|_| !self.has_level_7);
         let last = vec![Outcome::Failure; last_failures(call.outcomes)];
-        if let Some(picked) = &mut call.picked
+        if let Some(sampled) = &mut call.sampled
             && self.has_level_8
             && self.circuits[at].longest_run() >= 20
-            && !picked.contains(&Outcome::Success)
-            && picked.len() < last.len()
+            && !sampled.contains(&Outcome::Success)
+            && sampled.len() < last.len()
         {
-            *picked = last;
-            self.reached.push("unpicked failures count in a long run");
+            *sampled = last;
+            self.reached.push("unsampled failures count in a long run");
         }
         if let Some(details) = &mut call.details {
-            details.consecutive = call.picked.clone().map(Summary::of_all);
+            details.consecutive = call.sampled.clone().map(Summary::of_all);
         }
         call
     }
 
     /// Applies a report item, outcome by outcome.
     pub(crate) fn report(&mut self, at: usize, call: &Call) -> ItemReply {
-        let call = &self.with_picks(at, call);
+        let call = &self.with_samples(at, call);
         let now = self.now;
         let policy = self.policy_at(at);
         let before = self.circuits[at].status.clone();

@@ -305,19 +305,19 @@ impl ReferenceModel {
         }
     }
 
-    /// `outcomes`: all of the item. `picked`: those that count without the rules for fleets.
+    /// `outcomes`: all of the item. `sampled`: those that count without the rules for fleets.
     pub(super) fn judge_client(
         &mut self,
         at: usize,
-        (outcomes, picked): (&[Outcome], &[Outcome]),
+        (outcomes, sampled): (&[Outcome], &[Outcome]),
         (class, max): (Option<&Name>, u32),
         call: &Call,
-        has_picks: bool,
+        has_samples: bool,
     ) -> Verdict {
         let (now, client) = (self.now, call.reporter);
         let run_of_all = u64::from(self.circuits[at].run_length(class));
         let fleet = &mut self.circuits[at].fleet;
-        let mut counted = picked.to_vec();
+        let mut counted = sampled.to_vec();
         if !fleet.applies(now) {
             return Verdict {
                 counted,
@@ -358,12 +358,12 @@ impl ReferenceModel {
             .is_some_and(|stop| stop.first_pause_is_over(now));
         if has_probed || (is_stopped && others_are_busy) {
             counted.retain(|outcome| *outcome == Success);
-            if counted != picked {
+            if counted != sampled {
                 self.reached.push("the failures of a stopped client do not count");
             }
-        } else if fleet.wait.is_some() && !has_picks && counted.last() == Some(&Failure) {
-            counted = vec![Failure; last_failures(picked)];
-            if counted != picked {
+        } else if fleet.wait.is_some() && !has_samples && counted.last() == Some(&Failure) {
+            counted = vec![Failure; last_failures(sampled)];
+            if counted != sampled {
                 self.reached.push("successes before a failure end no wait");
             }
         }
@@ -388,7 +388,7 @@ impl ReferenceModel {
             let before = if counted.contains(&Success) { 0 } else { run_of_all };
             while before + (last_failures(&counted) as u64) < own_run.into() {
                 counted.push(Failure);
-                self.reached.push("the unpicked failures of a stop count");
+                self.reached.push("the unsampled failures of a stop count");
             }
         }
         Verdict {
@@ -400,7 +400,7 @@ impl ReferenceModel {
     }
 
     /// A failure has left a run at its limit. Returns whether the circuit waits.
-    pub(super) fn waits(&mut self, at: usize, others_are_busy: bool, has_picks: bool) -> bool {
+    pub(super) fn waits(&mut self, at: usize, others_are_busy: bool, has_samples: bool) -> bool {
         let now = self.now;
         let fleet = &mut self.circuits[at].fleet;
         let began_at = fleet.wait.map_or(now, |(began_at, _)| began_at);
@@ -408,8 +408,8 @@ impl ReferenceModel {
         let mut ends = vec![(began_at.plus_ms(450), "a run waits for other clients")];
         if !others_are_busy {
             ends.push((now, "a wait ends because no other client is busy"));
-        } else if witnesses.len() >= 5 && has_picks {
-            ends.push((now, "five picked witnesses end a wait"));
+        } else if witnesses.len() >= 5 && has_samples {
+            ends.push((now, "five sampled witnesses end a wait"));
         } else if witnesses.len() >= 5 {
             ends.push((fleet.witnesses[0].1.plus_ms(50), "five witnesses shorten a wait"));
         }

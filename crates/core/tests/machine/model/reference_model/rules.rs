@@ -313,25 +313,25 @@ impl ReferenceModel {
             Failures::OfClass(class, max) => (Some(class), *max),
             _ => (None, policy.max_attempts),
         };
-        let mut picked = call.picked.clone().filter(|_| !follows_probes);
-        if let Some(picked) = &mut picked {
-            picked.retain(|outcome| !ignored || *outcome == Outcome::Success);
-            if *picked != outcomes {
-                self.reached.push("only picked calls count");
+        let mut sampled = call.sampled.clone().filter(|_| !follows_probes);
+        if let Some(sampled) = &mut sampled {
+            sampled.retain(|outcome| !ignored || *outcome == Outcome::Success);
+            if *sampled != outcomes {
+                self.reached.push("only sampled calls count");
             }
         }
-        let counted = picked.as_deref().unwrap_or(&outcomes[..used]);
+        let counted = sampled.as_deref().unwrap_or(&outcomes[..used]);
         let verdict = if self.has_level_9 {
             Verdict {
                 counted: super::meanings::with_shorter_runs(
-                    &self.count_for_wait(at, &outcomes, counted, picked.is_some()),
+                    &self.count_for_wait(at, &outcomes, counted, sampled.is_some()),
                     self.spared(at, call),
                 ),
                 may_wait,
                 ..Verdict::default()
             }
         } else {
-            self.judge_client(at, (&outcomes, counted), (class, max), call, picked.is_some())
+            self.judge_client(at, (&outcomes, counted), (class, max), call, sampled.is_some())
         };
         for outcome in &verdict.counted {
             let circuit = &mut self.circuits[at];
@@ -356,7 +356,7 @@ impl ReferenceModel {
         {
             if self.has_level_9 {
                 self.wait_for_decision(at, None, call);
-            } else if !self.waits(at, verdict.others_are_busy, picked.is_some()) {
+            } else if !self.waits(at, verdict.others_are_busy, sampled.is_some()) {
                 return self.open_by_run(run, at, expiry, call.reason.clone(), metadata);
             }
         }

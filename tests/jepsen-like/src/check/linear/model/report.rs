@@ -77,12 +77,12 @@ impl State {
         let failures = outcomes.filter(|outcome| **outcome == Outcome::Failure).count();
         circuit.totals.failures += failures as u64;
         circuit.totals.successes += (item.outcomes.len() - failures) as u64;
-        // Picked calls apply only to a circuit that was closed before the item.
-        let counted = match item.picked.filter(|_| circuit.phase == Phase::Closed) {
+        // Sampled calls apply only to a circuit that was closed before the item.
+        let counted = match item.sampled.filter(|_| circuit.phase == Phase::Closed) {
             _ if late => Vec::new(),
-            Some((successes, picked)) => {
+            Some((successes, sampled)) => {
                 let successes = vec![Outcome::Success; successes.into()];
-                [successes, vec![Outcome::Failure; failures.min(picked.into())]].concat()
+                [successes, vec![Outcome::Failure; failures.min(sampled.into())]].concat()
             }
             None => item.outcomes.clone(),
         };

@@ -1,4 +1,4 @@
-//! What the reports of large fleets need: picked calls, shared events, and older changes.
+//! What the reports of large fleets need: sampled calls, shared events, and older changes.
 
 use brama_core::circuit::StateName;
 use brama_core::command::{Bootstrap, ReportItem};
@@ -31,9 +31,9 @@ fn driver(feature_level: FeatureLevel, max_events: u64) -> Driver {
     driver
 }
 
-fn picked(circuit: &str, all: &str, picked: &str, shares_events: bool) -> ReportItem {
+fn sampled(circuit: &str, all: &str, sampled: &str, shares_events: bool) -> ReportItem {
     let details = ReportDetails {
-        consecutive: Some(Summary::of_all(outcomes(picked))),
+        consecutive: Some(Summary::of_all(outcomes(sampled))),
         shares_events,
         ..ReportDetails::default()
     };
@@ -76,7 +76,7 @@ fn through_snapshot(machine: &Machine) -> Machine {
 }
 
 #[test]
-fn only_picked_calls_continue_or_end_a_run() {
+fn only_sampled_calls_continue_or_end_a_run() {
     let mut driver = driver(FeatureLevel::NEWEST, 1000);
     for (all, calls, run) in [
         ("FFFFFF", "", 0),
@@ -85,10 +85,10 @@ fn only_picked_calls_continue_or_end_a_run() {
         ("SF", "S", 0),
         ("FSFSFSF", "FFFF", 4),
     ] {
-        driver.report(picked("a", all, calls, false));
+        driver.report(sampled("a", all, calls, false));
         assert_eq!(driver.status("a").failure_count, run, "{all}");
     }
-    driver.report(picked("a", "SSF", "F", false));
+    driver.report(sampled("a", "SSF", "F", false));
     let status = driver.status("a");
     assert_eq!(
         (status.state, status.totals.successes, status.totals.failures),
@@ -99,7 +99,7 @@ fn only_picked_calls_continue_or_end_a_run() {
 #[test]
 fn a_hundred_clients_share_two_events_and_a_repeated_batch_counts_once() {
     let mut driver = driver(FeatureLevel::NEWEST, 1000);
-    let reports = (0..200).map(|n| session_report(1 + n % 100, 1, vec![picked("a", "SSF", "", true)]));
+    let reports = (0..200).map(|n| session_report(1 + n % 100, 1, vec![sampled("a", "SSF", "", true)]));
     let events: Vec<_> = entry(&mut driver, reports.collect())
         .iter()
         .map(|event| (event.kind, event.count))
@@ -134,7 +134,7 @@ proptest! {
             let mut driver = driver(FeatureLevel::NEWEST, 1000);
             let commands = steps.iter().zip(1..).map(|((circuit, all, skipped, reason, variant), id)| {
                 let calls = all.get(*skipped..).unwrap_or_default();
-                let mut item = picked(circuit, all, calls, shares && *variant != 0);
+                let mut item = sampled(circuit, all, calls, shares && *variant != 0);
                 item.reason = all.contains('F').then(|| reason.as_str().into());
                 match variant {
                     1 => return reset(circuit),

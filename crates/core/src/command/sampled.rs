@@ -1,24 +1,24 @@
-//! The picked calls of a large fleet: a random share of all calls, which counts for consecutive
+//! The sampled calls of a large fleet: a random share of all calls, which counts for consecutive
 //! failures. If a fleet reported only its failures at once, stray ones would look consecutive.
 
 use crate::command::ReportItem;
 use crate::report::Summary;
 
-/// From this length on, a run is no accident, and failures that were not picked count too.
-/// Otherwise picking would multiply a high `max_attempts`.
+/// From this length on, a run is no accident, and failures that were not sampled count too.
+/// Otherwise sampling would multiply a high `max_attempts`.
 const CERTAIN_RUN: u32 = 20;
 
 impl ReportItem {
-    /// The picked calls. `None`: all calls count.
-    pub fn picked(&self) -> Option<&Summary> {
+    /// The sampled calls. `None`: all calls count.
+    pub fn sampled(&self) -> Option<&Summary> {
         self.details.as_ref()?.consecutive.as_ref()
     }
 
-    /// The item with all its last failures picked, if it continues a run that is no accident.
+    /// The item with all its last failures sampled, if it continues a run that is no accident.
     /// `run`: the consecutive failures of the circuit. `None`: the item stays as it is.
     pub(crate) fn in_certain_run(&self, run: u32) -> Option<Box<Self>> {
-        let picked = self.picked().filter(|_| run >= CERTAIN_RUN)?;
-        if picked.successes > 0 || picked.failures >= self.summary.trailing_failures {
+        let sampled = self.sampled().filter(|_| run >= CERTAIN_RUN)?;
+        if sampled.successes > 0 || sampled.failures >= self.summary.trailing_failures {
             return None;
         }
         let mut item = Box::new(self.clone());
