@@ -1,5 +1,19 @@
-//! What an adaptive circuit admits. Most changes of its share and its concurrency limit have no
-//! event, so the node compares both with what its streams were told.
+//! Notices when an adaptive circuit admits more or fewer calls than its clients were told.
+//!
+//! A node usually learns from the event log that clients need a new [view](crate::view). But the
+//! controller (`brama-control`) adjusts an overloaded circuit often, and most adjustments have no
+//! event. For example, it lowers the limit from 4 running calls in each client to 3. So the node
+//! keeps an [`Admitted`] with what it has sent. After each decision, it reads another one from the
+//! state machine, and sends views if the two differ.
+//!
+//! # Terms
+//!
+//! - The *share* is here the part of the calls that clients admit. It is not the sampling rate.
+//! - The *limit* says how many calls each client may run at a time.
+//! - A *stop* rejects nearly all calls, because the dependency is down. The few calls that still
+//!   pass are the *trickle*, which looks for the recovery.
+//! - An *exempt* client ignores the share of a stop. The controller exempts a few quiet, healthy
+//!   clients, whose successes can show that the stop is wrong.
 
 use brama_core::CircuitName;
 use brama_core::status::shedding::RunningLimit;
@@ -14,6 +28,7 @@ const THIN: f64 = 0.02;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Admitted {
     pub(crate) share: f64,
+    /// A limit has a `share` of its own. A client that obeys the limit uses that one.
     limit: Option<RunningLimit>,
     is_stopped: bool,
     /// The sessions of the clients that are exempt from the share of a stop, in ascending order.
@@ -21,6 +36,7 @@ pub(crate) struct Admitted {
 }
 
 impl Admitted {
+    /// A circuit that rejects nothing.
     pub(crate) const ALL: Self = Self {
         share: 1.0,
         limit: None,
@@ -28,6 +44,7 @@ impl Admitted {
         exempt: Vec::new(),
     };
 
+    /// What the circuit admits by the replicated state of this node.
     pub(crate) fn read(replica: &impl LocalState, name: &CircuitName) -> Self {
         let now = replica.now();
         replica.read(|machine| {
@@ -43,6 +60,7 @@ impl Admitted {
         })
     }
 
+    /// What a view tells its clients to admit.
     pub(crate) fn of_view(view: &v1::CircuitView, exempt: &[u128]) -> Self {
         Self {
             is_stopped: view.rejection.as_ref().is_some_and(|rejection| rejection.down),
@@ -52,8 +70,9 @@ impl Admitted {
         }
     }
 
-    /// Whether it continues the thin trickle of `earlier`, and neither widens it nor cuts it by
-    /// more than half. A client that learns of it late causes hardly any further call.
+    /// Whether both are stops with a thin trickle, and this one admits between half as much as
+    /// `earlier` and the same. Such a change can wait: a client that learns of it late sends hardly
+    /// any extra call.
     pub(crate) fn only_thins_trickle(&self, earlier: &Self) -> bool {
         let share = |admitted: &Self| admitted.limit.map_or(admitted.share, |limit| limit.share);
         self.is_stopped
@@ -62,7 +81,7 @@ impl Admitted {
             && (share(earlier) / 2.0..=share(earlier)).contains(&share(self))
     }
 
-    /// Whether the client with these sessions is exempt.
+    /// Whether a client is exempt. `sessions`: the ids under which that client reports.
     pub(crate) fn exempts(&self, sessions: &[u128]) -> bool {
         sessions.iter().any(|id| self.exempt.binary_search(id).is_ok())
     }

@@ -1,8 +1,15 @@
-//! Estimates the calls a second of a circuit from its samples.
+//! Estimates how many calls a second a circuit gets, from the few calls that its clients
+//! [sample](crate::sampling).
 //!
-//! A short average follows a change at once, but it is noisy, and each new share costs a view for
-//! each stream. So a long average stands beside it. That begins again when the two differ by more
-//! than chance explains.
+//! The node derives the *share*, which is the sampling rate, from this estimate. Suppose that a
+//! circuit has 1,000 calls a second and a share of 0.02. Then only 20 samples arrive in a second,
+//! each standing for 50 calls. An average over 1.5 s follows a change of the traffic quickly, but
+//! chance alone moves it by about 13 %. Each new share costs a message to every client, so the
+//! share must not follow that noise.
+//!
+//! So a long average, over up to 30 s, stands beside the short one. While the two agree, the long
+//! one covers more and more time. When they differ by more than chance explains, the traffic has
+//! really changed, and the long average begins again from the short one.
 
 use std::time::Duration;
 
@@ -15,9 +22,11 @@ use crate::sampling::Rate;
 pub(crate) const MEMORY: Duration = Duration::from_millis(1500);
 /// The longest time constant of the long average.
 const LONG_MEMORY: Duration = Duration::from_secs(30);
-/// The standard deviations from which a difference between the averages is no chance.
+/// The long average begins again if the two averages differ by more than this many standard
+/// deviations.
 const DEVIATIONS: f64 = 3.5;
 
+/// The calls a second of one circuit. The caller adds the calls to `recent`.
 #[derive(Debug)]
 pub(crate) struct CallRate {
     /// The short average.
@@ -34,8 +43,8 @@ impl CallRate {
         }
     }
 
-    /// Returns the long average after another tick. `share`: the share of the calls that is
-    /// sampled.
+    /// Updates the long average, and returns it. Call this method once in each [`TICK`]. `share`:
+    /// the current sampling rate.
     pub(crate) fn tick(&mut self, share: f64, now: Instant) -> f64 {
         let (recent, (steady, age)) = (self.recent.at(now), self.steady);
         // The short average is as exact as a count of `2 * MEMORY * share * rate` samples. Twice

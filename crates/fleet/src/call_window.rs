@@ -1,8 +1,14 @@
-//! How often clients report the calls of a circuit with a window of calls.
+//! Chooses how often clients report to a circuit whose rates look at its last N calls.
 //!
-//! A report after each tenth of the window keeps the calls of all clients in order. But it costs
-//! 50 reports a second for 500 calls and a window of 100. The order matters only while calls fail.
-//! So clients report as for a window of time, until the circuit is *strained*.
+//! Such a *window of calls* is exact only if the cluster gets the calls of all clients in about
+//! their true order. A report after each tenth of the window achieves that. But with a window of
+//! 100, a client with 500 calls a second then sends 50 reports a second.
+//!
+//! The order matters only while calls fail. So clients report once a second, until the circuit is
+//! *strained*: it has come halfway to the threshold of a rate, or it has a *run* of failures in a
+//! row that is as long as a tenth of the window. For example, a circuit that opens at 50 % of 100
+//! calls is strained at 25 failures in the window, or at 10 in a row. Its clients then get a
+//! [view](crate::view) that asks for the frequent reports.
 
 use brama_core::policy::{Window, relevance};
 use brama_core::{CircuitName, Machine};
@@ -45,10 +51,12 @@ pub(crate) fn is_strained(machine: &Machine, name: &CircuitName) -> bool {
     has_half_a_rate || status.failure_count >= straining_run(length)
 }
 
-/// Lets the clients of a circuit that is not strained report by time.
+/// Changes the view of a circuit that is not strained, so that its clients report once a second.
 ///
-/// Without a rule for runs, clients report no failure early. Then a hold brings the first run of
-/// failures to the node, before the failures of one client can fill the window.
+/// If the policy has no rule for failures in a row, clients report no failure early. One client
+/// could then fill the whole window with failures within that second. So the view asks for a
+/// *hold*: after a straining run of its own, a client reports at once, and its next calls wait for
+/// the answer.
 pub(crate) fn relax(view: &mut v1::CircuitView, machine: &Machine, name: &CircuitName) {
     let Some((report, (_, policy))) = view.report.as_mut().zip(machine.circuit_config(name)) else {
         return;

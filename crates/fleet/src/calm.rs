@@ -1,16 +1,25 @@
-//! Calm circuits. A circuit is *calm* while this node asks its clients for no samples, because
-//! nothing has failed for a while. Only the circuit of a large fleet can be calm.
+//! Saves the samples of circuits on which nothing fails.
 //!
-//! A success changes a decision only next to a failure. So the clients of a calm circuit report
-//! each failure at once, and sample nothing. These failures are no run, because the successes
-//! between them are unknown. The first failure ends the calm.
+//! The clients of a large fleet report a random *share* of their calls at once. Only these
+//! [samples](crate::sampling) count for the *run*, the failures in a row that open a circuit. They
+//! cost a node 16 to 32 reports a second for a busy circuit, even if no call has failed for days.
+//! But a success changes a decision only next to a failure.
 //!
-//! An adaptive circuit also needs the times of healthy calls. So it keeps a part of its samples,
-//! and a [rise of the latency](crate::latency) ends its calm too.
+//! So after 10 s without a failure, a circuit becomes *calm*. Its clients sample nothing, and
+//! report each failure at once instead. These failures count for no run, because the successes
+//! between them are unknown. The first one ends the calm, and the clients sample again. A dead
+//! dependency therefore gets a few calls more before the circuit opens.
 //!
-//! Sending a view to thousands of streams takes longer than an opening needs. So when a calm ends,
-//! a random part of the streams gets the view first, with a raised share. That part samples about
-//! as many failures as all streams would.
+//! An adaptive circuit also needs the times of healthy calls. So it keeps a quarter of its samples
+//! while it is calm, and a [rise of the latency](crate::latency) ends its calm too.
+//!
+//! # The end of a calm
+//!
+//! Each client learns of the end from a new *view* on its *stream*, the open connection that
+//! [`crate::feeds`] serves. To *mark* a stream means to note that it needs such a view. Sending a
+//! view to thousands of streams takes longer than an opening needs. So one stream in eight gets the
+//! view first, with a raised share, and samples about as many failures as all streams would. The
+//! others follow after eight *fast ticks* of 20 ms, unless the circuit has opened by then.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -68,7 +77,7 @@ impl Calm {
         self.circuits.contains(name)
     }
 
-    /// Whether any circuit samples nothing.
+    /// Whether any calm circuit is not adaptive, and so samples nothing.
     pub(crate) fn has_plain(&self) -> bool {
         self.circuits.len() > self.adaptive
     }
@@ -82,7 +91,8 @@ impl Calm {
         !self.ending.is_empty()
     }
 
-    /// Lets a circuit with samples become calm, unless a success can change anything.
+    /// Makes a circuit calm if it qualifies, and has had no trouble for [`SAMPLING_TIME`]. Its
+    /// streams learn of that with their next heartbeat.
     pub(crate) fn try_begin(
         &mut self,
         name: &CircuitName,
@@ -107,7 +117,8 @@ impl Calm {
         }
     }
 
-    /// Lets a circuit sample calls, because it has a failure or a transition.
+    /// Ends the calm of a circuit, and keeps it sampling for [`SAMPLING_TIME`]. The circuit has had
+    /// a failure, a change of its state, or a rise of its latency.
     pub(crate) fn on_trouble(
         &mut self,
         name: &CircuitName,
@@ -176,8 +187,8 @@ impl Calm {
     }
 }
 
-/// Whether the policy and the fleet let a circuit be calm. An adaptive one needs so many reports
-/// that they show a rise of the latency at once.
+/// Whether the policy and the fleet let a circuit be calm. An adaptive circuit needs enough streams
+/// and calls, so that its remaining reports show a rise of the latency at once.
 fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) -> bool {
     let shows_rise = || {
         (SAVING_STREAMS..=MAX_ADAPTIVE_STREAMS).contains(&feed.streams.len())
@@ -187,7 +198,8 @@ fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) ->
     feed.can_be_calm && (!feed.is_adaptive || shows_rise())
 }
 
-/// Whether the replicated state has nothing that a success would end, and no recent failure.
+/// Whether the circuit is closed and has no recent failure. It must also have nothing that a
+/// success would end: no run, no suspended client, and no limit or stop.
 fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     let now = replica.now();
     replica.read(|machine| {
@@ -204,8 +216,13 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     })
 }
 
-/// Whether the rules of a view need samples, and can do without the first failure. With
-/// `slow_call_duration`, a limit can begin far below the timeout.
+/// Whether the policy behind a view allows a calm. The view must ask for samples, and two policies
+/// are excluded:
+///
+/// - One failure opens the circuit (`hold_after` is 1). The failure that ends a calm would not
+///   count.
+/// - The circuit is adaptive and has a `slow_call_duration`. Its limit can then begin far below the
+///   timeout, before the latency counts as risen.
 pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
     view.report
         .is_some_and(|report| report.share.is_some() && !(report.load && view.slow_ms > 0))
@@ -213,8 +230,11 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
         && view.classes.values().all(|class| class.hold_after != 1)
 }
 
-/// Removes a burst from the samples of a client with the view of a calm circuit. Clients with a
-/// coarse clock find a burst even if `burst_ms` is 0.
+/// Takes the failures out of the samples of an item, if its client had the view of a calm circuit.
+///
+/// A client counts failures that follow each other within `burst_ms` as sampled, and that is a
+/// *burst*. A calm view sets `burst_ms` to 0, but a client with a coarse clock still finds bursts.
+/// Probes, and items with a sampled success, stay as they are.
 pub(crate) fn unsample_burst(item: &mut ReportItem) {
     let details = item.details.as_mut().filter(|_| item.permit.is_none());
     let sampled = details.and_then(|details| details.consecutive.as_mut());

@@ -1,4 +1,21 @@
-//! Counts the deciding clients of this node. A client has any number of streams, or none.
+//! Counts the clients of this node, because the intervals that it [asks of them](crate::pace) grow
+//! with their number.
+//!
+//! A client is the Brama library in one process. It gets its [views](crate::view) in one of two
+//! ways:
+//!
+//! - A *watching* client has a *stream*, a `Watch` request that stays open. It can have several,
+//!   for example while it replaces one.
+//! - A *syncing* client has no stream here, and gets views in the responses to its reports
+//!   (`Sync`). It counts until it has been silent for a while.
+//!
+//! So connections are not clients: three streams of one process and the reports of a second one are
+//! two clients. Streams and reports belong together if they state the same `instance`, the name
+//! that a client gives itself.
+//!
+//! This module also notices a client that has *moved* here from another node. Its first report here
+//! is not the first of its *session*, the series in which it numbers its reports. For a few
+//! seconds, such a client sends a *backlog* of old calls, which say little about the present.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,7 +38,7 @@ const MAX_STREAMS_OF_CLIENT: usize = 32;
 /// a lost report at once, and then pauses for up to 3.2 s before it reconnects.
 const BACKLOG_TIME: Duration = Duration::from_secs(5);
 
-/// The hash of an `instance`.
+/// Identifies a client: the hash of its `instance`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ClientId(u64);
 
@@ -56,6 +73,7 @@ pub(crate) struct Crowd {
     pub(crate) syncing: usize,
 }
 
+/// The clients that this node knows.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
     /// Each client's streams that have circuits, the newest at the end.
@@ -66,6 +84,7 @@ pub(crate) struct Clients {
     arrivals: HashMap<ClientId, Arrival>,
 }
 
+/// The first contact of a client with this node.
 #[derive(Debug)]
 struct Arrival {
     at: Instant,
@@ -104,8 +123,8 @@ impl Clients {
         &ids[ids.len().saturating_sub(MAX_STREAMS_OF_CLIENT)..]
     }
 
-    /// Returns whether the client has just come from another node. `is_regular`: the report is not
-    /// the first of its session.
+    /// Counts a report of a client. Returns whether the client has moved here from another node
+    /// within [`BACKLOG_TIME`]. `is_regular`: the report is not the first of its session.
     pub(crate) fn on_report(&mut self, client: ClientId, is_regular: bool, now: Instant) -> bool {
         self.on_contact(client, now);
         let has_room = self.syncing.len() < MAX_SYNCING || self.syncing.contains_key(&client);
@@ -115,6 +134,7 @@ impl Clients {
         (self.arrivals.get_mut(&client)).is_some_and(|arrival| *arrival.has_moved.get_or_insert(is_regular))
     }
 
+    /// Notes the arrival of a client, unless it is known.
     fn on_contact(&mut self, client: ClientId, at: Instant) {
         let is_known = self.watching.contains_key(&client) || self.syncing.contains_key(&client);
         // With a full table, a known client without a stream would seem new again and again.

@@ -1,4 +1,24 @@
-//! One watched circuit: its streams, and what its events mean for them.
+//! Decides which clients of one circuit need a new view after an event, and how soon.
+//!
+//! A [view](crate::view) tells a client what to do with the calls of a circuit. Clients get views
+//! over *streams*, which are connections that stay open. A *feed* is one circuit with the streams
+//! that watch it on this node. [`crate::feeds`] has the feeds of all circuits.
+//!
+//! A feed sends nothing. It *marks* a stream, which notes that the stream's view may have changed.
+//! [`Deliver`] says whether the stream wakes now, or sends the view with its next heartbeat. That
+//! choice matters with many streams. With 2,000 of them, an opening wakes all 2,000. The suspension
+//! of one sick client wakes only that client's stream. A reported success usually wakes none.
+//!
+//! # Terms
+//!
+//! - A fleet is *large* if more than [`SMALL_FLEET`] clients use the circuit on this node.
+//! - A *run* is the circuit's failures in a row. The clients of a small fleet get a view when a run
+//!   begins or ends, because they must report their next success at once during a run. Those of a
+//!   large fleet report a random [sample](crate::sampling) of their calls instead.
+//! - A *session* is the id under which a client reports, and by which the cluster suspends it.
+//! - An *epoch* is the time between two changes that concern all circuits, such as a change of the
+//!   cluster's policy.
+//! - A *revision* is the number of an event in the event log.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -19,15 +39,18 @@ use crate::{CHEAP_STREAMS, SMALL_FLEET};
 /// A circuit with more streams than this has a large fleet, even if few clients opened them.
 const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
 
+/// One circuit, and the streams that watch it.
 #[derive(Debug, Default)]
 pub(crate) struct Feed {
     /// The streams that watch the circuit, with the index of the circuit in each stream.
     pub(crate) streams: HashMap<StreamId, usize>,
     /// Whether the circuit has a large fleet, so that only some of its calls are sampled.
     pub(crate) is_large: bool,
-    /// The revision of the last change.
+    /// The revision of the last event that has changed the view, apart from reports and
+    /// suspensions.
     pub(crate) changed_at: u64,
-    /// The last `reporter_suspect` event below feature level 8.
+    /// The last `reporter_suspect` event, which suspends clients. Only below feature level 8: from
+    /// then on, the replicated state has the suspended clients.
     pub(crate) suspicion: Option<Arc<Event>>,
     /// The last view of the circuit, which streams share. `None` once the view may have changed.
     pub(crate) view: Option<Arc<View>>,
@@ -39,7 +62,7 @@ pub(crate) struct Feed {
     pub(crate) can_be_calm: bool,
     /// The circuit is not [calm](crate::calm) before this time.
     pub(crate) samples_until: Option<Instant>,
-    /// Only for an adaptive circuit.
+    /// How long the calls take. Only measured for an adaptive circuit.
     pub(crate) latency: Latency,
     /// Whether the circuit was closed, and had consecutive failures after its last event.
     pub(crate) has_run: bool,
@@ -50,8 +73,10 @@ pub(crate) struct Feed {
 /// What new events mean for the streams of a circuit.
 #[derive(Default)]
 pub(crate) struct News {
+    /// Whether all streams need a new view at once.
     pub(crate) changes_view: bool,
-    /// The sessions that have begun a pause.
+    /// The sessions of the clients that were suspended, or whose suspension has begun another
+    /// pause.
     pub(crate) suspended: HashSet<u128>,
     /// Whether the circuit of a large fleet has a run of failures.
     pub(crate) has_run: bool,
@@ -65,11 +90,13 @@ impl Feed {
         self.is_large || self.is_adaptive
     }
 
+    /// Marks all streams of the circuit.
     pub(crate) fn mark(&mut self, streams: &mut HashMap<StreamId, Watcher>, when: Deliver) {
         self.mark_each(streams, |_, _| Some(when));
     }
 
-    /// Marks the streams for a change of `report` that thousands of clients need not know at once.
+    /// Marks the streams after a change of when clients report. A few streams get the view at once,
+    /// and many with their heartbeats.
     pub(crate) fn mark_reporting(&mut self, streams: &mut HashMap<StreamId, Watcher>) {
         let is_few = self.streams.len() <= CHEAP_STREAMS;
         self.mark(
@@ -82,9 +109,12 @@ impl Feed {
         );
     }
 
-    /// Marks the streams for a change of what the circuit admits. If the change can wait, only the
-    /// clients whose exemption has changed learn of it at once. Views for all others would delay
-    /// the stop for the clients that still lack it.
+    /// Marks the streams after a change of what an adaptive circuit [admits](crate::admitted).
+    /// `told`: what they were last told.
+    ///
+    /// Usually all streams wake. But if a stop only lets still fewer calls pass, many streams wait
+    /// for their heartbeats: their views would delay those of the clients that have not learned of
+    /// the stop yet. A client that gains or loses its exemption from the stop always wakes.
     pub(crate) fn mark_admitted(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,

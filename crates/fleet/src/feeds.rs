@@ -1,8 +1,37 @@
-//! Which streams watch which circuits, and which of their views may have changed.
+//! Keeps track of which clients watch which circuits, and tells them of changes.
 //!
-//! A stream has no queue, only a mark for each circuit. So a slow client skips views.
+//! A client decides about its calls by a [view](crate::view) of each circuit. It gets new views
+//! over a *stream*, a connection that stays open. A node can have 5,000 streams with 200 circuits
+//! each. When one circuit opens, its streams must learn of that within milliseconds, and a slow
+//! client must not make the node queue views. So a change takes two steps:
 //!
-//! Each report needs the lock of [`Feeds`]. So nothing here visits all circuits of all streams.
+//! 1. [`Feeds::read_events`] reads the new events. It finds each circuit's [`Feed`], the list of
+//!    its streams, and *marks* the circuit in them. A mark is one bit, which says that the view may
+//!    have changed.
+//! 2. When a stream can send, [`Feeds::take_changes`] builds the current views of its marked
+//!    circuits. So a slow client skips the views in between. Streams share a built view for a
+//!    moment.
+//!
+//! A view also says when to report, which depends on the traffic. So [`Feeds::count_calls`] sees
+//! each report, and [`Feeds::tick`] adapts the views four times a second. Each report needs the
+//! lock of [`Feeds`], so nothing here visits all circuits of all streams.
+//!
+//! # Terms
+//!
+//! - A *run* is a circuit's failures in a row. In a large fleet, only a random *share* of the calls
+//!   counts for it. These are the [samples](crate::sampling).
+//! - A [calm](crate::calm) circuit has had no failure for a while, and samples less or nothing.
+//! - A *waiting* circuit has met a rule, and waits for up to 450 ms for other clients' outcomes
+//!   before it opens.
+//! - A [strained](crate::call_window) circuit is close to a rate's threshold in a window of calls,
+//!   and needs frequent reports.
+//! - An adaptive circuit *sheds* calls while it [admits](crate::admitted) only a part of them. A
+//!   *stop* admits nearly none.
+//! - A *suspension* tells one sick client to reject its own calls.
+//! - A *flood* is a sudden excess of samples, against which `max_share` [caps all
+//!   shares](crate::pace).
+//! - An *observation* is a note of the state machine about an applied report or decision. It exists
+//!   also where no event does.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -49,8 +78,8 @@ const STRAIN_TIME: Duration = Duration::from_secs(2);
 const WATCHED_BYTES: usize = 100;
 /// The memory of a feed without the text of its name, in bytes.
 const FEED_BYTES: usize = 400;
-/// With up to this many streams on a node, the clients of a lost node report their backlog too soon
-/// to delay a stop.
+/// When a node is lost, its clients move to other nodes and report their old calls there. With up
+/// to this many streams of a circuit, they are done too soon for those calls to delay a stop.
 const PROMPT_STREAMS: usize = 1000;
 
 pub(crate) type StreamId = u64;
@@ -94,7 +123,8 @@ pub(crate) struct Feeds {
     /// The marks include the observations before this position.
     observed: u64,
     has_quorum: bool,
-    /// Whether new events have a failure, or change what a client must do.
+    /// Whether new events have a failure, or change what a client must do. Delayed reports then
+    /// [hurry](crate::Group::hurry).
     has_trouble: bool,
 }
 
@@ -105,6 +135,7 @@ pub(crate) struct Changes {
     /// The revision that all views include. `None`: more follow, or there is no quorum.
     pub(crate) complete_at: Option<u64>,
     pub(crate) has_quorum: bool,
+    /// Whether the message must have the default policy of the cluster.
     pub(crate) needs_defaults: bool,
 }
 
@@ -240,7 +271,8 @@ impl Feeds {
         batch.items.iter().all(|item| self.calm.has(&item.name))
     }
 
-    /// Marks the circuits of new events.
+    /// Reads the events and observations since the last call, and marks the streams whose views
+    /// they may have changed.
     pub(crate) fn read_events(&mut self, replica: &impl LocalState, now: Instant) {
         let (newest, level) = replica.read(|machine| (machine.revision(), machine.feature_level()));
         let mut changed = HashMap::<_, News>::new();
@@ -326,8 +358,9 @@ impl Feeds {
         std::mem::take(&mut self.has_trouble)
     }
 
-    /// Whether nothing waits for this batch, or for the next one of its client. That is so if the
-    /// batch ends no run of failures, and the client reports nothing early but sampled calls.
+    /// Whether a batch is [quiet](crate::group), so that the node can delay it for longer. Its
+    /// circuits must have large fleets and no run, and it must have no slow call. A client sends
+    /// one batch at a time, so its views must also ask for no early report but that of a sample.
     pub(crate) fn is_quiet(&self, instance: &str, batch: &ReportBatch) -> bool {
         let ids = ClientId::of_report(instance, batch).map_or(&[][..], |id| self.clients.streams_of(id));
         let watched = ids.iter().filter_map(|id| self.streams.get(id));
@@ -358,6 +391,8 @@ impl Feeds {
         }
     }
 
+    /// Counts a window of calls as strained for [`STRAIN_TIME`], and asks its clients for frequent
+    /// reports.
     fn strain(&mut self, name: &CircuitName, now: Instant) {
         if let Some(feed) = self.circuits.get_mut(name) {
             self.strained.insert(name.clone(), now + STRAIN_TIME);
@@ -365,6 +400,7 @@ impl Feeds {
         }
     }
 
+    /// Drops the views that feeds keep for sharing.
     fn forget_views(&mut self) {
         for name in self.with_view.drain() {
             if let Some(feed) = self.circuits.get_mut(&name) {
@@ -469,15 +505,22 @@ impl Feeds {
         changes
     }
 
+    /// Notes the cap on all shares that a stream was just told.
     pub(crate) fn on_max_share(&mut self, id: StreamId, max_share: f64) {
         if let Some(watcher) = self.streams.get_mut(&id) {
             watcher.max_share = max_share;
         }
     }
 
-    /// Adds a report to the rates, counts its client, and sets `calls_per_pick` for adaptive
-    /// circuits, unless the client has stated that value. `max_share`: the limit for all shares
-    /// that the response to the report has.
+    /// Learns from a report how many calls its circuits get, and adapts their shares. `max_share`:
+    /// the cap on all shares that the response to the report has.
+    ///
+    /// It also counts the client, ends a calm at a failure, and corrects the items before they
+    /// enter the log:
+    ///
+    /// - An item of an adaptive circuit gets `calls_per_pick`, the calls for which each sample
+    ///   stands, unless its client has stated that.
+    /// - Samples that would mislead the rules are taken out.
     pub(crate) fn count_calls(
         &mut self,
         replica: &impl LocalState,
@@ -543,6 +586,7 @@ impl Feeds {
             if is_outdated {
                 item.details.get_or_insert_default().consecutive = Some(Summary::default());
             }
+            // How many calls the item stands for depends on what is known of its client's share.
             let reported = Reported {
                 calls: match of_stream {
                     _ if is_outdated => 0.0,
@@ -646,8 +690,8 @@ impl Feeds {
         }
     }
 
-    /// The context of a view for a client without a stream. Such a client always samples: nobody
-    /// can ask it for its next success.
+    /// The context of a view for a client without a stream. Such a client always samples, because
+    /// the node cannot tell it that a run has begun and that its next success matters.
     pub(crate) fn context_without_stream(&self, replica: &impl LocalState, name: &CircuitName) -> Context {
         let sampling = self.shares.sampling(name);
         Context {

@@ -1,11 +1,19 @@
-//! Delays reports that can wait, so that they share a log entry.
+//! Delays the reports of clients for a moment, so that many share one entry of the Raft log.
 //!
-//! A report that cannot wait takes the delayed ones along, and follows them. If sampled failures
-//! overtook sampled successes, they would look consecutive.
+//! Each log entry costs a write to the disks of a majority. A node that gets 300 reports a second
+//! would need up to 300 entries. If each report waits for up to 100 ms, about ten entries are
+//! enough. The reports that wait together are a [`Group`]. [`crate::pace`] chooses their delay, and
+//! the node's report queue *proposes* the group, which means that it hands the group to Raft.
 //!
-//! Successes change a decision only next to a failure. So *quiet* reports, the reports of a healthy
-//! fleet, stay for as long as further ones keep coming: their senders would bring a failure just as
-//! soon. When any node has counted a failure, [`Group::hurry`] ends that extra time.
+//! An *urgent* report cannot wait, for example because its failure may open a circuit. It takes the
+//! delayed reports along, and follows them. The order matters for [samples](crate::sampling), the
+//! random calls that count for failures in a row: if sampled failures overtook sampled successes,
+//! they would look consecutive.
+//!
+//! A *quiet* report comes from a large fleet in which nothing is failing, so no decision waits for
+//! it. Each quiet report restarts the delay of its group, up to 250 ms in all. That loses no time:
+//! while reports keep coming, a failure would come just as soon, and take the group along. When any
+//! node has counted a failure, [`Group::hurry`] ends that extra time.
 
 use std::time::Duration;
 
@@ -24,7 +32,7 @@ pub(crate) const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
 /// reports would delay the opening.
 const MAX_QUIET_REPORTS: usize = 20;
 
-/// What a request says about its batch.
+/// What a request says about its batch, which is the outcomes that it reports.
 pub struct BatchOptions {
     /// Whether the batch may wait for others.
     pub can_wait: bool,
@@ -63,7 +71,8 @@ impl Priority {
     }
 }
 
-/// A batch that the node has counted.
+/// A batch that [`FleetLogic::on_batch`](crate::FleetLogic::on_batch) has counted, and given a
+/// priority and a delay.
 pub struct Report {
     /// The batch, as it goes into the log.
     pub batch: ReportBatch,
@@ -87,7 +96,7 @@ pub struct Queued<C> {
     pub due_at: Instant,
 }
 
-/// The reports that wait for one log entry.
+/// The reports that wait for one log entry. `C` is whoever gets the answer to a report.
 pub struct Group<C> {
     reports: Vec<Queued<C>>,
     bytes: usize,
@@ -116,7 +125,8 @@ impl<C> Group<C> {
     pub fn add(&mut self, queued: Queued<C>, now: Instant) {
         let report = &queued.report;
         self.bytes += report.options.bytes;
-        // A sample must not inherit the long delay of a calm circuit's report.
+        // A report for calm circuits, on which nothing fails, has a delay above `MAX_DELAY`. A
+        // later report with a sample must not inherit that.
         if self
             .reports
             .first()
@@ -146,7 +156,8 @@ impl<C> Group<C> {
         self.reports
     }
 
-    /// Delays the quiet reports no longer than others.
+    /// Ends the extra time of quiet reports. The group is then proposed when the delay of its first
+    /// report is over.
     pub fn hurry(&mut self) {
         self.latest_at = self.latest_at.min(self.due_at);
         self.proposes_at = self.proposes_at.min(self.latest_at);

@@ -1,7 +1,16 @@
-//! Notices when the calls of an adaptive circuit become slower, which ends its [calm](crate::calm).
+//! Notices when the calls of an adaptive circuit become slower.
 //!
-//! It errs towards a rise, which costs only samples. The controller limits calls when they take
-//! about half of their timeout, or fail. So it has all samples well before that.
+//! While nothing fails, a circuit is [calm](crate::calm): its clients report only a quarter of the
+//! usual [samples](crate::sampling), the random calls that they send at once. But an overload
+//! begins with slower calls, and not with failures. The controller (`brama-control`) limits calls
+//! when they take about half of their timeout, and it needs all samples by then. So a rise of the
+//! latency ends the calm.
+//!
+//! Each report states how long its client's last success took. This module compares a short average
+//! of these times with a long one. For example, calls usually take 20 ms. Without a timeout, more
+//! than 30 ms is a rise. With a timeout of 1 s, only more than 125 ms is one.
+//!
+//! In doubt it finds a rise, because a wrong one costs only some samples.
 
 use brama_core::command::ReportItem;
 
@@ -28,12 +37,14 @@ pub(crate) struct Latency {
 }
 
 impl Latency {
+    /// Whether enough reports have come to know the usual latency.
     pub(crate) fn is_known(&self) -> bool {
         self.reports >= KNOWN_REPORTS
     }
 
-    /// Counts an item, sampled or not. Returns whether the latency may have risen, as it may for a
-    /// client that states no time.
+    /// Adds the time that a report item states, whether its success was sampled or not. Returns
+    /// whether the latency may have risen. That is always so if the client states no time. An item
+    /// without a success, or of a client that does not sample, is left out.
     pub(crate) fn count(&mut self, item: &ReportItem) -> bool {
         if item.summary.successes == 0 || item.sampled().is_none() {
             return false;

@@ -1,5 +1,22 @@
-//! What a node decides for its clients, without tasks, and without a clock or randomness of its
-//! own. A node runs it in real time, and `bench/outages` in simulated time.
+//! The entry point of this crate: [`FleetLogic`] has all that one node decides for its clients.
+//!
+//! A client admits or rejects calls by a [view](crate::view) of each circuit, and reports their
+//! outcomes in batches. The node must answer three questions for it:
+//!
+//! - **Which view does it need?** [`FleetLogic::view`] answers for one request, and
+//!   [`crate::stream`] for a *stream*, a connection that stays open. The [feeds](crate::feeds) know
+//!   which stream watches which circuit.
+//! - **How often may it report?** The [pace](crate::pace) has the intervals. The
+//!   [shares](crate::shares) say which part of its calls it reports at once.
+//! - **How long can its report wait**, so that several share a log entry? [`FleetLogic::on_batch`]
+//!   decides that.
+//!
+//! For example, a client reports the failure that opens a circuit. The node calls `on_batch`, which
+//! finds the report urgent, and passes it to Raft. When the entry is applied, every node calls
+//! [`FleetLogic::on_applied`]. That wakes the circuit's streams, and each sends the new view.
+//!
+//! The logic has no tasks, and gets the time from its caller. So a node runs it in real time, and
+//! `bench/outages` in simulated time.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -28,12 +45,14 @@ pub trait LocalState {
 
 /// The pace, the shares and the views of the deciding clients of one node.
 pub struct FleetLogic<S> {
+    /// This node's copy of the replicated state.
     pub(crate) replica: S,
     /// The watched circuits and their streams. Locked before `pace` and the state machine.
     pub(crate) feeds: Mutex<Feeds>,
     pub(crate) pace: Mutex<Pace>,
     pub(crate) memory: MemoryLimit,
     pub(crate) started_at: Instant,
+    /// Wakes the queue of delayed reports.
     hurry: Waker,
 }
 
@@ -85,7 +104,8 @@ impl<S: LocalState> FleetLogic<S> {
         self.feeds.lock().fast_tick(&self.replica);
     }
 
-    /// Changes the feeds. Passes the new number of clients to the pace, and trouble to the queue.
+    /// Changes the feeds. Afterwards it gives the pace the new number of clients. If the feeds have
+    /// seen a failure or a changed view, it also lets the delayed reports hurry.
     pub(crate) fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
         let mut feeds = self.feeds.lock();
         let result = change(&mut feeds);
@@ -98,7 +118,8 @@ impl<S: LocalState> FleetLogic<S> {
         result
     }
 
-    /// Counts a batch, and decides how long it waits for others.
+    /// Counts the calls of a batch, and decides how long it waits for others. `instance`: the name
+    /// that its client gives itself, or empty.
     pub fn on_batch(
         &self,
         instance: &str,
@@ -112,6 +133,8 @@ impl<S: LocalState> FleetLogic<S> {
             let is_quiet = options.can_wait && feeds.is_quiet(instance, &batch);
             (is_quiet, is_quiet && feeds.is_calm(&batch))
         });
+        // In a long run of failures, unsampled failures count too. From feature level 8 on, the
+        // state machine sees to that.
         if !self.replica.read(Machine::feature_level).has_fleet_rules() {
             self.replica
                 .read(|machine| machine.extend_certain_runs(&mut batch.items));
@@ -166,9 +189,12 @@ impl<S: LocalState> FleetLogic<S> {
         self.pace.lock().message(now)
     }
 
-    /// Refuses a permit by the local state, and also returns the revision of that state. A large
-    /// fleet waits for one probe, and a sick client for its turn: neither needs the leader or the
-    /// log.
+    /// Refuses a permit for a probe by the local state, and also returns the revision of that
+    /// state. `None`: the request must go to the leader.
+    ///
+    /// A half-open circuit usually allows one probe, and all other clients ask in vain. So the node
+    /// refuses by itself if the fleet is large, or if this client must let healthier ones probe
+    /// first. It never refuses the repeated request for a permit that was granted.
     pub fn refusal(
         &self,
         name: &CircuitName,

@@ -1,4 +1,26 @@
 //! Slows clients down as their number and the load of this node grow.
+//!
+//! If each client reported once a second, the load of a node would grow with its fleet. So the node
+//! has a [`Budget`] for each kind of message, and divides it among its clients. For example, it
+//! wants 25 regular reports a second. With 300 clients, it asks each for one report in 12 s. These
+//! intervals are the *pace*, which each response carries. A small fleet, of up to [`SMALL_FLEET`]
+//! clients, is not slowed down.
+//!
+//! This module also chooses how long a report is [delayed](crate::group), so that several share a
+//! log entry.
+//!
+//! # Terms
+//!
+//! - A *regular report* has the summed outcomes of a client. Outcomes that can open a circuit are
+//!   reported at once, whatever the pace.
+//! - A *stream* is a connection over which a client gets changes of its circuits. An idle one gets
+//!   *heartbeats*.
+//! - A *permit* allows one probe of a half-open circuit. Clients ask for it again and again.
+//! - A *sample* is a [randomly chosen call](crate::sampling) that a client reports at once. In a
+//!   *flood*, more reports with samples arrive than the node wants. The pace then caps all sampling
+//!   rates with `max_share`.
+//! - A [calm](crate::calm) circuit has had no failure for a while. A *quiet* report comes from a
+//!   large fleet in which nothing is failing.
 
 use std::time::Duration;
 
@@ -64,7 +86,8 @@ const CLIENTS_WITHOUT_GRACE: usize = 100;
 const GRACE_PER_CLIENT: Duration = Duration::from_millis(10);
 /// The longest delay of the news of a lost quorum. The delay is longer than an election.
 const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
-/// The number of streams that count as at least one client, for heartbeats and reconnections.
+/// For heartbeats and reconnections, this many streams count as at least one client. So one client
+/// with very many streams slows the pace too.
 const STREAMS_OF_CLIENT: usize = 8;
 /// How long a client without a stream still counts after its next regular report was due.
 const SYNCING_TIME: Duration = Duration::from_secs(5);
@@ -141,6 +164,7 @@ impl Pace {
         }
     }
 
+    /// Counts how long the cluster took to answer a report.
     pub(crate) fn count_latency(&mut self, took: Duration) {
         // `latency += (took - latency) / 64`, so that one slow report changes little.
         self.latency = (self.latency * 63 + took) / 64;
@@ -181,6 +205,7 @@ impl Pace {
         }
     }
 
+    /// How long a client waits after it got no permit, in milliseconds.
     pub(crate) fn permit_pause_ms(&self) -> u32 {
         PERMIT_REQUESTS
             .interval_ms(self.reporters())
@@ -199,6 +224,7 @@ impl Pace {
         SYNCING_TIME + Duration::from_millis(self.report_ms(&REGULAR_REPORTS).into())
     }
 
+    /// The interval of regular reports, in milliseconds. 0: the client chooses it.
     fn report_ms(&self, budget: &Budget) -> u32 {
         // `interval = max(interval, 1 s) * min(latency / SLOW_REPORT, MAX_SLOWDOWN)` while reports
         // are slow, so that an overloaded node gets fewer. A small fleet is not slowed down.

@@ -1,9 +1,18 @@
-//! Which share of the calls of a large fleet counts for consecutive failures.
+//! The arithmetic of sampling: how many samples a node wants, and how many calls they stand for.
 //!
-//! A large fleet cannot report each call at once. If it reports only failures at once, stray ones
-//! look consecutive. So clients sample calls at random, and report the samples. The *share* is the
-//! sampling rate. A wrong share changes the cost and the time until a circuit opens, but not the
-//! chance of a wrong opening.
+//! A circuit opens after some failures in a row, counted over all its clients. A large fleet cannot
+//! report each call at once. If it reported only its failures at once, stray ones would look
+//! consecutive: with 10,000 calls a second of which 0.1 % fail, five failures arrive within half a
+//! second, before the successes between them.
+//!
+//! So each client chooses some of its calls at random, both successes and failures, and reports
+//! them at once. These calls are the *samples*, and only they count as "in a row". The *share* is
+//! the sampling rate: at 0.002, that fleet sends 20 samples a second. A wrong share changes the
+//! cost and the time until a circuit opens, but not the chance of a wrong opening.
+//!
+//! [`crate::shares`] keeps the share of each circuit, and uses the functions here. An *item* is the
+//! part of a report for one circuit. Its `summary.sample()` is something else than these samples:
+//! it has all the calls that count for rates.
 
 use std::time::Duration;
 
@@ -17,11 +26,12 @@ pub(crate) const BUSY_SAMPLES: f64 = 160.0;
 /// The samples a second that a node wants for all quiet circuits together. A quiet circuit has no
 /// more calls than it needs samples.
 pub(crate) const QUIET_SAMPLES: f64 = 320.0;
-/// The most samples a second of all circuits together during a flood. If their sampling rates give
-/// more, `flood_share` limits all of them.
+/// The most samples a second of all circuits together during a flood, in which more samples arrive
+/// than the two budgets above allow. If the sampling rates give more, [`flood_share`] caps all of
+/// them.
 const MAX_SAMPLES: f64 = 1000.0;
-/// The largest factor by which the counted calls of an item exceed the calls that its samples make
-/// likely.
+/// An item counts for at most this many times the calls that its samples make likely. See
+/// [`stated_calls`].
 const MAX_LUCK: f64 = 8.0;
 /// The most samples of one item that count in `stated_calls`. An item with more samples has the
 /// calls of a long time.
@@ -99,19 +109,23 @@ pub(crate) fn has_samples(item: &ReportItem) -> bool {
     item.sampled().is_some_and(|sampled| sampled.calls() > 0)
 }
 
-/// The number of calls for which the samples of an item stand. Calls that are not sampled are
-/// reported much later, so they do not show a change of the rate.
+/// The number of calls for which the samples of an item stand, if its client samples successes with
+/// `share`, and failures `failure_factor` times as often.
+///
+/// The estimate uses the samples, because the other calls are reported much later and would show a
+/// change of the rate too late.
 pub(crate) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64) -> f64 {
     match item.sampled() {
         // `calls = (successes + min(failures, 1) / failure_factor) / share`. Only one failure
-        // counts, because a burst has failures that were not sampled by chance.
+        // counts, because a client also adds a quick series of failures to its samples as a whole.
         Some(sampled) => (sampled.successes as f64 + sampled.failures.min(1) as f64 / failure_factor) / share,
         None => item.summary.sample().calls as f64,
     }
 }
 
-/// The calls of an item whose client has a sampling rate that this node does not know. `share`: the
-/// current sampling rate of the circuit.
+/// The number of calls that an item states, within a bound. It replaces [`estimated_calls`] if this
+/// node does not know the sampling rate of the client. `share`: the current sampling rate of the
+/// circuit.
 pub(crate) fn stated_calls(item: &ReportItem, share: f64) -> f64 {
     let calls = item.summary.sample().calls as f64;
     match item.sampled() {

@@ -1,9 +1,21 @@
-//! The shares (sampling rates) of the circuits whose calls are sampled, and the rates of calls from
-//! which the shares follow.
+//! Measures the calls of each circuit, and chooses which share of them its clients sample.
 //!
-//! Calls are sampled in large fleets, for adaptive circuits, and by all clients without a stream.
-//! Each circuit has a share of its own. Quiet and busy circuits have separate budgets, so a busy
-//! one never lowers the share of a quiet one.
+//! A [sample](crate::sampling) is a randomly chosen call that a client reports at once. Only
+//! samples count for failures in a row. Too many overload the node, and too few delay an opening.
+//! So a node wants 16 to 32 samples a second of each circuit, more with more clients. The *share*
+//! is the sampling rate that gives this number. For example, a circuit with 24 clients wants 17
+//! samples a second. At 1,700 calls a second its share is 0.01, and at 10 calls a second it is 1.
+//!
+//! Calls are sampled in large fleets, for adaptive circuits, and by all clients without a *stream*,
+//! the connection over which a node tells a client of changes at once. The code calls the latter
+//! *syncing* clients.
+//!
+//! A node also has a budget for all circuits together. A *quiet* circuit has no more calls than it
+//! wants samples, and a *busy* one has more. The two kinds have separate budgets, so a busy circuit
+//! never lowers the share of a quiet one.
+//!
+//! [`Shares::tick`] adapts the shares four times a second. In a *flood*, a circuit suddenly gets
+//! far more samples than it wants, and [`Shares::count`] lowers its share at once.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,8 +35,9 @@ use crate::{SAVING_STREAMS, SMALL_FLEET, TICK};
 const MIN_RATE: f64 = 0.01;
 /// The calls a second below which the samples of a circuit cost next to nothing.
 const IN_USE_RATE: f64 = 1.0;
-/// `share = samples / (long average - RATE_MARGIN)`, in calls a second. Without the margin, a quiet
-/// circuit gets up to a tenth fewer samples than with the noisy short average, and stops later.
+/// The calls a second that are taken off the [long average](crate::call_rate) of the calls: `share
+/// = samples / (long average - RATE_MARGIN)`. Without this margin, a quiet circuit gets up to a
+/// tenth fewer samples than with the noisy short average, and so an outage is found later.
 const RATE_MARGIN: f64 = 0.5;
 /// The samples a second from which a circuit can do without some.
 const SPARE_SAMPLES: f64 = 6.0;
@@ -49,7 +62,9 @@ struct Load {
     calls: CallRate,
     /// The items with samples a second.
     samples: Rate,
+    /// When the first report came.
     since: Instant,
+    /// The current share.
     sampling: Sampling,
     /// The number of streams that watched the circuit at its last report.
     streams: usize,
@@ -131,8 +146,9 @@ impl Shares {
         used.map(|(name, _)| name)
     }
 
-    /// The calls that the client of an item wanted to make, including rejected ones. These calls
-    /// count while a circuit is calm or sheds calls, so that its sampling rate is right afterwards.
+    /// The calls that the client of an item wanted to make, including rejected ones. Samples show
+    /// too few calls while a circuit is [calm](crate::calm) or rejects calls. So this number counts
+    /// then, and the share is right afterwards.
     pub(crate) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
         let rate = self.calls(&item.name, now);
         // `calls <= 2 * rate + 100`, so that an item with the calls of a long time does little.

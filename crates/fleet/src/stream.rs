@@ -1,4 +1,20 @@
-//! The stream of one client: changed views, and heartbeats between them.
+//! Produces the messages of one stream: changed views, and heartbeats between them.
+//!
+//! A *stream* is a client's `Watch` request, which stays open. Over it, the client gets a new
+//! [view](crate::view) whenever it must treat the calls of a circuit differently. The client must
+//! also notice a dead node. So an idle stream gets a *heartbeat*, a message without views, at the
+//! interval of the [pace](crate::pace).
+//!
+//! For example, a client watches 40 circuits. A message has at most 16 views, so the stream begins
+//! with three messages or more, and all but the last say `more`. Heartbeats follow. When one
+//! circuit opens, [`crate::feeds`] wakes the stream, and its next message has that one view.
+//!
+//! Each message says whether the node has a *quorum*, which is contact with a majority of the
+//! cluster. Without one, its state can be outdated, so it sends no views. A *revision* is the
+//! number of an event in the event log, and says how new a view is.
+//!
+//! This module does no I/O. The node calls [`FleetLogic::next_message`] whenever the connection can
+//! take a message.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -21,7 +37,8 @@ pub struct StreamOptions {
     pub heartbeat_ms: u32,
     /// Whether views have the status of their circuit.
     pub with_status: bool,
-    /// Views with errors. The first message with a quorum has them.
+    /// A view with an error for each circuit of the request that the node has refused. The first
+    /// message with a quorum has them.
     pub refused: Vec<v1::CircuitView>,
 }
 
@@ -39,8 +56,10 @@ pub struct Stream {
 }
 
 impl<S: LocalState> FleetLogic<S> {
-    /// Begins a stream. Also returns the names of its circuits, which all streams share. `wake` is
-    /// woken when the stream may have a message.
+    /// Begins a stream. Also returns the names of its circuits, which all streams share.
+    ///
+    /// `instance` is the name that the client gives itself, and `sessions` are the ids under which
+    /// it reports. `wake` is woken when the stream may have a message.
     ///
     /// # Errors
     /// [`MemoryFull`].

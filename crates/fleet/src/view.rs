@@ -1,4 +1,27 @@
-//! The views of this node, and which of them a client has. [`brama_proto::view`] builds them.
+//! Builds the view of a circuit for the clients of this node, and remembers which view each has.
+//!
+//! A *view* tells a client what to do with the calls of one circuit: admit them, reject them or ask
+//! for a permit, and when to report them. It is made in three steps:
+//!
+//! 1. [`brama_proto::view`] derives a view from the replicated state.
+//! 2. [`build`] adds the [`Context`], which only this node knows. The resulting [`View`] serves all
+//!    clients of the circuit.
+//! 3. [`Known::take`] adapts it to one client, and sends nothing if that client has it already. It
+//!    compares *tags*, which are hashes of the views' contents.
+//!
+//! For example, 100 clients watch a circuit, and the cluster suspends one of them. Only that
+//! client's view gets a suspension, and with it a new tag. The other 99 get no message.
+//!
+//! # Terms
+//!
+//! - A *suspension* tells one sick client to reject its own calls. It names the client's *session*,
+//!   the id under which the client reports.
+//! - A *stop* of an adaptive circuit admits only a small share of the calls. A few healthy clients
+//!   are [exempt](crate::admitted) from that share.
+//! - *Samples* are the [random calls](crate::sampling) that clients report at once. A [`calm`]
+//!   circuit has had no failure for a while, and needs few or none.
+//! - A [strained](call_window) window of calls is close to a threshold, and needs frequent reports.
+//! - A *revision* is the number of an event in the event log.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -17,8 +40,10 @@ use crate::{LocalState, call_window, calm};
 /// What a view depends on besides the replicated state.
 #[derive(Debug)]
 pub(crate) struct Context {
+    /// Which share of the calls clients sample, if they sample at all.
     pub(crate) sampling: Sampling,
-    /// Whether calls are sampled whatever the policy. An adaptive circuit always samples them.
+    /// Whether the fleet is so large that calls are sampled whatever the policy. An adaptive
+    /// circuit always samples them.
     pub(crate) is_large: bool,
     /// Whether the circuit needs no samples. See [`calm`].
     pub(crate) is_calm: bool,
@@ -29,8 +54,9 @@ pub(crate) struct Context {
     /// The last `reporter_suspect` event below feature level 8. From then on, the replicated state
     /// has the suspended clients.
     pub(crate) suspicion: Option<Arc<Event>>,
-    /// For streams: the revision of the last change. A client may have seen a change in a `Sync`
-    /// that is undone before its stream looks.
+    /// For streams: the revision of the last change, which enters the tag. A client can learn of a
+    /// change from the response to a report. If that change is undone before its stream sends, the
+    /// stream must still send a view, although it equals the last one.
     pub(crate) changed_at: Option<u64>,
 }
 
@@ -59,12 +85,14 @@ pub(crate) struct View {
     pub(crate) built_at: Instant,
 }
 
-/// A circuit of a request. See `WantedCircuit`.
+/// A circuit whose view a client asks for, and what the client has of it. It comes from the message
+/// `WantedCircuit`.
 #[derive(Debug)]
 pub struct Wanted {
     /// The circuit.
     pub name: CircuitName,
     pub(crate) known: Known,
+    /// Whether the request has a tag for the circuit.
     pub(crate) has_any_view: bool,
 }
 
@@ -76,7 +104,8 @@ pub(crate) struct Known {
     /// The last revision at which the client is known to have had the circuit. `u64::MAX`: the
     /// client never had the circuit.
     seen: u64,
-    /// The `share` and the `failure_factor` of the client.
+    /// How the client samples by its view: the `share` of its successes, and the `failure_factor`
+    /// by which it samples failures more often. `None`: it does not sample.
     samples: Option<(f32, f32)>,
     /// Whether the client's view has a suspension from the replicated state.
     pub(crate) has_suspension: bool,
@@ -213,6 +242,7 @@ impl View {
     }
 }
 
+/// See [`Known::only_samples`].
 fn has_only_samples(view: &v1::CircuitView) -> bool {
     let is_sampled = |report: v1::Reporting| {
         report.share.is_some()
@@ -223,7 +253,7 @@ fn has_only_samples(view: &v1::CircuitView) -> bool {
         && view.report.is_some_and(is_sampled)
 }
 
-/// The view by the local state.
+/// Builds the view of a circuit from this node's copy of the replicated state.
 pub(crate) fn build(
     replica: &impl LocalState,
     name: &CircuitName,

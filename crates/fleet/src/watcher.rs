@@ -1,4 +1,14 @@
-//! The part of a stream that events change: its circuits, and a mark for each.
+//! Remembers for one stream which of its circuits need a new view.
+//!
+//! A *stream* is a client's open connection, over which it gets a [view](crate::view) of each
+//! circuit that it watches: whether to admit calls, and when to report. A queue of views would grow
+//! without limit for a slow client. So a [`Watcher`] has only one bit for each circuit, its *mark*.
+//! Events [set marks](crate::feeds). When the stream can send, it takes the marks and builds the
+//! current views.
+//!
+//! For example, a circuit opens, becomes half-open and closes while a client's connection is
+//! blocked. That sets the same bit three times, and the client then gets one view, of the closed
+//! circuit.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -11,7 +21,9 @@ use crate::view::Known;
 /// When streams send a changed view.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Deliver {
+    /// The stream is woken.
     Now,
+    /// The view goes with the next message, which is at the latest the stream's periodic heartbeat.
     WithHeartbeat,
 }
 
@@ -20,23 +32,29 @@ pub(crate) enum Deliver {
 pub(crate) struct Watched {
     /// The name of the circuit, which all streams share.
     pub(crate) name: Arc<CircuitName>,
+    /// The view that the client has.
     pub(crate) known: Known,
 }
 
+/// One stream, as events see it.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     /// The client of the stream. A client has two streams while it replaces one.
     pub(crate) client: ClientId,
-    /// The last sessions of the client, as far as this node knows them. The newest is at the end.
+    /// The last sessions of the client, as far as this node knows them. The newest is at the end. A
+    /// session is the id under which a client reports, and by which the cluster suspends it.
     pub(crate) sessions: Vec<u128>,
     pub(crate) circuits: Box<[Watched]>,
     /// The circuits whose views may have changed.
     pub(crate) marks: Marks,
-    /// The last epoch that the marks include. An epoch is a change that concerns all circuits.
+    /// The number of changes for all circuits, such as a new policy of the cluster, that the marks
+    /// include. If the node has counted more, all circuits of the stream count as marked.
     pub(crate) epoch: u32,
+    /// Whether the client has the default policy of the cluster.
     pub(crate) has_defaults: bool,
-    /// The limit for all shares that the client was told last.
+    /// The cap on its [sampling rates](crate::sampling) that the client was told last.
     pub(crate) max_share: f64,
+    /// Wakes the task that sends the messages of the stream.
     pub(crate) wake: Waker,
 }
 

@@ -1,4 +1,16 @@
-//! What the streams of adaptive and of calm circuits are told, and what reports stand for.
+//! Tests which views a node sends to its clients, and how it counts their reports.
+//!
+//! Each test has one circuit in a real state machine ([`Node`]), and calls [`Feeds`] as a node
+//! would, with a supplied time. A *view* tells a client what to admit and when to report, and a
+//! *stream* is the connection that gets the views. Two things are tested:
+//!
+//! - **Adaptive circuits.** A new limit reaches the streams, although it has no event. A
+//!   [sample](crate::sampling) stands for the right number of calls: for 4, if its client samples a
+//!   *share* of 0.25.
+//! - **[Calm](crate::calm) circuits.** A circuit without failures asks for no samples, which its
+//!   views show as the share [`MIN_SHARE`]. A failure ends that for ten seconds.
+//!
+//! [`crowds`] uses the same helpers for circuits with many clients.
 
 mod crowds;
 
@@ -16,6 +28,7 @@ use super::*;
 const TERM: u64 = 1;
 const TIME: ClusterTime = ClusterTime::from_micros(1_000_000);
 
+/// The replicated state of a node. Its clock stands still.
 struct Node(Machine);
 
 impl LocalState for Node {
@@ -57,6 +70,8 @@ impl Node {
         self.shed(running, 1.0, false);
     }
 
+    /// Applies a decision of the controller: each client may run `running` calls at a time, and
+    /// considers only `share` of its calls. `is_stopped`: the dependency is down.
     fn shed(&mut self, running: f64, share: f64, is_stopped: bool) {
         let shed = Shed {
             needs_success: false,
@@ -237,6 +252,7 @@ fn plain_circuit() -> Node {
     Node::with_circuit(FeatureLevel::NEWEST, Policy::new())
 }
 
+/// A failure that was not sampled.
 fn failure() -> ReportBatch {
     let mut batch = success(2, None);
     batch.items[0].summary = Summary::of(Outcome::Failure);

@@ -1,4 +1,18 @@
-//! What a node saves with many clients of an adaptive circuit, and what it must not save.
+//! Tests that a node saves messages for a crowd of clients, but never hides an outage or an
+//! overload.
+//!
+//! Each test has one circuit, nearly always adaptive, with 20 to 1,100 *streams*, the connections
+//! over which clients get their *views*. A view says which *share* of the calls a client
+//! [samples](crate::sampling), which means that it reports them at once. The node saves in four
+//! ways:
+//!
+//! - A [calm](crate::calm) circuit, on which nothing has failed for a while, keeps only a quarter
+//!   of its samples. Its view asks for each failure instead, so `report.failures` shows the calm.
+//! - The share follows real changes of the traffic, and no noise. Each new share costs a view for
+//!   each stream.
+//! - The *backlog* of old calls that a client brings from another node is not sampled.
+//! - A stopped circuit lets a *trickle* of calls pass. If that only becomes a little thinner, no
+//!   stream is woken, and the view goes with the periodic heartbeat.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Wake;
@@ -9,6 +23,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
+/// Counts how often streams are woken.
 #[derive(Default)]
 struct Wakes(AtomicUsize);
 
@@ -72,7 +87,8 @@ impl Callers {
         }
     }
 
-    /// Returns the samples that go into the log.
+    /// Reports a batch as the client `instance`. Returns the number of its samples that go into the
+    /// log.
     fn send(&mut self, instance: &str, mut batch: ReportBatch) -> u64 {
         self.feeds
             .count_calls(&self.node, instance, &mut batch, 1.0, self.now);
@@ -80,7 +96,7 @@ impl Callers {
         batch.items[0].sampled().unwrap().calls()
     }
 
-    /// Returns the samples.
+    /// Lets the first client make `rate` successful calls a second. Returns the number of samples.
     fn call(&mut self, seconds: u32, rate: u32, load: Option<v1::Load>) -> u64 {
         let mut samples = 0;
         for _ in 0..4 * seconds {
@@ -114,6 +130,7 @@ fn adaptive(streams: u128) -> Callers {
     Callers::new(Node::with_adaptive_circuit(), streams)
 }
 
+/// What a client states whose last success took `ms`. `timeout_ms`: 0 for none.
 fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
     v1::Load {
         success_us: 1000 * ms,
