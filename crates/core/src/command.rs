@@ -415,7 +415,8 @@ pub struct Configure {
     /// Inherit [`GlobalOptions::configured_inactive_threshold_ms`] again.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub clear_configured_inactive_threshold: bool,
-    /// Forget the service whose deployments the policy follows. Only allowed with a name.
+    /// Forget the service whose deployments the policy follows. Only allowed with a name. This is
+    /// the flag `--release`, which means "let go", and has nothing to do with a version.
     #[serde(with = "crate::feature_level::since_8")]
     pub release: bool,
     /// Clearing removes only values that were set by hand, and never one of the code.

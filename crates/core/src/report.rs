@@ -59,7 +59,8 @@ pub struct Summary {
 /// What a report item says beyond the outcomes of its calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportDetails {
-    /// What the item adds to the rates of the window. `None`: the outcomes in its summary.
+    /// What the item adds to the rates of the window. `None`: the outcomes in its summary. Despite
+    /// the name, these are not the sampled calls, which are in `consecutive`.
     pub sample: Option<Sample>,
     /// The failures in the summary by class, e.g. `timeout` or `503`. The other failures have none.
     /// At most 16 classes of 1 to 64 bytes.
@@ -74,15 +75,18 @@ pub struct ReportDetails {
     /// What the failure rules count. `None`: the summary and the fields above.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub results: Option<Box<CallResults>>,
-    /// The calls that count for the consecutive failures of a closed circuit. `None`: all calls.
+    /// The sampled calls: those that count for the consecutive failures of a closed circuit.
+    /// `None`: all calls count.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub consecutive: Option<Summary>,
     /// Whether the item can share its events with other such items of its log entry.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub shares_events: bool,
-    /// The calls for which each call in `consecutive` stands, in thousandths. For an adaptive
-    /// circuit, the node sets it unless the client has stated its share. Below 1,000, it stands for
-    /// itself. Events do not have it.
+    /// The calls for which each sampled call in `consecutive` stands, in thousandths. *Pick* is an
+    /// older word for a sampled call, which stays in this public name.
+    ///
+    /// For an adaptive circuit, the node sets it unless the client has stated its share. Below
+    /// 1,000, a call stands for itself. Events do not have it.
     #[serde(with = "crate::feature_level::since_8_or_left_out")]
     pub calls_per_pick: u32,
     /// For the controller of an adaptive circuit. Events do not have it.

@@ -1,13 +1,31 @@
 //! Keeps webhooks and their undelivered changes in the replicated state, so that a new leader
 //! continues the deliveries of the old one.
 //!
+//! A *webhook* tells a *receiver*, such as Slack or PagerDuty, about circuits. The leader sends it
+//! HTTP requests. A [`Change`] is one piece of news: an operator has set a mode, or an *incident*
+//! has begun or ended. An incident is the time in which a circuit is open or otherwise impaired.
+//!
 //! ```text
 //! incident, mode ──► backlog ──Seal──► message ──Delivered──► gone
 //! ```
 //!
-//! A change first waits in the backlog. Before the leader sends a message, it seals it with a log
-//! entry, which fixes its changes. So every leader sends the same message, until one of them
-//! records the delivery.
+//! A change first waits in the webhook's *backlog*. Before the leader sends a message, it *seals*
+//! it with a log entry, which fixes its changes. So every leader sends the same message, until one
+//! of them records the delivery.
+//!
+//! For example, three circuits open, and the leader seals their changes as message 7. It sends the
+//! message and dies. The next leader finds message 7 in the state, and sends it again. A fourth
+//! change waits for message 8.
+//!
+//! # Terms
+//!
+//! - A [`Gap`] tells the receiver that changes were dropped, for example from a full backlog.
+//! - An *outage* joins the incidents of a flapping circuit, so that a pager rings once. It ends
+//!   when the circuit has had no incident for `resolve_after`.
+//! - A *scan* reads the circuits, and adds the changes that time alone has made due: see
+//!   [`Step::Release`].
+//! - A *sweep* resolves the alerts that PagerDuty may still have open after a gap.
+//! - A *level* is a [feature level](crate::feature_level).
 
 mod backlog;
 mod change;
@@ -46,7 +64,7 @@ pub const DEFAULT_RESOLVE_AFTER_MS: u64 = 30_000;
 pub struct Receiver {
     /// With `http` or `https`.
     pub url: Arc<str>,
-    /// Random.
+    /// The random key with which the leader signs its requests.
     pub key: [u8; 32],
     /// The integration key of a service of PagerDuty. Only [`Format::PagerDuty`] has one.
     #[serde(with = "crate::feature_level::since_8")]
@@ -78,9 +96,9 @@ pub struct Settings {
     pub receiver: Receiver,
     /// How they are written.
     pub format: Format,
-    /// The circuits. Without states and modes.
+    /// The circuits whose changes the receiver gets. It cannot select by state or mode.
     pub selector: Selector,
-    /// It gets an incident when that has lasted this long, and nothing of shorter ones.
+    /// The receiver gets an incident when that has lasted this long, and nothing of shorter ones.
     #[serde(with = "crate::feature_level::since_8")]
     pub min_duration_ms: u64,
     /// See [`Settings::resolves_after_ms`]. `None`: the default for its format and minimum.
@@ -104,7 +122,8 @@ pub struct WebhookCommand {
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "a command has it in a box")]
 pub enum Action {
-    /// Adds it. It gets the changes from then on, and from level 8 on the incidents that last.
+    /// Adds the webhook. It gets the changes from then on. From level 8 on, it also gets the starts
+    /// of the incidents that are going on.
     Add(Settings),
     /// Removes it. Succeeds also if it does not exist.
     Remove,
@@ -112,11 +131,13 @@ pub enum Action {
     Pause,
     /// Ends a pause.
     Resume {
-        /// Replace what is not delivered by a gap. From level 8 on, the ends of delivered starts
-        /// stay, unless they have stayed before.
+        /// Replace what is not delivered by a gap. From level 8 on, the end of an incident stays if
+        /// the receiver may have its start, so that no alert stays open. A second drop removes such
+        /// an end too.
         drop_backlog: bool,
     },
-    /// A step of the leader. It has no effect if the webhook or the message is another one by now.
+    /// Records a step of the leader in a delivery. It has no effect if `id` or `sequence` is
+    /// outdated.
     Progress {
         /// [`Webhook::id`].
         id: u64,
@@ -135,19 +156,24 @@ pub enum Step {
     Seal,
     /// The receiver has accepted the message.
     Delivered,
-    /// It has not, for this reason.
+    /// The receiver has not accepted the message, for this reason. The leader will try again.
     Failed(Arc<str>),
     /// The message is done, but the receiver has refused some of its changes for good.
     Refused {
         /// Their number.
         changes: u64,
-        /// Why, if it has accepted nothing after them.
+        /// The reason of the refusal, if the receiver has accepted nothing since.
         problem: Option<Arc<str>>,
     },
-    /// Adds the incidents that have reached the minimum duration, and the ends of the outages of
-    /// recovered circuits. See [`Webhook::scan_at`].
+    /// Scans the circuits. It adds to the backlog the starts of the incidents that have reached the
+    /// minimum duration, and the ends of the outages of recovered circuits. [`Webhook::scan_at`]
+    /// says when it is due.
+    ///
+    /// The stored name means that these changes are let go. It has nothing to do with a release of
+    /// Brama.
     Release,
-    /// See [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
+    /// The leader has resolved the alerts of some circuits in a sweep. See
+    /// [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
     Swept {
         /// Where the sweep continues. `None`: it has ended.
         next: Option<CircuitId>,
@@ -155,7 +181,8 @@ pub enum Step {
 }
 
 impl Action {
-    /// The first field that level 7 does not have.
+    /// The name of a field whose value needs more than level 7, the first level with webhooks. A
+    /// cluster at a lower level names it in its refusal.
     pub(crate) fn newer_field(&self) -> Option<&'static str> {
         match self {
             Self::Add(settings) if settings.resolve_after_ms.is_some() => Some("resolve_after_ms"),
@@ -180,7 +207,8 @@ impl Action {
     }
 }
 
-/// What the leader sends next, in as many requests as it needs. Only a restore changes it.
+/// The sealed changes that the leader sends next, in as many requests as it needs. Only the restore
+/// of a backup changes a sealed message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Message {
     /// When it was sealed.

@@ -223,8 +223,8 @@ pub struct Details {
     pub sample: Option<Sample>,
     /// The time after which to try again, in milliseconds.
     pub retry_after_ms: Option<u64>,
-    /// The calls that count for runs of failures: so many successes, and then so many failures.
-    /// `None`: all calls.
+    /// The sampled calls, which count for runs of failures: so many successes, and then so many
+    /// failures. `None`: all calls. Stored histories have this name for them.
     #[serde(default)]
     pub picked: Option<(u8, u8)>,
     /// Whether it was sent with `Fleet.Sync`. The revision in the answer is then an upper bound.

@@ -1,4 +1,30 @@
-//! What a circuit with deciding clients stores: the controller's decisions, and its wait for one.
+//! What a circuit stores so that one sick client cannot open it for the whole fleet.
+//!
+//! Five failures in a row can mean that the dependency is down. They can also come from one client
+//! with a broken network, while 99 others succeed. The state machine cannot tell which. So if other
+//! clients have had successes, the circuit does not open at once. It *waits* for up to 450 ms for
+//! the *controller* (`brama-control`), which knows the calls of each client. The controller's
+//! decision is a command in the log. It opens the circuit, or *suspends* the sick client, which
+//! then rejects only its own calls.
+//!
+//! This file has the stored types, and these modules have the behaviour:
+//!
+//! - [`controlled`]: the wait, suspensions, the grace period after a closing, and who probes first.
+//! - [`decisions`]: applies the decisions of the controller.
+//! - [`shedding`]: what an adaptive circuit admits.
+//! - [`worst_clients`] and [`shares`]: the option `min_reporters` for rates.
+//!
+//! # Terms
+//!
+//! - A *deciding client* is a Brama library, which admits or rejects calls by itself. A caller of
+//!   the *plain API* asks the cluster about each call instead, and cannot be suspended.
+//! - A *reporter* is whoever has sent a report. A client is known by its *session*, a random
+//!   `u128`.
+//! - An adaptive circuit *sheds* calls while it stays closed and admits only a part of them. In a
+//!   *stop*, it admits nearly none.
+//! - At *feature level* 8, the state machine made these judgements itself. A cluster at that level
+//!   still uses [`level_8`].
+//! - The *state hash* lets nodes notice that their states differ.
 
 mod controlled;
 mod decisions;
@@ -20,15 +46,17 @@ use crate::limits::SESSION_IDLE_MS;
 use crate::status::shedding::Shedding;
 use crate::types::time::ClusterTime;
 
-/// Two others besides any reporter.
+/// How many of the last clients with a success a circuit remembers. [`Controlled::has_others`]
+/// looks for two clients besides the reporter, and the reporter can be among the remembered ones.
 const MAX_CALLERS: usize = 3;
-/// Clients report once a second. One that was silent for longer than this, in milliseconds, delays
-/// no opening by the plain API.
+/// If a caller of the plain API meets a rule, the circuit waits only for clients with a success
+/// within this time, in milliseconds. Clients report about once a second.
 const SILENT_MS: u64 = 1500;
 /// The time between two searches for suspended clients that have left, in milliseconds.
 const SWEEP_MS: u64 = 10_000;
 
-/// The state of a fleet. That of level 8 is converted at the first report after an upgrade.
+/// What a circuit stores of its fleet. After an upgrade from feature level 8, the first report
+/// converts `Level8` to `Controlled`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub(crate) enum FleetState {
@@ -41,29 +69,38 @@ pub(crate) enum FleetState {
 pub(crate) struct Controlled {
     /// The last clients that reported successes, the newest at the end.
     pub(crate) callers: Vec<Caller>,
+    /// The suspended clients, by session.
     pub(crate) suspended: BTreeMap<u128, Suspended>,
+    /// When [`Controlled::sweep`] last looked for suspended clients that have left.
     pub(crate) swept_at: ClusterTime,
     pub(crate) wait: Option<Wait>,
     pub(crate) grace: Option<Grace>,
     /// The last open period of this outage in milliseconds, if the controller has chosen it.
     pub(crate) period_ms: Option<u64>,
-    /// It lasts until the circuit opens again or closes, or until its stop ends.
+    /// Which clients may probe first. It lasts until the circuit opens again or closes. During a
+    /// stop, it names the clients that may still make all their calls, and lasts until the stop
+    /// ends.
     pub(crate) probe_order: Option<ProbeOrder>,
-    /// The last report of a deciding client, while the policy is adaptive.
+    /// When a deciding client last reported. Only set while the policy is adaptive.
     pub(crate) adaptive_at: Option<ClusterTime>,
-    /// What the closed circuit admits, and the end of that lease.
+    /// What the closed circuit admits while it sheds calls, and when that ends unless the
+    /// controller renews it.
     pub(crate) shed: Option<Box<(Shed, ClusterTime)>>,
-    /// Set from the stop for an outage until a call succeeds. It outlasts `shed`, and is then the
-    /// shedding of the circuit: all calls pass, and the incident lasts.
+    /// Set from a stop until a call succeeds. If nobody calls, `shed` ends and all calls pass
+    /// again, but nothing has shown a recovery. The status then shows this shedding, and the
+    /// incident lasts.
     #[serde(with = "crate::feature_level::since_10")]
     pub(crate) outage: Option<Box<Shedding>>,
-    /// The last stop's [`Shed::needs_success`]. It matters only while `outage` is set.
+    /// Whether only a success ends `outage`. Otherwise the answer to a wrong request, such as a
+    /// 404, does too. It comes from [`Shed::needs_success`].
     #[serde(with = "crate::feature_level::since_12")]
     pub(crate) needs_success: bool,
+    /// Measurements that the controller has stored, so that they outlast a restart.
     #[serde(with = "crate::feature_level::since_13")]
     pub(crate) memory: Memory,
 }
 
+/// A client that has reported a success.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Caller {
     pub(crate) client: u128,
@@ -72,16 +109,19 @@ pub(crate) struct Caller {
     pub(crate) has_repeated: bool,
 }
 
-/// See [`Waiting`](crate::controller::decision::Waiting).
+/// A rule is met, and the closed circuit waits for the controller. It opens at `ends_at` if no
+/// decision comes. The controller sees it as [`Waiting`](crate::controller::decision::Waiting).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) began_at: ClusterTime,
     pub(crate) ends_at: ClusterTime,
-    /// `None`: only a run of failures is at its limit, and a success ends the wait.
+    /// The rate or count that is met. `None`: only the failures in a row have reached their limit,
+    /// so a success ends the wait.
     pub(crate) window_rule: Option<Box<MetRule>>,
 }
 
-/// The time after a probe has closed the circuit, in which the first successes are on their way.
+/// The grace period after a probe has closed the circuit. Quick failures arrive before slow
+/// successes then, so the circuit does not open by its counts and rates yet.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Grace {
     pub(crate) ends_at: ClusterTime,
@@ -102,7 +142,8 @@ impl Controlled {
         });
     }
 
-    /// Whether clients other than this reporter have reported successes more than once.
+    /// Whether the circuit has a fleet besides this reporter, whose outcomes are worth a wait. That
+    /// needs recent successes of two other clients, or of one other client in more than one report.
     pub(crate) fn has_others(&self, reporter: Reporter, now: ClusterTime) -> bool {
         let recent_ms = if reporter.decides {
             SESSION_IDLE_MS
@@ -141,7 +182,8 @@ impl Controlled {
         ]
     }
 
-    /// A summary of `adaptive` for the state hash. The limit follows from commands.
+    /// A summary of the fields of an adaptive circuit, for the state hash. The limit is left out:
+    /// it follows from commands, which the hash has.
     pub(crate) fn adaptive_words(&self) -> Option<[u64; 3]> {
         let reported_at = self.adaptive_at.map_or(0, ClusterTime::as_micros);
         let outage = u64::from(self.outage.is_some()) << 63;
@@ -231,7 +273,8 @@ impl FleetState {
     }
 }
 
-/// The encoding of level 8 has no variant.
+/// At feature level 8, the state is encoded as a plain `level_8::Fleet`, without the tag of a
+/// variant.
 impl Serialize for FleetState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {

@@ -4,7 +4,8 @@
 //! number here. From level 9 on, the controller makes these judgements: see
 //! [`crate::controller::decision`].
 //!
-//! The code keeps the terms of its release. A *stop* is a suspension.
+//! The code keeps the terms of its release. A *stop* is a suspension, and a *pick* is a sampled
+//! call.
 
 mod adaptive;
 mod adaptive_rules;

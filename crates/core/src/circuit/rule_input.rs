@@ -1,4 +1,19 @@
 //! A report item, as the rules see it.
+//!
+//! An *item* is the part of a client's report for one circuit. What it means depends on the policy
+//! and on the feature level. For example, if the policy ignores the class `404`, an item with three
+//! such failures has no failure for the rules. [`RuleInput`] works that out once for all rules.
+//!
+//! An item describes its calls in up to three ways:
+//!
+//! - `calls` has each call once. A slow call is there from the moment at which it exceeds its
+//!   limit.
+//! - `results` has the calls when they end, so that a slow call can still count as a failure.
+//! - The *sampled* calls are the random part that counts for a large fleet's *run* of failures in a
+//!   row.
+//!
+//! A *wrong request* is a failure such as a 404, which shows that the dependency works. The
+//! adaptive policy *spares* it: it does not count for `max_attempts`.
 
 use std::borrow::Cow;
 

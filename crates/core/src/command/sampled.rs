@@ -1,5 +1,12 @@
-//! The sampled calls of a large fleet: a random share of all calls, which counts for consecutive
-//! failures. If a fleet reported only its failures at once, stray ones would look consecutive.
+//! The sampled calls of a report item, which alone count for a large fleet's failures in a row.
+//!
+//! A large fleet cannot report each call at once. If it reported only its failures at once, stray
+//! ones would look consecutive. So each client *samples* a random share of its calls, both
+//! successes and failures, and reports these at once.
+//!
+//! Sampling must not multiply a high `max_attempts`. If one failure in 50 is sampled, a limit of
+//! 100 would need 5,000 failed calls. So once a *run* of failures in a row has reached
+//! [`CERTAIN_RUN`], the failures that were not sampled count too.
 
 use crate::command::ReportItem;
 use crate::report::Summary;

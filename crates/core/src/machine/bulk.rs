@@ -204,7 +204,8 @@ impl Machine {
         part
     }
 
-    /// The names that a bulk command can match, in their order. One without an id has kept settings.
+    /// The names that a bulk command can match, in their order. One without an id has kept
+    /// settings.
     fn bulk_names<'a>(
         &'a self,
         bulk: &'a Bulk,

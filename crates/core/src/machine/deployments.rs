@@ -1,4 +1,21 @@
-//! Lets the registered policy of a circuit follow [deployments](crate::policy::deployment).
+//! Applies the commands by which the policy of a circuit follows the deployments of a service.
+//!
+//! With the client's option `follow_deployment`, each starting process *declares* the policy in its
+//! code. Old and new processes declare in any order, so the one that started last decides. For
+//! example, a process of 10:05 declares `max_attempts` 10. A process of 09:00 then declares 5, and
+//! the circuit keeps 10. If all processes with 10 end, the leader lets the 5 return.
+//! [`crate::policy::deployment`] explains these rules.
+//!
+//! # Terms
+//!
+//! - The [`Declarer`] is what a circuit stores for this: the newest process, and the declared
+//!   policies.
+//! - A *release* is here one declared policy with its processes, and not a release of Brama.
+//! - The [`Standing`] of a process says whether it is the newest of the circuit's service.
+//! - A policy has *lost* if the leader has replaced it by an older one. It does not apply again for
+//!   a new process before that has *settled*, which takes a minute.
+//! - A declaration changes only the [layer](crate::policy::layers) of the code, which is the
+//!   *registered* policy. Values from files and from operators still come first.
 
 use super::Machine;
 use crate::circuit::controls::Registration;
@@ -11,7 +28,10 @@ use crate::types::ids::{CircuitId, CircuitName, Name};
 use crate::types::time::ClusterTime;
 
 impl Machine {
+    /// Registers a circuit for a process that follows its deployment. The declared policy replaces
+    /// the registered one if the process is the newest.
     pub(super) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
+        // `lists`: the feature level stores each declared policy with its processes.
         let (now, lists) = (self.state.time, self.state.feature_level.remembers_releases());
         let Some(id) = self.circuits.id(&register.name) else {
             let mut declarer = Declarer::new(process, None, now);
@@ -58,6 +78,7 @@ impl Machine {
         } else if let Some(last) =
             last.filter(|last| must_settle || (lists && last.is_older_of_service(process)))
         {
+            // The policy stays. The process is only listed, so that its policy can apply later.
             let mut declarer = Declarer::new(&last.process, Some(&last), now);
             declarer.releases = last.releases_or(&self.circuit_layers(id).code.policy);
             declarer.list(process, &register.policy, false, now);
@@ -67,7 +88,9 @@ impl Machine {
         self.registered(id, false)
     }
 
-    /// Applies [`Action::FollowRelease`](crate::controller::decision::Action::FollowRelease).
+    /// Applies [`Action::FollowRelease`](crate::controller::decision::Action::FollowRelease): the
+    /// leader has chosen a declared policy whose processes still run. Nothing happens if a newer
+    /// process has declared since that choice.
     pub(super) fn follow_release(&mut self, id: CircuitId, choice: &ReleaseChoice) {
         let declarer = self.circuits.get(id).and_then(|circuit| circuit.declarer());
         let judged = declarer.filter(|declarer| declarer.process.started_at == choice.newest_start);
@@ -114,7 +137,9 @@ impl Machine {
         rollouts.collect()
     }
 
-    /// Forgets the service whose deployments a circuit follows. Returns whether there was one.
+    /// Forgets the service whose deployments a circuit follows, so that another service can take
+    /// over. The policy stays. Returns whether there was such a service. This is
+    /// `brama configure --release`.
     pub(super) fn stop_following(&mut self, id: CircuitId, caller: &Caller) -> bool {
         let Some(declarer) = self.circuits.get(id).and_then(|circuit| circuit.declarer()) else {
             return false;
@@ -179,8 +204,9 @@ impl Machine {
             || lacks()
     }
 
-    /// The options in which the registered policy of a circuit differs from `declared`, without
-    /// those for which that makes no difference.
+    /// The options in which the registered policy of a circuit differs from `declared`. It leaves
+    /// out an option if the circuit has the value anyway that `declared` would give it, for example
+    /// as a default.
     pub fn code_differences(&self, name: &CircuitName, declared: &Policy) -> Vec<Field> {
         let Some(circuit) = self.circuit(name) else {
             return Vec::new();

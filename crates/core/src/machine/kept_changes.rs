@@ -1,4 +1,5 @@
-//! Lets `Configure`, `Unregister` and their bulk commands change [kept settings](super::kept_settings).
+//! Lets `Configure`, `Unregister` and their bulk commands change [kept
+//! settings](super::kept_settings).
 //!
 //! They change the settings where they are, and register no circuit. So an undo for a whole scope
 //! reaches its idle circuits, and does not refill the table of circuits.

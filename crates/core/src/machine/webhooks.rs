@@ -1,4 +1,14 @@
-//! Applies the commands of webhooks.
+//! Applies the commands of [webhooks](crate::webhook): those of an administrator, and the steps of
+//! the leader that delivers their messages.
+//!
+//! A webhook tells a *receiver* when a circuit's *incident* begins and ends. [`follow`] decides
+//! which incidents it gets. A pager gets an [`outage`] instead, which joins the incidents of a
+//! flapping circuit.
+//!
+//! Some changes become due by time alone. For example, an outage ends 30 s after its last incident,
+//! and no event happens then. So the leader proposes [`Step::Release`], which *scans* the circuits
+//! for such changes. A scan of 100,000 circuits would delay reports. So from feature level 10 on,
+//! one log entry reads at most 10,000, and further entries continue.
 
 mod follow;
 mod outage;
@@ -13,7 +23,7 @@ use crate::limits::MAX_FIRE;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::webhook::{Action, Change, MAX_WEBHOOKS, Outage, Step, Webhook, WebhookCommand, Webhooks};
 
-/// The circuits that one step of a release reads. It examines at most [`MAX_FIRE`] of them that
+/// The most circuits that one step of a scan reads. It examines at most [`MAX_FIRE`] of them that
 /// have an incident or an outage.
 const MAX_SCAN_READS: usize = 10_000;
 
@@ -85,7 +95,7 @@ impl Machine {
         Ok(reply)
     }
 
-    /// Begins to examine all circuits. It begins, sends and ends their outages, as far as the time
+    /// Begins a scan of all circuits. It begins, sends and ends their outages, as far as the time
     /// requires it.
     fn scan_outages(&mut self) {
         let (now, level) = (self.state.time, self.state.feature_level);
@@ -121,6 +131,8 @@ impl Machine {
         self.scan_outages();
     }
 
+    /// Gives each of these circuits the outages that `find` returns for it. `find` gets a blank
+    /// event, which has the current time.
     fn replace_outages(
         &mut self,
         ids: Vec<CircuitId>,

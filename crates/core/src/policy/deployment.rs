@@ -1,16 +1,31 @@
 //! Lets the policy in a service's code replace the registered one with each deployment.
 //!
-//! During a rollout, old and new processes register in any order. So a circuit remembers which
-//! service has declared its policy, and when that process started. Only a newer process of the same
-//! service replaces the policy. A rollback starts new processes too, so it works like a rollout.
+//! Usually only the process that creates a circuit sets its policy. With the client's option
+//! `follow_deployment`, each process *declares* the policy in its code when it starts. But old and
+//! new processes run side by side, and the last one to declare need not be the newest. Suppose that
+//! version 1 of a service has `max_attempts` 5, and version 2 has 10. Three rules choose between
+//! them:
 //!
-//! The newest process can be an old job or an aborted canary. So from level 9 on, a circuit also
-//! remembers each declared policy with its processes, as a [`Release`]. The leader knows which
-//! processes run, and [decides](crate::controller::decision::Action::FollowRelease) when another
-//! one returns.
+//! 1. **The newest process decides.** A circuit remembers which service has declared its policy,
+//!    and when that process started. Only a newer process of the same service replaces the policy.
+//!    So a late request of version 1 does not undo the 10. A rollback starts new processes too, so
+//!    it works like a rollout.
+//! 2. **A policy needs a running process** (from feature level 9 on). Version 2 can be a canary
+//!    that is aborted. So a circuit also remembers each declared policy with its processes. The
+//!    leader knows which processes run, and
+//!    [decides](crate::controller::decision::Action::FollowRelease) that the 5 returns. The policy
+//!    with 10 has then *lost*.
+//! 3. **A policy that has lost must prove itself** (from level 10 on). A short job that starts
+//!    every minute would take the policy back each time. So that policy waits until one of its
+//!    processes has *settled*: it has lived for [`SETTLED_MS`].
 //!
-//! A frequent job would take the policy back with each start. So from level 10 on, a release that
-//! has lost waits until one of its processes has *settled*: it has lived for [`SETTLED_MS`].
+//! # Terms
+//!
+//! - A [`Release`] is here one declared policy with its processes, and not a release of Brama. The
+//!   name is stored, so it stays.
+//! - The *declarer* is the process whose declaration counts as the newest.
+//! - An *instance* is the name by which a process identifies itself.
+//! - A *confirmation* is a declaration with an unchanged policy.
 
 use std::sync::Arc;
 
@@ -22,16 +37,20 @@ use crate::policy::Policy;
 use crate::types::ids::{CircuitId, CircuitName, Name};
 use crate::types::time::ClusterTime;
 
-/// A process with an unchanged policy must be stored, too: an older one with another policy can
-/// still come. For a large rollout a sample is enough: this many, then one in each interval.
+/// How many confirmations a circuit stores at once. After these, it stores one in each interval.
+///
+/// A confirmation matters, because an older process with another policy can still declare, and must
+/// not seem to be the newest. But a rollout of 1,000 processes should not cost 1,000 writes for
+/// each circuit.
 const CONFIRMATIONS: u64 = 16;
 const CONFIRMATION_INTERVAL_MS: u64 = 10_000;
 /// A process has settled when it has lived for this long, in milliseconds.
 pub const SETTLED_MS: u64 = 60_000;
-/// The most releases of a circuit.
+/// The most declared policies that a circuit remembers.
 pub const MAX_RELEASES: usize = 8;
-/// The most processes that a release lists while the circuit has several, and otherwise.
+/// The most processes that a [`Release`] lists while the circuit has several declared policies.
 const MAX_INSTANCES: usize = 1024;
+/// The most processes that it lists while it is the only one, or when it has just lost.
 const MAX_SAMPLED_INSTANCES: usize = 32;
 
 /// The number by which a [`Release`] lists the process with this [`Process::instance`]. `None`: it
@@ -40,7 +59,8 @@ pub fn instance_hash(instance: &str) -> Option<u64> {
     (!instance.is_empty()).then(|| xxh3_64(instance.as_bytes()))
 }
 
-/// A policy that processes of a service have declared for a circuit.
+/// A policy that processes of a service have declared for a circuit, with these processes. The name
+/// stands for a release of that service, and not of Brama.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Release {
     /// Unique among the releases of the circuit.
@@ -51,7 +71,8 @@ pub struct Release {
     pub started_at: ClusterTime,
     /// The [hashes](instance_hash) of its processes, the newest at the end.
     pub instances: Vec<u64>,
-    /// Whether it can have further processes.
+    /// Whether it can have processes that `instances` does not list. The leader then counts any
+    /// unlisted client of the service that uses the circuit as one of them.
     pub has_unlisted: bool,
     /// Whether an older release has taken the policy back from it. Its new processes then do not
     /// replace the policy before they have settled.
@@ -79,7 +100,8 @@ pub struct Process {
     pub started_at: ClusterTime,
 }
 
-/// A circuit with several releases.
+/// A circuit for which processes have declared several policies. The leader checks which of them
+/// still have processes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rollout {
     /// The id of the circuit.
@@ -90,7 +112,7 @@ pub struct Rollout {
     pub name: CircuitName,
     /// The process that has declared the policy.
     pub newest: Process,
-    /// The last one applies.
+    /// The declared policies. The last one applies.
     pub releases: Vec<Release>,
 }
 
@@ -105,24 +127,27 @@ pub struct ReleaseChoice {
     pub ended: Vec<u64>,
 }
 
-/// Whether a process decides about the layer of the code.
+/// Whether the declaration of a process replaces the policy that the code has registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It does.
+    /// It does: no newer process of its service has declared.
     Newest,
-    /// It has declared the layer already, and only its first registration counts.
+    /// The process is the declarer already, and only its first declaration counts.
     Repeated,
-    /// A newer process has declared the layer.
+    /// A newer process has declared its policy.
     Older,
     /// The policy follows the deployments of this service.
     OtherService(Name),
 }
 
-/// The process that has declared the policy of a circuit.
+/// What a circuit stores to follow deployments: the newest process that has declared a policy, and
+/// all declared policies.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Declarer {
     pub(crate) process: Process,
-    /// Each stored process with an unchanged policy moves this time by one interval.
+    /// Limits the writes for confirmations, like a leaky bucket. Each stored one moves this time
+    /// ahead by one interval. No further one is stored while it is [`CONFIRMATIONS`] intervals
+    /// ahead.
     pub(crate) busy_until: ClusterTime,
     /// The release whose policy applies is the last one. Empty below level 9.
     #[serde(with = "crate::feature_level::since_9")]
@@ -130,7 +155,8 @@ pub(crate) struct Declarer {
 }
 
 impl Declarer {
-    /// `confirmed`: the last declarer, if the policy stays.
+    /// Makes `process` the declarer, without releases. `confirmed`: the last declarer, if the
+    /// policy stays the same.
     pub(crate) fn new(process: &Process, confirmed: Option<&Self>, now: ClusterTime) -> Self {
         let busy_until = confirmed.map_or(now, |last| last.busy_until.clamp(now, busy_limit(now)));
         Self {
@@ -159,7 +185,8 @@ impl Declarer {
         }]
     }
 
-    /// Lists a process in the release with its policy. `applies`: that becomes the last one.
+    /// Adds a process to the release with its policy, and creates that release if it is missing.
+    /// `applies`: the release becomes the last one, whose policy applies.
     pub(crate) fn list(&mut self, process: &Process, policy: &Policy, applies: bool, now: ClusterTime) {
         let found = self
             .releases
@@ -167,7 +194,7 @@ impl Declarer {
             .position(|release| *release.policy == *policy);
         let position = found.unwrap_or_else(|| self.add_release(policy));
         let is_alone = self.releases.len() == 1;
-        // The nodes will not propose the next processes.
+        // Further confirmations will not be stored for now, so the list will be incomplete.
         let is_sampled = is_alone && !self.takes_confirmation(now);
         let release = &mut self.releases[position];
         release.started_at = release.started_at.max(process.started_at.min(now));
@@ -180,7 +207,8 @@ impl Declarer {
             MAX_INSTANCES
         });
         release.has_lost &= !applies;
-        // The earlier runs of a job have ended, so unlisted processes are not those of its release.
+        // A release that has lost is typically a job, whose list is full of runs that have ended.
+        // Dropping one of those leaves no running process unlisted.
         release.has_unlisted |= (was_full && !release.has_lost) || is_sampled || instance.is_none();
         if applies {
             self.releases[position..].rotate_left(1);
@@ -206,7 +234,8 @@ impl Declarer {
         position
     }
 
-    /// Whether [`Declarer::list`] is worth a write.
+    /// Whether [`Declarer::list`] would store something new about this process that is worth a
+    /// write.
     pub(crate) fn lacks(&self, process: &Process, policy: &Policy, now: ClusterTime) -> bool {
         let Some(release) = self.releases.iter().find(|release| *release.policy == *policy) else {
             return true;
@@ -231,7 +260,9 @@ impl Declarer {
             && (self.releases.iter()).any(|release| release.has_lost && *release.policy == *policy)
     }
 
-    /// Makes a release the last one. Returns its policy.
+    /// Makes the release with this id the last one, as the leader has decided, and returns its
+    /// policy. The replaced release has then lost, unless this is a rollback. `None`: the id is
+    /// unknown, or that release applies already.
     pub(crate) fn follow(&mut self, id: u64, level: FeatureLevel) -> Option<Arc<Policy>> {
         let (replaced, others) = self.releases.split_last_mut()?;
         let position = others.iter().position(|release| release.id == id)?;
@@ -287,6 +318,7 @@ impl Declarer {
     }
 }
 
+/// The `busy_until` from which no confirmation is stored.
 fn busy_limit(now: ClusterTime) -> ClusterTime {
     now.plus_ms(CONFIRMATIONS * CONFIRMATION_INTERVAL_MS)
 }

@@ -2,6 +2,9 @@
 //!
 //! The silence of a client says nothing during such a time. So the cleanup and the controller ask
 //! [`Stalls::deadline`] when a silence is long enough.
+//!
+//! For example, the cluster has no leader for 40 s. Afterwards every client has been silent for
+//! 40 s, although none has left. Such a time is a *stall*, and does not count as silence.
 
 use std::ops::Range;
 

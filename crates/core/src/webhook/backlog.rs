@@ -1,4 +1,21 @@
-//! The changes that wait for one webhook, and the steps of their delivery.
+//! Queues the changes for one [webhook](super), and applies the steps of their delivery.
+//!
+//! A *change* is the start or the end of a circuit's incident, or a new mode. It waits in the
+//! *backlog* until the leader *seals* it into a message. The message stays until the *receiver*,
+//! such as Slack, has accepted it. Then the leader seals the next one.
+//!
+//! A receiver can be down for days, and the backlog is replicated state. So the backlog has at most
+//! 3 MiB, and drops its oldest changes when it is full. The next message then has a [`Gap`], which
+//! says how many are missing.
+//!
+//! One kind of change must not get lost. Suppose that the receiver got the start of an incident at
+//! 10:00, and went down at 10:01. The incident ends at 10:05. If that end were dropped, the
+//! receiver would show the incident as open for ever. So the end is *kept*: it is shortened, and
+//! moves to a queue of its own, which is sent first.
+//!
+//! If even an end is lost, or a backup is restored, the gap has a [*notice*](super::Notice). That
+//! tells the receiver to forget all its open incidents. PagerDuty cannot do that, so a [`Sweep`]
+//! resolves its alerts one by one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,20 +29,23 @@ use crate::feature_level::FeatureLevel;
 use crate::types::ids::Name;
 use crate::types::time::ClusterTime;
 
-/// The size of the changes in a message, and of those that wait.
+/// A message gets no further change when its changes have this size.
 const MAX_MESSAGE_BYTES: u64 = 512 * 1024;
+/// The largest size of all changes that wait, including the kept ends.
 const MAX_BACKLOG_BYTES: u64 = 3 * 1024 * 1024;
 /// The part of the backlog that kept ends can take.
 const MAX_KEPT_BYTES: u64 = MAX_BACKLOG_BYTES - MAX_MESSAGE_BYTES;
-/// PagerDuty takes one change in a request, and a new leader repeats the whole message.
+/// The most changes in a message for PagerDuty. It takes one change in a request, and a new leader
+/// repeats the whole message. So the message is short.
 const MAX_PAGERDUTY_CHANGES: usize = 50;
 
 /// A webhook with its backlog. Its clone is O(1).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Webhook {
-    /// Unique.
+    /// Its name, which is unique in the cluster.
     pub name: Name,
-    /// The revision of the event that added it.
+    /// The revision of the event that added it. It tells the webhook from an earlier one with the
+    /// same name.
     pub id: u64,
     /// What the administrator has said.
     pub settings: Arc<Settings>,
@@ -35,7 +55,7 @@ pub struct Webhook {
     pub is_paused: bool,
     /// The number of messages that were sealed.
     pub sequence: u64,
-    /// The last of them, until it is delivered.
+    /// The last sealed message, until it is delivered.
     pub message: Option<Arc<Message>>,
     /// The number of changes that were dropped since it was added.
     pub missed: u64,
@@ -45,20 +65,24 @@ pub struct Webhook {
     pub failing: Option<(ClusterTime, Arc<str>)>,
     /// What was dropped before `waiting`.
     gap: Option<Gap>,
+    /// The changes that are in no message yet.
     waiting: Queue,
     /// The ends that were not dropped with the changes around them, because the receiver may have
     /// their starts. They are shortened, and come before `gap`.
     #[serde(with = "crate::feature_level::since_8")]
     kept_ends: Queue,
+    /// The incidents that have not lasted for the minimum duration yet.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) held: Held,
+    /// Set while PagerDuty's alerts are resolved after a notice.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) sweep: Option<Sweep>,
+    /// When the outages of the circuits must be examined next.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) schedule: Schedule,
 }
 
-/// Changes in their order, and their cost.
+/// Changes in their order, and the sum of their [sizes](Change::cost_bytes).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Queue {
     changes: Vector<Arc<Change>>,
@@ -121,7 +145,8 @@ impl Webhook {
         starts.map(|incident| incident.id).collect()
     }
 
-    /// A full backlog drops its oldest changes: the newest ones say what is failing now.
+    /// Adds a change to the backlog. A full backlog drops its oldest changes, because the newest
+    /// ones say what is failing now.
     pub(crate) fn push(&mut self, change: Arc<Change>, level: FeatureLevel) {
         self.waiting.push(change);
         while self.waiting.bytes.saturating_add(self.kept_ends.bytes) > MAX_BACKLOG_BYTES
@@ -131,13 +156,15 @@ impl Webhook {
         }
     }
 
-    /// The receiver has no incident that began later.
+    /// A time after which nothing was sent. So the receiver cannot have the start of an incident
+    /// that began later. `None`: nothing was sent at all.
     fn sent_until(&self) -> Option<ClusterTime> {
         let sealed_at = self.message.as_ref().map(|message| message.sealed_at);
         sealed_at.max(self.delivered_at)
     }
 
-    /// Adds a change to the gap, or keeps it if the receiver may wait for this end.
+    /// Drops a change and counts it in the gap. If it ends an incident whose start the receiver may
+    /// have, it goes to the kept ends instead.
     fn discard(&mut self, change: &Change, sent_until: Option<ClusterTime>, level: FeatureLevel) {
         let is_awaited = change
             .incident()
@@ -154,6 +181,7 @@ impl Webhook {
         self.gap = Some(Gap::of(change, keeps_ends).with(self.gap));
     }
 
+    /// Discards all changes that are not delivered, including the sealed ones.
     pub(crate) fn drop_backlog(&mut self, level: FeatureLevel) {
         let sent_until = self.sent_until();
         let message = self.message.take();
@@ -167,7 +195,8 @@ impl Webhook {
         }
     }
 
-    /// Pauses it after a restore has lost the time `from..to`. Its next message has a notice.
+    /// Pauses the webhook after the restore of a backup, which has lost the time `from..to`. Its
+    /// next message has a notice.
     pub(crate) fn restored(&mut self, from: ClusterTime, to: ClusterTime, level: FeatureLevel) {
         self.is_paused = true;
         let lost = Gap {
@@ -183,7 +212,7 @@ impl Webhook {
         }
     }
 
-    /// Applies a step that needs no circuits.
+    /// Applies a step of the leader, except the scans and sweeps, which read the circuits.
     pub(crate) fn deliver(&mut self, step: &Step, now: ClusterTime) {
         match (step, self.message.clone()) {
             (Step::Seal, None) if self.is_due() => self.seal(now),
@@ -207,6 +236,8 @@ impl Webhook {
         }
     }
 
+    /// Makes the next message of the oldest changes. The kept ends come first, and the gap follows
+    /// the last of them.
     fn seal(&mut self, now: ClusterTime) {
         let is_pagerduty = self.settings.format == Format::PagerDuty;
         let max_changes = match is_pagerduty {
@@ -219,7 +250,8 @@ impl Webhook {
                 true => &mut self.waiting,
                 false => &mut self.kept_ends,
             };
-            // PagerDuty drops no repetitions: a repeated start and end would page again.
+            // A message for PagerDuty has one change of each circuit. A new leader repeats the
+            // message, and a repeated start after its end would page again.
             let is_second = |next: &Arc<Change>| changes.iter().any(|change| change.name == next.name);
             if is_pagerduty && queue.changes.front().is_some_and(is_second) {
                 break;
@@ -236,6 +268,7 @@ impl Webhook {
         }));
     }
 
+    /// Forgets a message that is done. After one with a notice, it begins the sweep for PagerDuty.
     fn finish(&mut self, message: &Message, now: ClusterTime) {
         self.message = None;
         let has_notice = message.gap.is_some_and(|gap| gap.notice().is_some());

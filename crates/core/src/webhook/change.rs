@@ -1,4 +1,19 @@
-//! What messages say: changes, and gaps between them.
+//! What the messages of a [webhook](super) say: changes of circuits, and gaps where changes are
+//! missing.
+//!
+//! A *receiver*, such as a pager, keeps a list of open *incidents*, the times in which a circuit is
+//! open or otherwise impaired. One [`Change`] starts an incident, and another ends it. A change can
+//! also say that an operator has set a *mode*, such as `forced_open`.
+//!
+//! Changes get lost if the receiver is down until the webhook's backlog overflows, or if the
+//! cluster is restored from a backup. The next message then has a [`Gap`], such as "120 changes
+//! between 10:00 and 10:20 are missing". There are two cases:
+//!
+//! - No end is missing that the receiver waits for. Its list stays valid, and it gets the missing
+//!   starts of the incidents that still last.
+//! - Such an end may be missing, so an incident could stay open for ever. The gap then has a
+//!   [`Notice`]: the receiver must empty its list, and gets the starts of all incidents that still
+//!   last.
 
 use std::sync::Arc;
 
@@ -19,7 +34,7 @@ const MAX_SHORT_TEXT_BYTES: usize = 64;
 /// What a message says about one circuit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
-    /// The revision of its event.
+    /// The number of its event in the event log.
     pub revision: u64,
     /// The time of its event.
     pub time: ClusterTime,
@@ -52,11 +67,12 @@ pub enum Subject {
 /// Changes that were dropped, or the time that a restore has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// Their number. Nobody knows those of a lost time.
+    /// The number of dropped changes. It lacks those of a time that a restore has lost, which
+    /// nobody knows.
     pub missed: u64,
-    /// The time of the first one.
+    /// The time of the first missing change, or the start of the lost time.
     pub from: ClusterTime,
-    /// The time of the last one.
+    /// The time of the last missing change, or the end of the lost time.
     pub to: ClusterTime,
     /// Whether the receiver still gets the end of each incident whose start it has.
     #[serde(with = "crate::feature_level::since_8")]
@@ -66,7 +82,7 @@ pub struct Gap {
     pub has_restore: bool,
 }
 
-/// Why a receiver must forget its open incidents. Those that last follow.
+/// Why a receiver must forget its open incidents. It then gets the starts of those that still last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// The cluster was restored or recovered.
@@ -104,7 +120,8 @@ impl Change {
         change
     }
 
-    /// More than the size of its encoding.
+    /// The bytes that the change counts for in a backlog. They are more than the size of its
+    /// encoding.
     pub(crate) fn cost_bytes(&self) -> u64 {
         let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
         let name = self.name.scope.as_ref().map_or(0, |scope| scope.len()) + self.name.identifier.len();
@@ -129,7 +146,8 @@ impl Gap {
         }
     }
 
-    /// `None`: the receiver lacks only the starts in this gap.
+    /// Why the receiver must forget its open incidents after this gap. `None`: it need not, because
+    /// it lacks no end of an incident that it has.
     pub fn notice(&self) -> Option<Notice> {
         // Level 7 stores neither flag. There, only a restore leaves a gap without changes.
         if self.has_restore || self.missed == 0 {

@@ -1,4 +1,20 @@
-//! Converts registrations that follow a deployment, and says why a policy does not apply.
+//! Converts registrations that follow a deployment, and tells a program why a circuit does not have
+//! the policy in its code.
+//!
+//! A program *declares* a policy when it registers a circuit. Usually an existing circuit keeps the
+//! policy that it has. With the client's option `follow_deployment`, the newest process of one
+//! service [replaces it](brama_core::policy::deployment). Even then, values from other
+//! [*layers*](brama_core::policy::layers) come first: those of a file, and those that an operator
+//! has set by hand.
+//!
+//! So a developer can change `max_attempts` from 5 to 10, deploy, and see no effect. The response
+//! to the registration then has a *note*, which the client logs. It names each option that differs,
+//! where its value comes from, and what to do:
+//!
+//! ```text
+//! the circuit pay has another policy: max_attempts is 5 (registered), and this program
+//! declares 10. An existing circuit keeps its policy. Change it with `brama configure`, or ...
+//! ```
 
 use brama_core::command::{Command, Declare};
 use brama_core::limits::MAX_CALLER_BYTES;
@@ -12,7 +28,8 @@ use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Name};
 use super::{clear_command, escaped, field_text, origin};
 use crate::v1;
 
-/// The process that has sent a request at `now`.
+/// The process that has sent a request at `now`. A request states the age of its process and no
+/// time, so the clock of its machine does not matter.
 pub fn process(deployment: &v1::Deployment, now: ClusterTime) -> Process {
     let age = deployment.process_age_ms.saturating_mul(1000);
     Process {
@@ -46,6 +63,8 @@ pub fn policy_note(
         return None;
     }
     let effective = Settings::from(machine.circuit_config(name)?.1.all_values());
+    // A value can differ for two reasons. The registration was not stored: `refusal` says why, and
+    // `kept` has the options that this affects. Or a file or an operator hides the stored value.
     let refusal = why_left_out(machine.feature_level(), declared)
         .or_else(|| why_kept(machine, name, declared, process));
     let kept = (refusal.as_ref()).map_or_else(Vec::new, |_| machine.code_differences(name, declared));
@@ -98,7 +117,8 @@ pub fn policy_note(
     )];
     if !by_hand.is_empty() {
         let options = by_hand.join(",");
-        // A second `--clear` would remove the value of this program.
+        // `--clear-manual` removes only what was set by hand. A second `--clear` would also remove
+        // the value of this program.
         let command = match kind.is_none() && machine.feature_level().audits_layers() {
             true => format!("`brama configure NAME --clear-manual {options}`"),
             false => clear_command(&Target::Circuit(name.clone()), &options),
@@ -117,7 +137,7 @@ pub fn policy_note(
     })
 }
 
-/// The policy without the options that a cluster of this level lacks.
+/// The policy without the options that a cluster at this feature level does not support.
 pub fn policy_at_level(level: FeatureLevel, policy: &Policy) -> Policy {
     let mut supported = Policy::new();
     for option in OPTIONS.iter().filter(|option| option.level <= level) {

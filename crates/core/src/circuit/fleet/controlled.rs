@@ -1,13 +1,32 @@
-//! The part of the state machine in the circuit of a fleet. The controller does the rest.
+//! The rules by which a circuit with many clients keeps one client's trouble from stopping all.
 //!
-//! - If a rule is met while other clients have successes, the circuit **waits** for a
-//!   [decision](super::decisions). Without one, it opens after [`MAX_WAIT_MS`]. A success ends a
-//!   run of failures, and the wait with it.
-//! - The failures of a **suspended** client count for no rule. Its success after a pause ends the
-//!   suspension. So do a mode and a manual closing, but not an opening.
-//! - After a probe has closed the circuit, quick failures arrive before slow successes. So the
-//!   circuit gets a **grace period**, in which only `retry_after` can open it.
-//! - A half-open circuit gives out its permits in the controller's **order**.
+//! Whether a client is sick or the dependency is down is a judgement, which the *controller*
+//! (`brama-control`) makes. The state machine gives it the time for that, and enforces its
+//! [decisions](super::decisions). This file has four such mechanisms:
+//!
+//! - **The wait.** If a rule is met while other clients have successes, the circuit waits for a
+//!   decision. Without one, it opens after [`MAX_WAIT_MS`]. If the rule is a *run* of failures in a
+//!   row, a success ends the run and the wait.
+//! - **Suspensions.** A [suspended](super::suspended) client rejects its own calls, and tries one
+//!   after each *pause*. Its failures count for no rule. Its success after a pause ends the
+//!   suspension. So do an operator's mode and a manual closing, but not an opening.
+//! - **The grace period.** After a probe has closed the circuit, quick failures arrive before slow
+//!   successes. So for 1.5 times the duration of the probe, only `retry_after` can open the
+//!   circuit.
+//! - **The order of probes.** The probe of a sick client would fail, and keep the circuit open. So
+//!   a half-open circuit gives its permits to healthy clients first.
+//!
+//! For example, client A reports five failures in a row, while B and C have had successes. The
+//! circuit waits. If B then reports a success, the circuit stays closed, and the controller
+//! suspends A. If B and C fail too, the controller opens the circuit.
+//!
+//! # Terms
+//!
+//! - An *item* is the part of a report for one circuit. It is *late* if its calls began before the
+//!   circuit's last change of state, which raises the *generation*.
+//! - A client *decides* if it is a Brama library, and not a caller of the plain API.
+//! - In a large fleet, only [sampled](crate::command::ReportItem::sampled) calls count for a run.
+//! - Methods that end in `_8` have the frozen rules of feature [level 8](level_8).
 
 use std::sync::Arc;
 
@@ -24,11 +43,12 @@ use crate::report::Summary;
 use crate::types::ids::CircuitId;
 use crate::types::time::ClusterTime;
 
-/// The longest wait for a decision, in milliseconds. The timer and the views need the rest of half
-/// a second.
+/// The longest wait for a decision, in milliseconds. An opening may be half a second late in all,
+/// and the timer and telling the clients need the rest.
 const MAX_WAIT_MS: u64 = 450;
 /// The shortest probes that give a grace period, in milliseconds: in a fleet, and for one client.
-/// The time of a shorter one is mostly that of the cluster, and few failures fit into it.
+/// The time of a shorter probe is mostly that of the requests to the cluster, and few failures
+/// would fit into its grace period.
 const FLEET_GRACE_FROM_MS: u64 = 100;
 const SINGLE_GRACE_FROM_MS: u64 = 250;
 
@@ -66,7 +86,9 @@ impl Circuit {
         self.rule_state.get_or_insert_default().fleet = Some(Box::new(fleet));
     }
 
-    /// Follows what any item says about its client, also a late one. Only level 8 returns a pause.
+    /// Learns from an item about its client, also from a late item. A success makes the client a
+    /// recent caller, and can end its suspension. Only the rules of level 8 begin a pause here, and
+    /// return it.
     pub(in crate::circuit) fn follow_client(
         &mut self,
         input: &RuleInput<'_>,
@@ -91,7 +113,8 @@ impl Circuit {
             }
             // A success during a pause is that of an earlier call, unless it had a permit.
             let has_permit = !is_closed && !is_late;
-            // The probes of a suspension are late, and one can cross the news of the next pause.
+            // A suspended client reports its own probes as late. The success of one can arrive just
+            // after the next pause has begun, and still counts.
             let is_own_probe = is_late && input.calls.summary.successes > 0;
             if fleet
                 .suspended
@@ -104,7 +127,8 @@ impl Circuit {
         None
     }
 
-    /// Moves the last successes of its callers forward, but not beyond `now`.
+    /// Moves the last successes of the remembered clients forward, but not beyond `now`. Clients
+    /// could not report while the cluster was stalled, and must not be forgotten for that.
     pub(crate) fn postpone_callers(&mut self, ms: u64, now: ClusterTime) {
         for caller in self
             .controlled_mut()
@@ -147,7 +171,8 @@ impl Circuit {
         Some(pause)
     }
 
-    /// Completes the pauses of these clients after their event was recorded.
+    /// Gives the new pauses of these clients the revision of their event, and their reason. Call it
+    /// after that event was recorded.
     pub(crate) fn on_pause_recorded(&mut self, clients: &[u128], reason: Option<&Arc<str>>) {
         let revision = self.revision;
         for client in clients {
@@ -168,6 +193,7 @@ impl Circuit {
         self.controlled()?.wait.as_ref()
     }
 
+    /// Whether the circuit waits because a rate or a count of its window is met.
     pub(in crate::circuit) fn waits_with_window(&self) -> bool {
         self.current_wait().is_some_and(|wait| wait.window_rule.is_some())
     }
@@ -208,8 +234,11 @@ impl Circuit {
         wait.window_rule = wait.window_rule.take().or(window_rule.map(Box::new));
     }
 
-    /// Returns the outcomes of an item that count for the runs. A success among them ends the wait
-    /// of a run. `until_opening`: those up to the call that has met a rule of the window.
+    /// Returns the outcomes of an item that count for the runs of failures. If the circuit waits
+    /// because of a run, a success among them ends the wait.
+    ///
+    /// `until_opening`: if a call of the item has met a rule of the window, the outcomes up to that
+    /// call.
     pub(in crate::circuit) fn count_for_wait(
         &mut self,
         input: &RuleInput<'_>,
@@ -223,7 +252,8 @@ impl Circuit {
             grace.has_success |= input.ended().summary.successes > 0;
         }
         if fleet.wait.is_some() && !input.has_samples() && summary.trailing_failures > 0 {
-            // The first failure of a client brings its earlier successes along.
+            // A client reports its first failure together with its earlier successes. These can be
+            // older than the run, so they must not end the wait.
             return Summary::of_failures(summary.trailing_failures);
         }
         fleet
@@ -249,8 +279,8 @@ impl Circuit {
         Some(self.open_by(met, None, reason.as_ref(), rules, effect))
     }
 
-    /// Begins the grace period after a probe has closed the circuit. It is half as long again as
-    /// the probe, because that one can have been quick.
+    /// Begins the grace period after a probe has closed the circuit. It lasts 1.5 times as long as
+    /// the probe took, because other successes can be slower.
     pub(in crate::circuit) fn begin_grace(&mut self, reporter: Reporter, probe_ms: u64, now: ClusterTime) {
         let Some(fleet) = self.controlled_mut() else {
             return self.begin_grace_8(reporter.id, probe_ms, now);
@@ -283,8 +313,8 @@ impl Circuit {
         false
     }
 
-    /// Until when a client gets no permit of the half-open circuit. `Some(None)`: until the state
-    /// ends. `None`: it can have one.
+    /// Until when a client must leave the permits of the half-open circuit to others. `None`: it
+    /// can have one now. `Some(None)`: it gets none in this half-open state.
     pub(crate) fn barred_until(&self, client: u128, now: ClusterTime) -> Option<Option<ClusterTime>> {
         let (State::HalfOpen { .. }, Some(fleet)) = (&self.state, self.controlled()) else {
             return self.barred_until_8(client, now);
@@ -295,7 +325,9 @@ impl Circuit {
         (now < until).then_some(Some(until))
     }
 
-    /// Follows a failed probe. Returns whether it was a spare one, which does not count.
+    /// Returns whether a failed probe does not count, because its client is probably sick. That is
+    /// so for a client that had to let others go first, as long as the order has spare probes. Such
+    /// a client then waits for another open period.
     pub(in crate::circuit) fn excuse_probe(&mut self, reporter: Reporter, rules: Rules<'_>) -> bool {
         let period_ms = rules
             .policy
@@ -315,8 +347,11 @@ impl Circuit {
         true
     }
 
-    /// The controller's length for the open period that begins now, in milliseconds. If it does
-    /// not apply, the rest of the outage has the periods of the policy.
+    /// The length of the open period that begins now, in milliseconds, if the controller chooses
+    /// it. The controller begins an outage with short periods, so that a fleet recovers soon from a
+    /// brief one.
+    ///
+    /// `None`: the policy decides. If `applies` is false, it does so for the rest of the outage.
     pub(in crate::circuit) fn next_short_period(&mut self, applies: bool) -> Option<u64> {
         let fleet = self.controlled_mut()?;
         let next_ms = fleet.probe_order.take().and_then(|order| order.next_period_ms);
@@ -332,7 +367,8 @@ impl Circuit {
         self.controlled().is_some_and(|fleet| fleet.period_ms.is_some())
     }
 
-    /// Ends what belongs to the state that the circuit leaves.
+    /// Ends what belongs to the state that the circuit leaves, such as a wait. `closes`: the next
+    /// state is closed.
     pub(in crate::circuit) fn end_fleet_state(&mut self, closes: bool, now: ClusterTime) {
         let revision = self.revision + 1;
         match self.fleet_mut() {
@@ -358,7 +394,8 @@ impl Circuit {
 }
 
 impl Observations {
-    /// Does nothing for a circuit that needs no controller.
+    /// Notes a report or another change of a circuit, for the controller to read. Does nothing for
+    /// a circuit that needs no controller.
     pub(crate) fn add(
         &mut self,
         id: CircuitId,

@@ -1,4 +1,20 @@
 //! Applies the [decisions](crate::controller::decision) of the controller to a circuit.
+//!
+//! The *controller* (`brama-control`) makes the judgements about a fleet: which client is sick,
+//! whether the circuit opens, and how many calls an adaptive circuit admits. The leader writes each
+//! judgement to the log as an [`Action`], and every node applies it here.
+//!
+//! For example, one client has failed five times in a row while others succeed. The circuit has met
+//! a rule, so it [*waits*](super::controlled) for a decision. `Suspend` then lets only that client
+//! reject its calls. `Dismiss` ends the wait and keeps the circuit closed, and `Open` opens it. The
+//! actions that [*shed*](super::shedding) calls keep an adaptive circuit closed, and let it admit
+//! only a part of them.
+//!
+//! The circuit can change between a judgement and its log entry. So each action checks that it
+//! still fits, and otherwise does nothing.
+//!
+//! The functions return the change of the state, if there is one. They put all else that needs an
+//! event into `effect`.
 
 use crate::circuit::rules::{MetRule, RuleEffect};
 use crate::circuit::{Circuit, Rules, State, Transition};
@@ -7,7 +23,8 @@ use crate::event::{Cause, DecidingRule, RuleKind};
 use crate::policy::Expiry;
 
 impl Circuit {
-    /// The wait that needs a decision.
+    /// The rule for which the circuit waits, and the times of that wait. `None`: it needs no
+    /// decision.
     pub(crate) fn waiting(&self, rules: Rules<'_>) -> Option<Waiting> {
         let wait = self.current_wait()?;
         let rule = match &wait.window_rule {
@@ -30,6 +47,8 @@ impl Circuit {
     ) -> Option<Transition> {
         let rules = self.adapted(rules);
         let is_closed = self.state == State::Closed;
+        // An order of probes also applies to a closed circuit that has stopped its fleet. It then
+        // names the clients that may still make all their calls.
         let takes_order = !is_closed || (rules.level.exempts_from_stops() && self.has_trickle());
         let fleet = self.controlled_mut()?;
         match (action, is_closed) {
@@ -61,6 +80,9 @@ impl Circuit {
         None
     }
 
+    /// Ends the incident of a rate limit, because nobody has called since the time that the
+    /// dependency stated. A half-open circuit closes. An open circuit, or one that still sheds
+    /// calls, stays as it is.
     fn end_throttling(
         &mut self,
         rules: Rules<'_>,
@@ -79,6 +101,8 @@ impl Circuit {
         None
     }
 
+    /// Ends the wait without an opening, if it is still for the `judged` rule. A window that has
+    /// met the rule begins again, or its old failures would meet the rule again at once.
     fn dismiss(&mut self, judged: RuleKind, rules: Rules<'_>) {
         if self
             .waiting(rules)
@@ -90,6 +114,8 @@ impl Circuit {
         }
     }
 
+    /// Opens the circuit by `rule`, or without one by the rule of the wait. `period_ms`: the open
+    /// period that the controller has chosen.
     fn open_by_decision(
         &mut self,
         rule: Option<&DecidingRule>,
@@ -97,7 +123,8 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        // A stated time holds for this opening only, and begins no series of short periods.
+        // A time to retry that the dependency has stated holds for this opening only. Any other
+        // period is stored, so that the controller also chooses the next ones of this outage.
         let is_stated =
             rules.level.follows_throttling() && rule.is_some_and(|rule| rule.kind == RuleKind::RetryAfter);
         let stated = period_ms.filter(|_| is_stated).map(Expiry::Ms);

@@ -1,8 +1,19 @@
-//! Remembers what the clients with the most failures have added to a window. With `min_reporters`,
-//! a rate must reach its threshold without their calls.
+//! Remembers what the clients with the most failures have added to a circuit's window of recent
+//! calls.
 //!
-//! Only those clients are followed. All other calls count for the rest of the fleet: the calls of
-//! clients with few failures, and those that a client made before it was followed.
+//! With the option `min_reporters`, a rate must reach its threshold even [without the worst
+//! clients](super::worst_clients). The window has only sums, so this table says whose calls they
+//! are. For example, a window has 100 calls with 60 failures. If the table shows that one client
+//! made 60 calls and all of them failed, the rest of the fleet has no failure.
+//!
+//! A *share* is here one client's part of the window. It has nothing to do with a sampling rate. A
+//! *reporter* is the id of a client's session, and a [`Sample`] has numbers of calls, failures and
+//! slow calls. The window has its calls in numbered *buckets*. A share uses the same numbers, so
+//! that its calls expire with the window's.
+//!
+//! The table has at most [`MAX_SHARES`] clients. All other calls count for the rest of the fleet:
+//! the calls of clients with few failures, and those that a client made before it entered the
+//! table.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,9 +21,10 @@ use crate::circuit::rules::window::WindowCounts;
 use crate::limits::MAX_REPORTERS;
 use crate::report::Sample;
 
-/// Twice as many clients as a rule can leave out.
+/// The most clients in the table: twice as many as a rule can leave out.
 const MAX_SHARES: usize = 2 * MAX_REPORTERS as usize;
-/// More than the buckets of a window of time. In a window of calls, the oldest parts are merged.
+/// The most parts of one share. A window of time has fewer buckets than this. In a window of calls,
+/// the oldest parts are merged.
 const MAX_PARTS: usize = 16;
 
 /// The shares of one window.

@@ -1,9 +1,28 @@
-//! The part of the state machine in the option `adaptive`. It stores what the controller admits,
-//! and ends that with its lease. While deciding clients report, `max_attempts` opens nothing here.
+//! Stores how many calls an adaptive circuit admits, and decides when its incident ends.
 //!
-//! Silence is no recovery: after a stop for an outage or for throttling, only an answer ends the
-//! incident. Until then, the end of the shedding only lets all calls pass. A rate limit states
-//! its own end, so the controller can also end its incident when nobody calls after that time.
+//! A circuit with the option `adaptive` usually does not open. It stays closed and *sheds* calls:
+//! its clients reject a part of them. Under a *limit*, they send about as many calls as an
+//! overloaded dependency can answer. In a *stop*, the dependency is down or refuses all calls, and
+//! only a *trickle* passes to look for the recovery.
+//!
+//! The *controller* (`brama-control`) chooses these numbers, and the state machine stores them as a
+//! [`Shed`]. Each has a *lease*: it ends by itself unless the controller renews it. So a lost
+//! controller cannot reject calls for ever. While Brama's own clients report to the circuit, the
+//! controller takes the place of `max_attempts`.
+//!
+//! # Silence is no recovery
+//!
+//! An *incident* is the record of an outage or overload, for which somebody may be paged. Suppose
+//! that a dependency dies at 02:00, the fleet stops, and the last job ends at 02:05. The stop then
+//! ends for lack of reports, and all calls may pass again. But nothing has shown that the
+//! dependency is back. So [`Controlled::outage`] keeps the incident open until a call gets an
+//! answer, perhaps at 06:00.
+//!
+//! A rate limit states its own end. So the controller can also end its incident if nobody calls
+//! after that time.
+//!
+//! An operator's *mode*, such as `forced_closed`, hides the shedding from clients. The shedding
+//! goes on underneath it.
 
 use super::{Controlled, FleetState};
 use crate::circuit::rule_input::RuleInput;
@@ -37,11 +56,13 @@ impl SheddingChange {
 }
 
 impl Circuit {
+    /// The controller's decision about what the circuit admits, while its lease lasts.
     pub(crate) fn shed(&self) -> Option<&Shed> {
         self.controlled()?.shed.as_deref().map(|(shed, _)| shed)
     }
 
-    /// Also underneath a mode.
+    /// The shedding that the status shows, also underneath a mode. After a stop without a recovery,
+    /// it is one that admits all calls.
     pub(crate) fn shedding(&self) -> Option<Shedding> {
         match self.fleet()? {
             FleetState::Controlled(fleet) => match &fleet.shed {
@@ -52,7 +73,7 @@ impl Circuit {
         }
     }
 
-    /// Whether it admits only a trickle, also underneath a mode.
+    /// Whether the circuit has stopped its fleet, also underneath a mode.
     pub(crate) fn has_trickle(&self) -> bool {
         match self.controlled() {
             Some(_) => self.shed().is_some_and(|shed| shed.is_stopped),
@@ -60,7 +81,8 @@ impl Circuit {
         }
     }
 
-    /// The facts for its condition, without a ramp and without failures.
+    /// The facts from which the circuit's condition follows, such as `down` or `limited`. The
+    /// caller adds a ramp and recent failures.
     pub(crate) fn signs(&self) -> Signs {
         let is_limited = self.shedding().is_some();
         let awaits_success = || self.controlled().is_some_and(|fleet| fleet.outage.is_some());
@@ -73,12 +95,14 @@ impl Circuit {
         }
     }
 
-    /// Also underneath a mode.
+    /// How many calls each client may run at a time, also underneath a mode.
     pub(crate) fn running_limit(&self) -> Option<RunningLimit> {
         self.shed()?.limit
     }
 
-    /// Sets [`Rules::adapts`].
+    /// Returns the rules with [`Rules::adapts`] set if the controller takes the place of
+    /// `max_attempts`. That needs an adaptive policy, and a recent report of a client that can shed
+    /// calls.
     pub(in crate::circuit) fn adapted<'a>(&self, rules: Rules<'a>) -> Rules<'a> {
         let reported_at = self.controlled().and_then(|fleet| fleet.adaptive_at);
         let is_used = reported_at.is_some_and(|at| rules.now < at.plus_ms(SESSION_IDLE_MS));
@@ -88,8 +112,11 @@ impl Circuit {
         }
     }
 
-    /// Follows any item, also a late one. Returns the end of the shedding if the policy is no
-    /// longer adaptive, or if the incident has only waited for this success.
+    /// Notes a report item for the adaptive policy. `is_late`: its calls began before the last stop
+    /// or change of state, so they show no recovery.
+    ///
+    /// Returns the end of the shedding if the policy is no longer adaptive, or if the incident has
+    /// only waited for this answer.
     pub(in crate::circuit) fn follow_adaptive(
         &mut self,
         input: &RuleInput<'_>,
@@ -106,19 +133,23 @@ impl Circuit {
         if input.reporter.decides {
             fleet.adaptive_at = Some(rules.now);
         }
+        // `spared` counts wrong requests, such as a 404. They too show that the dependency answers.
         let has_answer =
             input.ended().summary.successes > 0 || (input.spared(rules) > 0 && !fleet.needs_success);
         (has_answer && !is_late).then(|| self.end_outage())?
     }
 
-    /// Ends the wait for an answer. Returns the end of the shedding if nothing else is left of it.
+    /// Notes that the outage is over. Returns the end of the shedding, unless a limit or a stop
+    /// still applies.
     pub(in crate::circuit) fn end_outage(&mut self) -> Option<SheddingChange> {
         let fleet = self.controlled_mut()?;
         let outage = fleet.outage.take()?;
         fleet.shed.is_none().then(|| SheddingChange::end_of(*outage))
     }
 
-    /// Whether a `retry_after` is left to the controller, because other calls succeed.
+    /// Whether a `retry_after` seems to come from a quota, because the circuit has a fleet and
+    /// calls still succeed. It then does not open the circuit, and the controller can set a limit
+    /// instead.
     pub(in crate::circuit) fn has_quota(&self, input: &RuleInput<'_>, rules: Rules<'_>) -> bool {
         rules.adapts
             && self
@@ -160,6 +191,8 @@ impl Circuit {
             fleet.needs_success = shed.needs_success || (fleet.needs_success && fleet.outage.is_some());
             fleet.outage = Some(Box::new(shed.shedding.lifted()));
         }
+        // A stop replaces the suspensions of single clients. The new generation makes the calls in
+        // flight late, so that their successes do not count as a recovery.
         if stops {
             fleet.suspended.clear();
             self.generation += 1;
@@ -195,6 +228,7 @@ impl Circuit {
         }
     }
 
+    /// Ends the shedding and its outage at once.
     fn take_shed(&mut self) -> Option<SheddingChange> {
         let fleet = self.controlled_mut()?;
         let (shed, outage) = (fleet.shed.take(), fleet.outage.take());

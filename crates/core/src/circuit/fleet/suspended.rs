@@ -1,4 +1,16 @@
 //! The suspension of one client, as a circuit stores it.
+//!
+//! If one client fails while the others succeed, opening the circuit would stop them all. So the
+//! cluster *suspends* that client, and the circuit stays closed. The client rejects its own calls
+//! for a *pause*, and then tries one call, its *probe*. A success ends the suspension. After a
+//! failure, the cluster begins the next pause.
+//!
+//! For example, a client is suspended at 10.0 s with a pause of 1 s. Its probe at 11.0 s fails, and
+//! it gets a pause of 2 s. Then `since` is still 10.0 s, `pause_ms` is 2,000, and `probe_at` is
+//! about 13.0 s.
+//!
+//! A client that ends says nothing. So its suspension is forgotten when its probe is long overdue.
+//! [`super::controlled`] has the rules that begin and end suspensions.
 
 use std::sync::Arc;
 
@@ -8,7 +20,7 @@ use crate::event::DecidingRule;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::types::time::ClusterTime;
 
-/// A client has left if the report of its probe is one pause and this long overdue, in
+/// A client counts as gone if its probe is overdue by the length of its pause plus this time, in
 /// milliseconds.
 const OVERDUE_MS: u64 = 30_000;
 
@@ -25,7 +37,8 @@ pub struct Suspended {
     pub pause_ms: u64,
     /// The end of the current pause. `None`: only a manual command ends it.
     pub probe_at: Option<ClusterTime>,
-    /// The revision at which the current pause began. A client obeys each revision once.
+    /// The number of the event that began the current pause. It identifies the pause, so a client
+    /// that is told of it twice pauses only once.
     pub revision: u64,
 }
 

@@ -1,8 +1,17 @@
-//! Keeps a few sick clients from opening a circuit by a rate. With `min_reporters`, a rate must
-//! still reach its threshold without the worst `min_reporters` - 1 clients.
+//! Keeps a few sick clients from opening a circuit by a rate. With the option `min_reporters`, a
+//! rate must still reach its threshold without the worst `min_reporters` - 1 clients.
 //!
-//! It would not be enough to require failures from `min_reporters` clients. One busy, sick client
-//! can fill the window, and a stray failure of any other client would then make two reporters.
+//! For example, take `min_reporters` 2 and a threshold of 50 %. One busy client makes 60 of the
+//! last 100 calls, and all of them fail. The other 40 calls succeed. The rate is 60 %, but 0 %
+//! without that client. So the circuit stays closed, and the client is *suspended*: only it rejects
+//! its calls.
+//!
+//! It would not be enough to require failures from `min_reporters` clients. A stray failure of any
+//! other client would then make two reporters, and open the circuit.
+//!
+//! The *window* has the sums of the circuit's recent calls, and the [`Shares`] say what the clients
+//! with the most failures have added to it. A [`Sample`] has numbers of calls, failures and slow
+//! calls.
 
 use super::shares::Shares;
 use crate::circuit::Rules;
@@ -13,8 +22,11 @@ use crate::event::RuleKind;
 use crate::policy::Window;
 use crate::report::Sample;
 
-/// Examines a rate that is reached in the whole window. `None`: it is reached without the worst
-/// clients, too. Otherwise returns those of them whose own calls mostly fail.
+/// Examines a rate that has reached `threshold` in the whole window.
+///
+/// `None`: the rate is also reached without the worst clients, so the rule is met. Otherwise the
+/// rule is not met, and the result has the sessions of the clients to suspend. These are the worst
+/// clients that have made enough calls, most of them bad. The list can be empty.
 pub(in crate::circuit) fn sick_among_worst(
     kind: RuleKind,
     threshold: f64,

@@ -6,6 +6,14 @@
 //! webhook or has matched it since then.
 //!
 //! From level 9 on, pagers get [outages](super::outage) instead, and no incident waits here.
+//!
+//! For example, at level 8 a webhook has a minimum of 60 s. An incident that begins at 10:00:00 is
+//! *held*: it does not enter the backlog. At 10:01:00 the leader proposes a *scan*
+//! ([`Step::Release`]), which reads all circuits and adds the start. If the incident has ended by
+//! then, the receiver gets nothing.
+//!
+//! This module also repairs the receiver's list after a *gap* of lost changes. [`crate::webhook`]
+//! has the other terms.
 
 use std::sync::Arc;
 
@@ -37,6 +45,7 @@ impl Webhook {
         Some(start.plus_ms(self.settings.min_duration_ms))
     }
 
+    /// Whether an incident that began at this time no longer waits for the minimum duration.
     fn has_lasted(&self, started_at: ClusterTime) -> bool {
         self.settings.min_duration_ms == 0 || Some(started_at) <= self.held.released_until
     }
@@ -114,6 +123,7 @@ impl Webhook {
         }
     }
 
+    /// Adds a change to the backlog, unless the receiver must not get it, or not yet.
     fn notify(&mut self, change: &Arc<Change>, circuit: &Circuit, level: FeatureLevel) {
         match change.incident() {
             None if self.settings.format == Format::PagerDuty => return,
@@ -121,7 +131,7 @@ impl Webhook {
             Some(incident) if !self.has_lasted(incident.started_at) => match incident.ended_at {
                 None => return self.hold(incident.started_at),
                 Some(end) if end < incident.started_at.plus_ms(self.settings.min_duration_ms) => return,
-                // It has lasted long enough, but no leader has released it.
+                // It has lasted long enough, but it has ended before a scan found it.
                 Some(_) => self.push(Change::start(circuit, incident.clone()).into(), level),
             },
             _ => {}

@@ -6,6 +6,11 @@
 //! duration. So the time without an incident at the end never makes an outage long enough.
 //!
 //! Circuits store their outages, so that the size of a webhook does not grow with the circuits.
+//!
+//! For example, a circuit is open from 0 to 10 s and from 25 to 40 s, and `resolve_after` is 30 s.
+//! Without a minimum duration, the receiver gets one start at 0 s, and one end at 70 s. No event
+//! happens at 70 s, so the leader then proposes a *scan* of the circuits. [`crate::webhook`] has
+//! the other terms.
 
 use std::sync::Arc;
 
@@ -132,7 +137,8 @@ impl Webhook {
         Some(outage)
     }
 
-    /// Underneath a mode, somebody has decided about the calls already.
+    /// Whether the circuit pages nobody because it has a mode: an operator has decided about its
+    /// calls already.
     fn is_muted(&self, circuit: &Circuit) -> bool {
         self.settings.format == Format::PagerDuty && circuit.mode() != Mode::Normal
     }
@@ -147,7 +153,7 @@ impl Webhook {
         }
     }
 
-    /// `None`: the outage has ended.
+    /// Ends an outage whose circuit has had no incident for `calm_ms`. Otherwise returns it.
     fn resolve_if_calm(
         &mut self,
         outage: Outage,
@@ -186,7 +192,8 @@ impl Webhooks {
         self.iter_mut().filter_map(follow).collect()
     }
 
-    /// Before [`Webhooks::follow_outages`] sees all circuits, and so finds what is due next.
+    /// Resets the schedules at the start of a scan. [`Webhooks::follow_outages`] then sees all
+    /// circuits, and so finds what is due next.
     pub(crate) fn begin_scan(&mut self, now: ClusterTime, level: FeatureLevel) {
         for webhook in self.iter_mut().filter(|webhook| webhook.follows_outages(level)) {
             webhook.schedule = Schedule {
@@ -197,7 +204,7 @@ impl Webhooks {
         }
     }
 
-    /// The first circuit that the current release has not examined. `None`: no release lasts.
+    /// The first circuit that the current scan has not examined. `None`: no scan lasts.
     pub(crate) fn scan_continues_at(&self) -> Option<CircuitId> {
         self.iter().find_map(|webhook| webhook.schedule.continues_at)
     }
