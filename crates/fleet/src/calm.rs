@@ -1,16 +1,25 @@
-//! Calm circuits. A circuit is *calm* while this node asks its clients for no picks, because
-//! nothing has failed for a while. Only the circuit of a large fleet can be calm.
+//! Saves the samples of circuits on which nothing fails.
 //!
-//! A success changes a decision only next to a failure. So the clients of a calm circuit report
-//! each failure at once, and pick nothing. These failures are no run, because the successes between
-//! them are unknown. The first failure ends the calm.
+//! The clients of a large fleet report a random *share* of their calls at once. Only these
+//! [samples](crate::sampling) count for the *run*, the failures in a row that open a circuit. They
+//! cost a node 16 to 32 reports a second for a busy circuit, even if no call has failed for days.
+//! But a success changes a decision only next to a failure.
 //!
-//! An adaptive circuit also needs the times of healthy calls. So it keeps a part of its picks, and
-//! a [rise of the latency](crate::latency) ends its calm too.
+//! So after 10 s without a failure, a circuit becomes *calm*. Its clients sample nothing, and
+//! report each failure at once instead. These failures count for no run, because the successes
+//! between them are unknown. The first one ends the calm, and the clients sample again. A dead
+//! dependency therefore gets a few calls more before the circuit opens.
 //!
-//! Sending a view to thousands of streams takes longer than an opening needs. So when a calm ends,
-//! a random part of the streams gets the view first, with a raised share. That part picks about as
-//! many failures as all streams would.
+//! An adaptive circuit also needs the times of healthy calls. So it keeps a quarter of its samples
+//! while it is calm, and a [rise of the latency](crate::latency) ends its calm too.
+//!
+//! # The end of a calm
+//!
+//! Each client learns of the end from a new *view* on its *stream*, the open connection that
+//! [`crate::feeds`] serves. To *mark* a stream means to note that it needs such a view. Sending a
+//! view to thousands of streams takes longer than an opening needs. So one stream in eight gets the
+//! view first, with a raised share, and samples about as many failures as all streams would. The
+//! others follow after eight *fast ticks* of 20 ms, unless the circuit has opened by then.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -29,12 +38,12 @@ use crate::shares::Shares;
 use crate::watcher::{Deliver, Watcher};
 use crate::{CHEAP_STREAMS, LocalState, SAVING_STREAMS};
 
-/// How long a circuit picks calls after a failure or a transition, before it can become calm.
-const PICKING_TIME: Duration = Duration::from_secs(10);
+/// How long a circuit samples calls after a failure or a transition, before it can become calm.
+const SAMPLING_TIME: Duration = Duration::from_secs(10);
 /// The most streams of all calm circuits together. One sick client can end the calm of all
 /// circuits, and the resulting views must not delay an opening.
 const MAX_STREAMS: usize = 20_000;
-/// The part of its picks that a calm adaptive circuit keeps.
+/// The part of its samples that a calm adaptive circuit keeps.
 const ADAPTIVE_PART: f64 = 0.25;
 /// The most streams of a calm adaptive circuit. With more, the views that begin and end a short
 /// calm cost more than it saves, and they could delay a stop.
@@ -57,7 +66,7 @@ pub(crate) struct Calm {
     streams: usize,
     /// The number of adaptive ones among `circuits`, as of the last tick.
     adaptive: usize,
-    /// The circuits of which only some streams pick again, and the fast ticks until all do.
+    /// The circuits of which only some streams sample again, and the fast ticks until all do.
     ending: HashMap<CircuitName, u32>,
     /// Rotates the choice of the streams that learn first that a calm has ended.
     turn: u64,
@@ -68,12 +77,12 @@ impl Calm {
         self.circuits.contains(name)
     }
 
-    /// Whether any circuit picks nothing.
+    /// Whether any calm circuit is not adaptive, and so samples nothing.
     pub(crate) fn has_plain(&self) -> bool {
         self.circuits.len() > self.adaptive
     }
 
-    /// Whether only a part of the circuit's streams picks calls.
+    /// Whether only a part of the circuit's streams samples calls.
     pub(crate) fn is_ending(&self, name: &CircuitName) -> bool {
         self.ending.contains_key(name)
     }
@@ -82,7 +91,8 @@ impl Calm {
         !self.ending.is_empty()
     }
 
-    /// Lets a circuit with picks become calm, unless a success can change anything.
+    /// Makes a circuit calm if it qualifies, and has had no trouble for [`SAMPLING_TIME`]. Its
+    /// streams learn of that with their next heartbeat.
     pub(crate) fn try_begin(
         &mut self,
         name: &CircuitName,
@@ -94,8 +104,8 @@ impl Calm {
     ) {
         if is_allowed(name, feed, shares, now)
             && (!feed.is_adaptive
-                || (shares.has_spare_picks(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS))
-            && feed.picks_until.is_none_or(|until| until <= now)
+                || (shares.has_spare_samples(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS))
+            && feed.samples_until.is_none_or(|until| until <= now)
             && self.streams + feed.streams.len() <= MAX_STREAMS
             && !self.has(name)
             && is_healthy(replica, name)
@@ -107,7 +117,8 @@ impl Calm {
         }
     }
 
-    /// Lets a circuit pick calls, because it has a failure or a transition.
+    /// Ends the calm of a circuit, and keeps it sampling for [`SAMPLING_TIME`]. The circuit has had
+    /// a failure, a change of its state, or a rise of its latency.
     pub(crate) fn on_trouble(
         &mut self,
         name: &CircuitName,
@@ -115,7 +126,7 @@ impl Calm {
         streams: &mut HashMap<StreamId, Watcher>,
         now: Instant,
     ) {
-        feed.picks_until = Some(now + PICKING_TIME);
+        feed.samples_until = Some(now + SAMPLING_TIME);
         if !self.circuits.remove(name) {
             return;
         }
@@ -176,8 +187,8 @@ impl Calm {
     }
 }
 
-/// Whether the policy and the fleet let a circuit be calm. An adaptive one needs so many reports
-/// that they show a rise of the latency at once.
+/// Whether the policy and the fleet let a circuit be calm. An adaptive circuit needs enough streams
+/// and calls, so that its remaining reports show a rise of the latency at once.
 fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) -> bool {
     let shows_rise = || {
         (SAVING_STREAMS..=MAX_ADAPTIVE_STREAMS).contains(&feed.streams.len())
@@ -187,11 +198,12 @@ fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) ->
     feed.can_be_calm && (!feed.is_adaptive || shows_rise())
 }
 
-/// Whether the replicated state has nothing that a success would end, and no recent failure.
+/// Whether the circuit is closed and has no recent failure. It must also have nothing that a
+/// success would end: no run, no suspended client, and no limit or stop.
 fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     let now = replica.now();
     replica.read(|machine| {
-        let is_old = |at| now.since(at) >= PICKING_TIME;
+        let is_old = |at| now.since(at) >= SAMPLING_TIME;
         // Only the controller knows that a client of a calm circuit can be silent for long.
         machine.feature_level().has_controller()
             && !machine.has_suspended_clients(name)
@@ -204,8 +216,13 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     })
 }
 
-/// Whether the rules of a view need picks, and can do without the first failure. With
-/// `slow_call_duration`, a limit can begin far below the timeout.
+/// Whether the policy behind a view allows a calm. The view must ask for samples, and two policies
+/// are excluded:
+///
+/// - One failure opens the circuit (`hold_after` is 1). The failure that ends a calm would not
+///   count.
+/// - The circuit is adaptive and has a `slow_call_duration`. Its limit can then begin far below the
+///   timeout, before the latency counts as risen.
 pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
     view.report
         .is_some_and(|report| report.share.is_some() && !(report.load && view.slow_ms > 0))
@@ -213,19 +230,22 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
         && view.classes.values().all(|class| class.hold_after != 1)
 }
 
-/// Removes a burst from the picks of a client with the view of a calm circuit. Clients with a
-/// coarse clock find a burst even if `burst_ms` is 0.
-pub(crate) fn unpick_burst(item: &mut ReportItem) {
+/// Takes the failures out of the samples of an item, if its client had the view of a calm circuit.
+///
+/// A client counts failures that follow each other within `burst_ms` as sampled, and that is a
+/// *burst*. A calm view sets `burst_ms` to 0, but a client with a coarse clock still finds bursts.
+/// Probes, and items with a sampled success, stay as they are.
+pub(crate) fn unsample_burst(item: &mut ReportItem) {
     let details = item.details.as_mut().filter(|_| item.permit.is_none());
-    let picked = details.and_then(|details| details.consecutive.as_mut());
-    if let Some(picked) = picked.filter(|picked| picked.successes == 0) {
-        *picked = Summary::default();
+    let sampled = details.and_then(|details| details.consecutive.as_mut());
+    if let Some(sampled) = sampled.filter(|sampled| sampled.successes == 0) {
+        *sampled = Summary::default();
     }
 }
 
-/// Turns the view of a circuit with picks into the view of a calm circuit. The share is not 0,
+/// Turns the view of a circuit with samples into the view of a calm circuit. The share is not 0,
 /// which a client could take for no share: all its failures would then count.
-pub(crate) fn reduce_picks(report: &mut v1::Reporting) {
+pub(crate) fn reduce_samples(report: &mut v1::Reporting) {
     let part = if report.load { ADAPTIVE_PART } else { 0.0 };
     report.share = report.share.map(|share| (part * share).max(MIN_SHARE));
     (report.failure_factor, report.burst_ms) = (1.0, 0);

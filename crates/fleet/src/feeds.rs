@@ -1,8 +1,37 @@
-//! Which streams watch which circuits, and which of their views may have changed.
+//! Keeps track of which clients watch which circuits, and tells them of changes.
 //!
-//! A stream has no queue, only a mark for each circuit. So a slow client skips views.
+//! A client decides about its calls by a [view](crate::view) of each circuit. It gets new views
+//! over a *stream*, a connection that stays open. A node can have 5,000 streams with 200 circuits
+//! each. When one circuit opens, its streams must learn of that within milliseconds, and a slow
+//! client must not make the node queue views. So a change takes two steps:
 //!
-//! Each report needs the lock of [`Feeds`]. So nothing here visits all circuits of all streams.
+//! 1. [`Feeds::read_events`] reads the new events. It finds each circuit's [`Feed`], the list of
+//!    its streams, and *marks* the circuit in them. A mark is one bit, which says that the view may
+//!    have changed.
+//! 2. When a stream can send, [`Feeds::take_changes`] builds the current views of its marked
+//!    circuits. So a slow client skips the views in between. Streams share a built view for a
+//!    moment.
+//!
+//! A view also says when to report, which depends on the traffic. So [`Feeds::count_calls`] sees
+//! each report, and [`Feeds::tick`] adapts the views four times a second. Each report needs the
+//! lock of [`Feeds`], so nothing here visits all circuits of all streams.
+//!
+//! # Terms
+//!
+//! - A *run* is a circuit's failures in a row. In a large fleet, only a random *share* of the calls
+//!   counts for it. These are the [samples](crate::sampling).
+//! - A [calm](crate::calm) circuit has had no failure for a while, and samples less or nothing.
+//! - A *waiting* circuit has met a rule, and waits for up to 450 ms for other clients' outcomes
+//!   before it opens.
+//! - A [strained](crate::call_window) circuit is close to a rate's threshold in a window of calls,
+//!   and needs frequent reports.
+//! - An adaptive circuit *sheds* calls while it [admits](crate::admitted) only a part of them. A
+//!   *stop* admits nearly none.
+//! - A *suspension* tells one sick client to reject its own calls.
+//! - A *flood* is a sudden excess of samples, against which `max_share` [caps all
+//!   shares](crate::pace).
+//! - An *observation* is a note of the state machine about an applied report or decision. It exists
+//!   also where no event does.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -49,8 +78,8 @@ const STRAIN_TIME: Duration = Duration::from_secs(2);
 const WATCHED_BYTES: usize = 100;
 /// The memory of a feed without the text of its name, in bytes.
 const FEED_BYTES: usize = 400;
-/// With up to this many streams on a node, the clients of a lost node report their backlog too soon
-/// to delay a stop.
+/// When a node is lost, its clients move to other nodes and report their old calls there. With up
+/// to this many streams of a circuit, they are done too soon for those calls to delay a stop.
 const PROMPT_STREAMS: usize = 1000;
 
 pub(crate) type StreamId = u64;
@@ -68,7 +97,7 @@ pub(crate) struct Feeds {
     calm: Calm,
     /// The memory that is reserved for `circuits`, and for the circuits of `streams`.
     memory: Reservation,
-    /// The circuits of large fleets that wait for a picked success before they open, and whether
+    /// The circuits of large fleets that wait for a sampled success before they open, and whether
     /// their shares are raised for that.
     waiting: HashMap<CircuitName, bool>,
     /// The strained windows of calls, and when to check them again. See [`call_window`].
@@ -94,7 +123,8 @@ pub(crate) struct Feeds {
     /// The marks include the observations before this position.
     observed: u64,
     has_quorum: bool,
-    /// Whether new events have a failure, or change what a client must do.
+    /// Whether new events have a failure, or change what a client must do. Delayed reports then
+    /// [hurry](crate::Group::hurry).
     has_trouble: bool,
 }
 
@@ -105,6 +135,7 @@ pub(crate) struct Changes {
     /// The revision that all views include. `None`: more follow, or there is no quorum.
     pub(crate) complete_at: Option<u64>,
     pub(crate) has_quorum: bool,
+    /// Whether the message must have the default policy of the cluster.
     pub(crate) needs_defaults: bool,
 }
 
@@ -225,7 +256,7 @@ impl Feeds {
         self.clients.crowd(self.streams.len(), self.watched)
     }
 
-    /// The limit for all sampling rates during a flood of picks.
+    /// The limit for all sampling rates during a flood of samples.
     pub(crate) fn flood_share(&self) -> f64 {
         self.shares.flood_share
     }
@@ -240,7 +271,8 @@ impl Feeds {
         batch.items.iter().all(|item| self.calm.has(&item.name))
     }
 
-    /// Marks the circuits of new events.
+    /// Reads the events and observations since the last call, and marks the streams whose views
+    /// they may have changed.
     pub(crate) fn read_events(&mut self, replica: &impl LocalState, now: Instant) {
         let (newest, level) = replica.read(|machine| (machine.revision(), machine.feature_level()));
         let mut changed = HashMap::<_, News>::new();
@@ -326,8 +358,9 @@ impl Feeds {
         std::mem::take(&mut self.has_trouble)
     }
 
-    /// Whether nothing waits for this batch, or for the next one of its client. That is so if the
-    /// batch ends no run of failures, and the client reports nothing early but picked calls.
+    /// Whether a batch is [quiet](crate::group), so that the node can delay it for longer. Its
+    /// circuits must have large fleets and no run, and it must have no slow call. A client sends
+    /// one batch at a time, so its views must also ask for no early report but that of a sample.
     pub(crate) fn is_quiet(&self, instance: &str, batch: &ReportBatch) -> bool {
         let ids = ClientId::of_report(instance, batch).map_or(&[][..], |id| self.clients.streams_of(id));
         let watched = ids.iter().filter_map(|id| self.streams.get(id));
@@ -338,7 +371,7 @@ impl Feeds {
         };
         !ids.is_empty()
             && (batch.items.iter()).all(|item| item.summary.slow == 0 && has_no_run(&item.name))
-            && watched.all(|watched| watched.known.only_picks)
+            && watched.all(|watched| watched.known.only_samples)
     }
 
     /// Wakes streams that have not seen the last epoch, until the woken streams have `circuits`
@@ -358,6 +391,8 @@ impl Feeds {
         }
     }
 
+    /// Counts a window of calls as strained for [`STRAIN_TIME`], and asks its clients for frequent
+    /// reports.
     fn strain(&mut self, name: &CircuitName, now: Instant) {
         if let Some(feed) = self.circuits.get_mut(name) {
             self.strained.insert(name.clone(), now + STRAIN_TIME);
@@ -365,6 +400,7 @@ impl Feeds {
         }
     }
 
+    /// Drops the views that feeds keep for sharing.
     fn forget_views(&mut self) {
         for name in self.with_view.drain() {
             if let Some(feed) = self.circuits.get_mut(&name) {
@@ -378,7 +414,7 @@ impl Feeds {
         !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.calm.needs_fast_tick()
     }
 
-    /// Raises the shares of the circuits that have waited for a picked success for too long, and
+    /// Raises the shares of the circuits that have waited for a sampled success for too long, and
     /// lowers them afterwards. Wakes the next streams after a change of all policies, or after the
     /// end of a calm.
     pub(crate) fn fast_tick(&mut self, replica: &impl LocalState) {
@@ -469,15 +505,22 @@ impl Feeds {
         changes
     }
 
+    /// Notes the cap on all shares that a stream was just told.
     pub(crate) fn on_max_share(&mut self, id: StreamId, max_share: f64) {
         if let Some(watcher) = self.streams.get_mut(&id) {
             watcher.max_share = max_share;
         }
     }
 
-    /// Adds a report to the rates, counts its client, and sets `calls_per_pick` for adaptive
-    /// circuits, unless the client has stated that value. `max_share`: the limit for all shares
-    /// that the response to the report has.
+    /// Learns from a report how many calls its circuits get, and adapts their shares. `max_share`:
+    /// the cap on all shares that the response to the report has.
+    ///
+    /// It also counts the client, ends a calm at a failure, and corrects the items before they
+    /// enter the log:
+    ///
+    /// - An item of an adaptive circuit gets `calls_per_pick`, the calls for which each sample
+    ///   stands, unless its client has stated that.
+    /// - Samples that would mislead the rules are taken out.
     pub(crate) fn count_calls(
         &mut self,
         replica: &impl LocalState,
@@ -508,10 +551,11 @@ impl Feeds {
                 ids.iter().rev().find_map(watched)
             });
             let known = stream.map(|(watcher, index)| watcher.circuits[*index].known);
-            let (picks, was_told_calm) = known.map_or((None, false), |known| (known.picks(), known.is_calm));
-            let picks_calls = feed.as_ref().is_some_and(|feed| feed.picks_calls());
-            let is_picked = picks_calls || (stream.is_none() && batch.is_deciding);
-            if !is_picked || !(self.shares.has(name) || is_registered(replica, name)) {
+            let (samples, was_told_calm) =
+                known.map_or((None, false), |known| (known.samples(), known.is_calm));
+            let samples_calls = feed.as_ref().is_some_and(|feed| feed.samples_calls());
+            let is_sampled = samples_calls || (stream.is_none() && batch.is_deciding);
+            if !is_sampled || !(self.shares.has(name) || is_registered(replica, name)) {
                 continue;
             }
             // `None`: the circuit is not adaptive.
@@ -527,21 +571,22 @@ impl Feeds {
             let current_share =
                 |shares: &Shares| shares.sampling(name).adaptive(admitted.unwrap_or(1.0)).share;
             let of_stream = stream
-                .zip(picks)
+                .zip(samples)
                 .map(|((watcher, _), (share, factor))| (share.min(watcher.max_share), factor));
             let share = of_stream.map_or(current_share(&self.shares).min(max_share), |(share, _)| share);
             let streams = feed.as_ref().map_or(0, |feed| feed.streams.len());
-            // The picks of a client that has lost its node are seconds old. Successes from before
-            // an outage would keep ending its run, so the picks of the other clients decide.
+            // The samples of a client that has lost its node are seconds old. Successes from before
+            // an outage would keep ending its run, so the samples of the other clients decide.
             // Those can all be sick, and only an adaptive circuit ends a wrong stop at once.
             let is_outdated = has_moved
                 && admitted.is_some()
                 && item.permit.is_none()
                 && streams > PROMPT_STREAMS
-                && self.shares.has_spare_picks(name, now);
+                && self.shares.has_spare_samples(name, now);
             if is_outdated {
                 item.details.get_or_insert_default().consecutive = Some(Summary::default());
             }
+            // How many calls the item stands for depends on what is known of its client's share.
             let reported = Reported {
                 calls: match of_stream {
                     _ if is_outdated => 0.0,
@@ -554,13 +599,13 @@ impl Feeds {
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
                 },
-                has_picks: sampling::has_picks(item),
+                has_samples: sampling::has_samples(item),
                 streams,
                 syncing: regular.filter(|_| stream.is_none()),
             };
             let has_changed = self.shares.count(name, &reported, now);
             // Sending the new share costs less than the reports until the next heartbeat.
-            if let Some(((watcher, _), (share, _))) = stream.zip(picks)
+            if let Some(((watcher, _), (share, _))) = stream.zip(samples)
                 && (2.0 * current_share(&self.shares) < share || (is_calm && !was_told_calm))
             {
                 watcher.wake.wake_by_ref();
@@ -576,7 +621,7 @@ impl Feeds {
                 details.calls_per_pick = calls_per_pick(share);
             }
             if was_told_calm && admitted.is_none() {
-                calm::unpick_burst(item);
+                calm::unsample_burst(item);
             }
         }
         for id in ids {
@@ -645,8 +690,8 @@ impl Feeds {
         }
     }
 
-    /// The context of a view for a client without a stream. Such a client always picks: nobody can
-    /// ask it for its next success.
+    /// The context of a view for a client without a stream. Such a client always samples, because
+    /// the node cannot tell it that a run has begun and that its next success matters.
     pub(crate) fn context_without_stream(&self, replica: &impl LocalState, name: &CircuitName) -> Context {
         let sampling = self.shares.sampling(name);
         Context {
@@ -683,12 +728,12 @@ fn on_new_load(
     streams: &mut HashMap<StreamId, Watcher>,
 ) {
     feed.update_size(streams, shares.syncing(name));
-    if feed.picks_calls() {
+    if feed.samples_calls() {
         feed.mark(streams, Deliver::WithHeartbeat);
     }
 }
 
-/// Whether a circuit has waited for a picked success for too long. `None`: it does not wait.
+/// Whether a circuit has waited for a sampled success for too long. `None`: it does not wait.
 fn raises_share(replica: &impl LocalState, name: &CircuitName) -> Option<bool> {
     let since = replica.read(|machine| machine.waits_since(name))?;
     Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)

@@ -1,4 +1,26 @@
 //! Slows clients down as their number and the load of this node grow.
+//!
+//! If each client reported once a second, the load of a node would grow with its fleet. So the node
+//! has a [`Budget`] for each kind of message, and divides it among its clients. For example, it
+//! wants 25 regular reports a second. With 300 clients, it asks each for one report in 12 s. These
+//! intervals are the *pace*, which each response carries. A small fleet, of up to [`SMALL_FLEET`]
+//! clients, is not slowed down.
+//!
+//! This module also chooses how long a report is [delayed](crate::group), so that several share a
+//! log entry.
+//!
+//! # Terms
+//!
+//! - A *regular report* has the summed outcomes of a client. Outcomes that can open a circuit are
+//!   reported at once, whatever the pace.
+//! - A *stream* is a connection over which a client gets changes of its circuits. An idle one gets
+//!   *heartbeats*.
+//! - A *permit* allows one probe of a half-open circuit. Clients ask for it again and again.
+//! - A *sample* is a [randomly chosen call](crate::sampling) that a client reports at once. In a
+//!   *flood*, more reports with samples arrive than the node wants. The pace then caps all sampling
+//!   rates with `max_share`.
+//! - A [calm](crate::calm) circuit has had no failure for a while. A *quiet* report comes from a
+//!   large fleet in which nothing is failing.
 
 use std::time::Duration;
 
@@ -10,7 +32,7 @@ use brama_proto::v1;
 use crate::SMALL_FLEET;
 use crate::clients::Crowd;
 use crate::group::MAX_QUIET_DELAY;
-use crate::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
+use crate::sampling::{self, BUSY_SAMPLES, QUIET_SAMPLES, Rate};
 
 /// A limit for one kind of load, which a node keeps by asking its clients for longer intervals.
 struct Budget {
@@ -64,7 +86,8 @@ const CLIENTS_WITHOUT_GRACE: usize = 100;
 const GRACE_PER_CLIENT: Duration = Duration::from_millis(10);
 /// The longest delay of the news of a lost quorum. The delay is longer than an election.
 const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
-/// The number of streams that count as at least one client, for heartbeats and reconnections.
+/// For heartbeats and reconnections, this many streams count as at least one client. So one client
+/// with very many streams slows the pace too.
 const STREAMS_OF_CLIENT: usize = 8;
 /// How long a client without a stream still counts after its next regular report was due.
 const SYNCING_TIME: Duration = Duration::from_secs(5);
@@ -78,21 +101,21 @@ pub(crate) const MAX_DELAY: Duration = Duration::from_millis(100);
 const SLOW_REPORT: Duration = Duration::from_millis(200);
 /// The largest factor by which slow reports lengthen the interval of regular reports.
 const MAX_SLOWDOWN: f64 = 4.0;
-/// How long `max_share` applies after a flood of picks.
+/// How long `max_share` applies after a flood of samples.
 const FLOOD_TIME: Duration = Duration::from_secs(4);
 
 /// The clients and the load of this node.
 #[derive(Debug)]
 pub(crate) struct Pace {
     pub(crate) crowd: Crowd,
-    /// The `max_share` during a flood of picks.
+    /// The `max_share` during a flood of samples.
     pub(crate) flood_share: f64,
     /// Whether any circuit is [calm](crate::calm) and not adaptive.
     pub(crate) has_calm: bool,
     /// The moving average of the reports a second that can wait.
     reports: Rate,
-    /// The moving average of the reports a second that can wait and have picked calls.
-    picks: Rate,
+    /// The moving average of the reports a second that can wait and have sampled calls.
+    samples: Rate,
     flood_until: Instant,
     /// An exponential moving average of the time that reports take.
     latency: Duration,
@@ -106,7 +129,7 @@ impl Pace {
             flood_share: 1.0,
             has_calm: false,
             reports: rate,
-            picks: rate,
+            samples: rate,
             flood_until: now,
             latency: Duration::ZERO,
         }
@@ -122,14 +145,14 @@ impl Pace {
         now: Instant,
     ) -> Duration {
         self.reports.add(1.0, now);
-        let has_picks = batch.items.iter().any(sampling::has_picks);
-        if has_picks {
-            self.picks.add(1.0, now);
-            if self.picks.at(now) > BUSY_PICKS + QUIET_PICKS {
+        let has_samples = batch.items.iter().any(sampling::has_samples);
+        if has_samples {
+            self.samples.add(1.0, now);
+            if self.samples.at(now) > BUSY_SAMPLES + QUIET_SAMPLES {
                 self.flood_until = now + FLOOD_TIME;
             }
         }
-        if is_calm || (is_quiet && self.has_calm && !has_picks) {
+        if is_calm || (is_quiet && self.has_calm && !has_samples) {
             // Such reports are too few for the delay below, and each would need a log entry.
             return MAX_QUIET_DELAY;
         }
@@ -141,6 +164,7 @@ impl Pace {
         }
     }
 
+    /// Counts how long the cluster took to answer a report.
     pub(crate) fn count_latency(&mut self, took: Duration) {
         // `latency += (took - latency) / 64`, so that one slow report changes little.
         self.latency = (self.latency * 63 + took) / 64;
@@ -181,6 +205,7 @@ impl Pace {
         }
     }
 
+    /// How long a client waits after it got no permit, in milliseconds.
     pub(crate) fn permit_pause_ms(&self) -> u32 {
         PERMIT_REQUESTS
             .interval_ms(self.reporters())
@@ -199,6 +224,7 @@ impl Pace {
         SYNCING_TIME + Duration::from_millis(self.report_ms(&REGULAR_REPORTS).into())
     }
 
+    /// The interval of regular reports, in milliseconds. 0: the client chooses it.
     fn report_ms(&self, budget: &Budget) -> u32 {
         // `interval = max(interval, 1 s) * min(latency / SLOW_REPORT, MAX_SLOWDOWN)` while reports
         // are slow, so that an overloaded node gets fewer. A small fleet is not slowed down.

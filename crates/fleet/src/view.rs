@@ -1,4 +1,27 @@
-//! The views of this node, and which of them a client has. [`brama_proto::view`] builds them.
+//! Builds the view of a circuit for the clients of this node, and remembers which view each has.
+//!
+//! A *view* tells a client what to do with the calls of one circuit: admit them, reject them or ask
+//! for a permit, and when to report them. It is made in three steps:
+//!
+//! 1. [`brama_proto::view`] derives a view from the replicated state.
+//! 2. [`build`] adds the [`Context`], which only this node knows. The resulting [`View`] serves all
+//!    clients of the circuit.
+//! 3. [`Known::take`] adapts it to one client, and sends nothing if that client has it already. It
+//!    compares *tags*, which are hashes of the views' contents.
+//!
+//! For example, 100 clients watch a circuit, and the cluster suspends one of them. Only that
+//! client's view gets a suspension, and with it a new tag. The other 99 get no message.
+//!
+//! # Terms
+//!
+//! - A *suspension* tells one sick client to reject its own calls. It names the client's *session*,
+//!   the id under which the client reports.
+//! - A *stop* of an adaptive circuit admits only a small share of the calls. A few healthy clients
+//!   are [exempt](crate::admitted) from that share.
+//! - *Samples* are the [random calls](crate::sampling) that clients report at once. A [`calm`]
+//!   circuit has had no failure for a while, and needs few or none.
+//! - A [strained](call_window) window of calls is close to a threshold, and needs frequent reports.
+//! - A *revision* is the number of an event in the event log.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -17,20 +40,23 @@ use crate::{LocalState, call_window, calm};
 /// What a view depends on besides the replicated state.
 #[derive(Debug)]
 pub(crate) struct Context {
+    /// Which share of the calls clients sample, if they sample at all.
     pub(crate) sampling: Sampling,
-    /// Whether calls are picked whatever the policy. An adaptive circuit always picks them.
+    /// Whether the fleet is so large that calls are sampled whatever the policy. An adaptive
+    /// circuit always samples them.
     pub(crate) is_large: bool,
-    /// Whether the circuit needs no picks. See [`calm`].
+    /// Whether the circuit needs no samples. See [`calm`].
     pub(crate) is_calm: bool,
-    /// Whether the circuit needs more picks for a moment.
+    /// Whether the circuit needs more samples for a moment.
     pub(crate) is_share_raised: bool,
     /// Whether the circuit's window of calls was strained a moment ago. See [`call_window`].
     pub(crate) is_strained: bool,
     /// The last `reporter_suspect` event below feature level 8. From then on, the replicated state
     /// has the suspended clients.
     pub(crate) suspicion: Option<Arc<Event>>,
-    /// For streams: the revision of the last change. A client may have seen a change in a `Sync`
-    /// that is undone before its stream looks.
+    /// For streams: the revision of the last change, which enters the tag. A client can learn of a
+    /// change from the response to a report. If that change is undone before its stream sends, the
+    /// stream must still send a view, although it equals the last one.
     pub(crate) changed_at: Option<u64>,
 }
 
@@ -54,17 +80,19 @@ pub(crate) struct View {
     pub(crate) can_be_calm: bool,
     /// Whether the circuit is calm.
     is_calm: bool,
-    /// See [`Known::only_picks`].
-    only_picks: bool,
+    /// See [`Known::only_samples`].
+    only_samples: bool,
     pub(crate) built_at: Instant,
 }
 
-/// A circuit of a request. See `WantedCircuit`.
+/// A circuit whose view a client asks for, and what the client has of it. It comes from the message
+/// `WantedCircuit`.
 #[derive(Debug)]
 pub struct Wanted {
     /// The circuit.
     pub name: CircuitName,
     pub(crate) known: Known,
+    /// Whether the request has a tag for the circuit.
     pub(crate) has_any_view: bool,
 }
 
@@ -76,13 +104,14 @@ pub(crate) struct Known {
     /// The last revision at which the client is known to have had the circuit. `u64::MAX`: the
     /// client never had the circuit.
     seen: u64,
-    /// The `share` and the `failure_factor` of the client.
-    picks: Option<(f32, f32)>,
+    /// How the client samples by its view: the `share` of its successes, and the `failure_factor`
+    /// by which it samples failures more often. `None`: it does not sample.
+    samples: Option<(f32, f32)>,
     /// Whether the client's view has a suspension from the replicated state.
     pub(crate) has_suspension: bool,
     /// Whether the client's view admits all calls or none, and asks for early reports only of
-    /// picked calls, or of the failure that ends the calm.
-    pub(crate) only_picks: bool,
+    /// sampled calls, or of the failure that ends the calm.
+    pub(crate) only_samples: bool,
     /// Whether the client has the view of a calm circuit.
     pub(crate) is_calm: bool,
 }
@@ -100,9 +129,9 @@ impl Wanted {
             known: Known {
                 tag: parse_tag(tag),
                 seen: if seen > 0 { seen } else { u64::MAX },
-                picks: None,
+                samples: None,
                 has_suspension: false,
-                only_picks: false,
+                only_samples: false,
                 is_calm: false,
             },
             has_any_view: !tag.is_empty(),
@@ -132,8 +161,8 @@ impl Known {
     }
 
     /// The `share` and the `failure_factor` of the client.
-    pub(crate) fn picks(&self) -> Option<(f64, f64)> {
-        self.picks.map(|(share, factor)| (share.into(), factor.into()))
+    pub(crate) fn samples(&self) -> Option<(f64, f64)> {
+        self.samples.map(|(share, factor)| (share.into(), factor.into()))
     }
 
     pub(crate) fn has(&self, view: &View) -> bool {
@@ -154,13 +183,13 @@ impl Known {
         sessions: &[u128],
         with_status: bool,
     ) -> Option<v1::CircuitView> {
-        self.picks = view
+        self.samples = view
             .message
             .report
             .and_then(|report| Some((report.share? as f32, report.failure_factor as f32)));
         let suspended = view.suspended(replica, name, sessions);
         (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
-        self.only_picks = view.only_picks && suspended.is_none();
+        self.only_samples = view.only_samples && suspended.is_none();
         let own = suspended.or_else(|| view.exempted(sessions));
         if self.has_tag(&own.as_ref().unwrap_or(&view.message).tag) {
             return None;
@@ -213,17 +242,18 @@ impl View {
     }
 }
 
-fn has_only_picks(view: &v1::CircuitView) -> bool {
-    let is_picked = |report: v1::Reporting| {
+/// See [`Known::only_samples`].
+fn has_only_samples(view: &v1::CircuitView) -> bool {
+    let is_sampled = |report: v1::Reporting| {
         report.share.is_some()
             && !(report.failures || report.rates || report.slow_calls || report.retry_after)
     };
     matches!(view.admit(), v1::Admit::All | v1::Admit::None)
         && view.ramp.is_none()
-        && view.report.is_some_and(is_picked)
+        && view.report.is_some_and(is_sampled)
 }
 
-/// The view by the local state.
+/// Builds the view of a circuit from this node's copy of the replicated state.
 pub(crate) fn build(
     replica: &impl LocalState,
     name: &CircuitName,
@@ -248,11 +278,11 @@ pub(crate) fn build(
         if has_call_window && !is_strained {
             call_window::relax(&mut message, machine, name);
         }
-        let only_picks = context.is_large && has_only_picks(&message);
+        let only_samples = context.is_large && has_only_samples(&message);
         let can_be_calm = context.is_large && calm::is_possible(&message);
         let is_calm = context.is_calm && can_be_calm;
         if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
-            calm::reduce_picks(report);
+            calm::reduce_samples(report);
         }
         let stopped = message.limit.and_then(|_| machine.health(name));
         let built = View {
@@ -260,7 +290,7 @@ pub(crate) fn build(
                 .into_iter()
                 .flat_map(CircuitHealth::exempt_clients)
                 .collect(),
-            only_picks,
+            only_samples,
             can_be_calm,
             is_calm,
             unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),

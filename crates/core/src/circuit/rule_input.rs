@@ -1,4 +1,19 @@
 //! A report item, as the rules see it.
+//!
+//! An *item* is the part of a client's report for one circuit. What it means depends on the policy
+//! and on the feature level. For example, if the policy ignores the class `404`, an item with three
+//! such failures has no failure for the rules. [`RuleInput`] works that out once for all rules.
+//!
+//! An item describes its calls in up to three ways:
+//!
+//! - `calls` has each call once. A slow call is there from the moment at which it exceeds its
+//!   limit.
+//! - `results` has the calls when they end, so that a slow call can still count as a failure.
+//! - The *sampled* calls are the random part that counts for a large fleet's *run* of failures in a
+//!   row.
+//!
+//! A *wrong request* is a failure such as a 404, which shows that the dependency works. The
+//! adaptive policy *spares* it: it does not count for `max_attempts`.
 
 use std::borrow::Cow;
 
@@ -218,18 +233,18 @@ impl<'a> RuleInput<'a> {
     }
 
     /// The calls that count for runs of failures, unless all do.
-    pub(super) fn picked(&self) -> Option<Summary> {
-        self.consecutive.map(|picked| {
+    pub(super) fn sampled(&self) -> Option<Summary> {
+        self.consecutive.map(|sampled| {
             if self.ended().ignores_failures() {
-                without_failures(picked)
+                without_failures(sampled)
             } else {
-                *picked
+                *sampled
             }
         })
     }
 
-    /// Whether only picked calls count for runs of failures.
-    pub(super) fn has_picks(&self) -> bool {
+    /// Whether only sampled calls count for runs of failures.
+    pub(super) fn has_samples(&self) -> bool {
         self.consecutive.is_some()
     }
 
@@ -268,7 +283,7 @@ impl<'a> RuleInput<'a> {
                 rejected,
                 ..self.ended().summary
             },
-            picked: self.picked().map(|picked| picked.sample()),
+            sampled: self.sampled().map(|sampled| sampled.sample()),
             class: class.cloned(),
             limit,
             reason: item.reason.clone(),
@@ -282,7 +297,7 @@ impl<'a> RuleInput<'a> {
         let load = item.details.as_ref().and_then(|details| details.load);
         AdaptiveCalls {
             load: load.filter(|_| self.reporter.decides).map(Load::bounded),
-            calls_per_pick: self
+            calls_per_sample: self
                 .consecutive
                 .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
             timeouts: self.meanings.timeouts,

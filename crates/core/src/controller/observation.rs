@@ -1,7 +1,12 @@
 //! What the controller learns from applied entries.
 //!
-//! Events do not say which client has reported, so the machine also keeps its last observations.
-//! They are in no snapshot and no hash, and a reader that falls behind loses the oldest.
+//! The *controller* (`brama-control`) judges which client of a fleet is sick, so it must know who
+//! has reported what. Events do not say that. So the machine also notes an *observation* for each
+//! report item and each other change of such a circuit. One says, for example: "client A has
+//! reported 3 failures, and the circuit is closed and waits for a decision".
+//!
+//! Each node's controller reads them in order. They are in no snapshot and no hash, and a reader
+//! that falls behind loses the oldest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,7 +54,7 @@ pub struct ReportedCalls {
     /// rejected.
     pub summary: Summary,
     /// The successes and failures that count for the fleet's run. `None`: all of them.
-    pub picked: Option<Sample>,
+    pub sampled: Option<Sample>,
     /// The class of the failures, if it has a rule of its own.
     pub class: Option<Name>,
     /// How many such failures in a row meet their rule. [`u64::MAX`]: the rule is off.
@@ -69,8 +74,8 @@ pub struct ReportedCalls {
 pub struct AdaptiveCalls {
     /// `None`: the client is older than 0.9.0, or does not decide. The values are only its claim.
     pub load: Option<Load>,
-    /// The calls for which a picked one stands. At least 1.
-    pub calls_per_pick: f64,
+    /// The calls for which a sampled one stands. At least 1.
+    pub calls_per_sample: f64,
     /// The failures that have timed out.
     pub timeouts: u64,
     /// The failures with which the dependency has asked for fewer calls.

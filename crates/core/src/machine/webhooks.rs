@@ -1,4 +1,14 @@
-//! Applies the commands of webhooks.
+//! Applies the commands of [webhooks](crate::webhook): those of an administrator, and the steps of
+//! the leader that delivers their messages.
+//!
+//! A webhook tells a *receiver* when a circuit's *incident* begins and ends. [`follow`] decides
+//! which incidents it gets. A pager gets an [`outage`] instead, which joins the incidents of a
+//! flapping circuit.
+//!
+//! Some changes become due by time alone. For example, an outage ends 30 s after its last incident,
+//! and no event happens then. So the leader proposes [`Step::Release`], which *scans* the circuits
+//! for such changes. A scan of 100,000 circuits would delay reports. So from feature level 10 on,
+//! one log entry reads at most 10,000, and further entries continue.
 
 mod follow;
 mod outage;
@@ -13,9 +23,9 @@ use crate::limits::MAX_FIRE;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::webhook::{Action, Change, MAX_WEBHOOKS, Outage, Step, Webhook, WebhookCommand, Webhooks};
 
-/// The circuits that one step of a release reads. It examines at most [`MAX_FIRE`] of them that
+/// The most circuits that one step of a scan reads. It examines at most [`MAX_FIRE`] of them that
 /// have an incident or an outage.
-const MAX_RELEASE_READS: usize = 10_000;
+const MAX_SCAN_READS: usize = 10_000;
 
 impl Machine {
     pub(super) fn change_webhook(&mut self, command: &WebhookCommand) -> Answer {
@@ -30,9 +40,9 @@ impl Machine {
             (Action::Progress { id, sequence, step }, found) => {
                 match found.filter(|webhook| (webhook.id, webhook.sequence) == (*id, *sequence)) {
                     Some(webhook) if *step == Step::Release && webhook.follows_outages(level) => {
-                        match self.state.webhooks.release_continues_at() {
-                            Some(next) => self.continue_release(next),
-                            None => self.release_outages(),
+                        match self.state.webhooks.scan_continues_at() {
+                            Some(next) => self.continue_scan(next),
+                            None => self.scan_outages(),
                         }
                     }
                     Some(webhook) => webhook.advance(step, &self.circuits, now, level),
@@ -51,16 +61,16 @@ impl Machine {
             (Action::Add(settings), None) => {
                 let mut webhook = Webhook::new(name.clone(), revision, settings.clone(), now);
                 if level.webhooks_follow_incidents() && !webhook.follows_outages(level) {
-                    webhook.release(&self.circuits, now, level);
+                    webhook.scan_incidents(&self.circuits, now, level);
                 }
                 webhooks.add(webhook);
-                self.release_outages();
+                self.scan_outages();
                 ("add", Reply::Done)
             }
             (Action::Remove, None) => return Ok(Reply::WebhookRemoved { existed: false }),
             (Action::Remove, Some(_)) => {
                 webhooks.remove(name);
-                self.release_outages();
+                self.scan_outages();
                 ("remove", Reply::WebhookRemoved { existed: true })
             }
             (Action::Pause | Action::Resume { .. }, None) => {
@@ -85,24 +95,23 @@ impl Machine {
         Ok(reply)
     }
 
-    /// Begins to examine all circuits. It begins, sends and ends their outages, as far as the time
+    /// Begins a scan of all circuits. It begins, sends and ends their outages, as far as the time
     /// requires it.
-    fn release_outages(&mut self) {
+    fn scan_outages(&mut self) {
         let (now, level) = (self.state.time, self.state.feature_level);
         if level.has_outages() {
-            self.state.webhooks.begin_release(now, level);
-            self.continue_release(CircuitId(0));
+            self.state.webhooks.begin_scan(now, level);
+            self.continue_scan(CircuitId(0));
         }
     }
 
     /// Examines the circuits from `first` on: from level 10 as many as one log entry may, and
     /// below that level all.
-    fn continue_release(&mut self, first: CircuitId) {
+    fn continue_scan(&mut self, first: CircuitId) {
         let level = self.state.feature_level;
         let (mut affected, mut next) = (Vec::new(), None);
         for (reads, (id, circuit)) in self.circuits.iter_from(first).enumerate() {
-            if level.releases_outages_in_steps() && (reads == MAX_RELEASE_READS || affected.len() == MAX_FIRE)
-            {
+            if level.scans_outages_in_steps() && (reads == MAX_SCAN_READS || affected.len() == MAX_FIRE) {
                 next = Some(id);
                 break;
             }
@@ -111,7 +120,7 @@ impl Machine {
             }
         }
         self.replace_outages(affected, Webhooks::follow_outages);
-        self.state.webhooks.continue_release_at(next, level);
+        self.state.webhooks.continue_scan_at(next, level);
     }
 
     /// Lets pagers get outages, when the cluster reaches the level for that. O(n).
@@ -119,9 +128,11 @@ impl Machine {
         let all = self.circuits.iter().map(|(id, _)| id).collect();
         self.replace_outages(all, Webhooks::sent_outages);
         self.state.webhooks.iter_mut().for_each(Webhook::drop_held);
-        self.release_outages();
+        self.scan_outages();
     }
 
+    /// Gives each of these circuits the outages that `find` returns for it. `find` gets a blank
+    /// event, which has the current time.
     fn replace_outages(
         &mut self,
         ids: Vec<CircuitId>,

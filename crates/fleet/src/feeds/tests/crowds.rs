@@ -1,4 +1,18 @@
-//! What a node saves with many clients of an adaptive circuit, and what it must not save.
+//! Tests that a node saves messages for a crowd of clients, but never hides an outage or an
+//! overload.
+//!
+//! Each test has one circuit, nearly always adaptive, with 20 to 1,100 *streams*, the connections
+//! over which clients get their *views*. A view says which *share* of the calls a client
+//! [samples](crate::sampling), which means that it reports them at once. The node saves in four
+//! ways:
+//!
+//! - A [calm](crate::calm) circuit, on which nothing has failed for a while, keeps only a quarter
+//!   of its samples. Its view asks for each failure instead, so `report.failures` shows the calm.
+//! - The share follows real changes of the traffic, and no noise. Each new share costs a view for
+//!   each stream.
+//! - The *backlog* of old calls that a client brings from another node is not sampled.
+//! - A stopped circuit lets a *trickle* of calls pass. If that only becomes a little thinner, no
+//!   stream is woken, and the view goes with the periodic heartbeat.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Wake;
@@ -9,6 +23,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
+/// Counts how often streams are woken.
 #[derive(Default)]
 struct Wakes(AtomicUsize);
 
@@ -18,7 +33,7 @@ impl Wake for Wakes {
     }
 }
 
-/// Streams of one circuit. The first client makes all calls, and picks them as its view says.
+/// Streams of one circuit. The first client makes all calls, and samples them as its view says.
 struct Callers {
     node: Node,
     feeds: Feeds,
@@ -72,17 +87,18 @@ impl Callers {
         }
     }
 
-    /// Returns the picks that go into the log.
+    /// Reports a batch as the client `instance`. Returns the number of its samples that go into the
+    /// log.
     fn send(&mut self, instance: &str, mut batch: ReportBatch) -> u64 {
         self.feeds
             .count_calls(&self.node, instance, &mut batch, 1.0, self.now);
         self.read_view();
-        batch.items[0].picked().unwrap().calls()
+        batch.items[0].sampled().unwrap().calls()
     }
 
-    /// Returns the picks.
+    /// Lets the first client make `rate` successful calls a second. Returns the number of samples.
     fn call(&mut self, seconds: u32, rate: u32, load: Option<v1::Load>) -> u64 {
-        let mut picks = 0;
+        let mut samples = 0;
         for _ in 0..4 * seconds {
             for _ in 0..rate / 4 {
                 self.now += Duration::from_secs(1) / rate;
@@ -91,14 +107,14 @@ impl Callers {
                     let (mut batch, calls) = (success(1, load), std::mem::take(&mut self.unreported));
                     let summary = &mut batch.items[0].summary;
                     (summary.successes, summary.leading_successes) = (calls, calls);
-                    picks += self.send("0", batch);
+                    samples += self.send("0", batch);
                 }
             }
             self.feeds
                 .tick(&self.node, Duration::from_secs(20), false, self.now);
             self.read_view();
         }
-        picks
+        samples
     }
 
     /// The streams that a decision wakes.
@@ -114,6 +130,7 @@ fn adaptive(streams: u128) -> Callers {
     Callers::new(Node::with_adaptive_circuit(), streams)
 }
 
+/// What a client states whose last success took `ms`. `timeout_ms`: 0 for none.
 fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
     v1::Load {
         success_us: 1000 * ms,
@@ -123,14 +140,14 @@ fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
 }
 
 #[test]
-fn a_calm_adaptive_circuit_keeps_a_part_of_its_picks_until_a_call_fails() {
+fn a_calm_adaptive_circuit_keeps_a_part_of_its_samples_until_a_call_fails() {
     let (mut callers, load) = (adaptive(40), Some(taking(20, 1000)));
     callers.call(10, 200, load);
     assert!(callers.report.failures && !callers.feeds.has_calm());
     let calm = callers.call(9, 200, load);
-    let mut picked = failure();
-    picked.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
-    assert_eq!(callers.send("0", picked), 1);
+    let mut sampled = failure();
+    sampled.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
+    assert_eq!(callers.send("0", sampled), 1);
     assert!(!callers.report.failures && callers.feeds.take_trouble());
     let all = callers.call(9, 200, load);
     assert!((all / 8..all / 2).contains(&calm), "{calm} of {all}");
@@ -156,7 +173,7 @@ fn slower_calls_end_the_calm_long_before_they_need_a_limit() {
 }
 
 #[test]
-fn an_adaptive_circuit_keeps_all_picks_if_its_reports_could_hide_an_overload() {
+fn an_adaptive_circuit_keeps_all_samples_if_its_reports_could_hide_an_overload() {
     let with_slow_calls = Policy::new()
         .adaptive(true)
         .slow_call_duration(Duration::from_millis(30));
@@ -190,18 +207,18 @@ fn the_share_of_a_crowd_follows_a_change_of_the_calls_but_no_noise() {
     assert!(callers.views <= 6, "{}", callers.views);
     for rate in [2000, 400] {
         callers.call(5, rate, None);
-        let picks = f64::from(rate) * callers.report.share.unwrap();
-        assert!((10.0..30.0).contains(&picks), "{picks}");
+        let samples = f64::from(rate) * callers.report.share.unwrap();
+        assert!((10.0..30.0).contains(&samples), "{samples}");
     }
 }
 
 #[test]
-fn the_backlog_of_a_client_from_another_node_is_not_picked_if_others_pick_enough() {
+fn the_backlog_of_a_client_from_another_node_is_not_sampled_if_others_sample_enough() {
     let batch = |sequence| ReportBatch {
         session: Some(SessionStamp { id: 999, sequence }),
         ..success(999, None)
     };
-    for (is_adaptive, streams, rate, first, picks) in [
+    for (is_adaptive, streams, rate, first, samples) in [
         (true, 1100, 200, 7, 0),
         (true, 1100, 200, 1, 1),
         (true, 1100, 4, 7, 1),
@@ -215,12 +232,12 @@ fn the_backlog_of_a_client_from_another_node_is_not_picked_if_others_pick_enough
         for sequence in [first, first + 1] {
             assert_eq!(
                 callers.send("new", batch(sequence)),
-                picks,
+                samples,
                 "{streams}, {rate}, {sequence}"
             );
         }
         callers.call(4, rate, None);
-        assert_eq!(callers.send("new", batch(first + 2)), picks);
+        assert_eq!(callers.send("new", batch(first + 2)), samples);
         callers.call(1, rate, None);
         assert_eq!(callers.send("new", batch(first + 3)), 1);
     }

@@ -1,0 +1,35 @@
+//! The sampled calls of a report item, which alone count for a large fleet's failures in a row.
+//!
+//! A large fleet cannot report each call at once. If it reported only its failures at once, stray
+//! ones would look consecutive. So each client *samples* a random share of its calls, both
+//! successes and failures, and reports these at once.
+//!
+//! Sampling must not multiply a high `max_attempts`. If one failure in 50 is sampled, a limit of
+//! 100 would need 5,000 failed calls. So once a *run* of failures in a row has reached
+//! [`CERTAIN_RUN`], the failures that were not sampled count too.
+
+use crate::command::ReportItem;
+use crate::report::Summary;
+
+/// From this length on, a run is no accident, and failures that were not sampled count too.
+/// Otherwise sampling would multiply a high `max_attempts`.
+const CERTAIN_RUN: u32 = 20;
+
+impl ReportItem {
+    /// The sampled calls. `None`: all calls count.
+    pub fn sampled(&self) -> Option<&Summary> {
+        self.details.as_ref()?.consecutive.as_ref()
+    }
+
+    /// The item with all its last failures sampled, if it continues a run that is no accident.
+    /// `run`: the consecutive failures of the circuit. `None`: the item stays as it is.
+    pub(crate) fn in_certain_run(&self, run: u32) -> Option<Box<Self>> {
+        let sampled = self.sampled().filter(|_| run >= CERTAIN_RUN)?;
+        if sampled.successes > 0 || sampled.failures >= self.summary.trailing_failures {
+            return None;
+        }
+        let mut item = Box::new(self.clone());
+        item.details.as_mut()?.consecutive = Some(Summary::of_failures(self.summary.trailing_failures));
+        Some(item)
+    }
+}
