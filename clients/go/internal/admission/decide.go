@@ -9,7 +9,38 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// A call waits for at most these parts of its time: for a view or a hold, and for a permit.
+// This file decides whether one call is admitted, is rejected, or waits.
+//
+// Most calls are decided from memory, by the circuit's *view*: what a node of the cluster last told
+// this client to do. The view says to admit all calls, to admit none, or to ask for a permit. Nine
+// checks run in a fixed order, and the first that admits or rejects the call ends the decision. The
+// numbers in the comments below are those of "Decide" in docs/internals/protocol.md.
+//
+// A call can have to wait for the cluster, but it must keep most of its time. For example, a call
+// with a timeout of 200 ms waits for at most 20 ms for a view or for the end of a hold, and 50 ms
+// for a permit. No such wait is longer than the acquire timeout, which is 1 s by default.
+//
+// Terms:
+//   - gate: all that this process knows about one circuit. It admits or rejects that circuit's
+//     calls.
+//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
+//     probe.
+//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
+//   - permit: the cluster's permission for one probe.
+//   - sibling: a call that begins together with a probe of its circuit, before that probe is 100 ms
+//     old.
+//   - hold: calls wait for the cluster's answer, because this process has just reported failures
+//     that can open the circuit.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+//   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
+//     quorum.
+//   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
+//     overloaded or down.
+//   - limit: how many calls this client may run at a time while the dependency is overloaded.
+//   - ramp: after a closing, the share of admitted calls rises gradually to all.
+
+// A call waits for at most a tenth of its time for a view or a hold, and a quarter for a permit.
 const viewPart, permitPart = 10, 4
 
 // waitLimits say until when one call waits.
@@ -19,7 +50,8 @@ type waitLimits struct{ view, hold, permit base.Instant }
 type caller struct {
 	waitLimits
 	askedAt base.Instant
-	// The limits of the call's wait as the sibling of a probe, and whether it is in that wait.
+	// For a sibling that waits for its probe: from overdueAt on it may pass without a permit, and
+	// at giveUpAt it is rejected. awaitsProbe says that the call is in that wait now.
 	overdueAt, giveUpAt base.Instant
 	awaitsProbe         bool
 	// The call inside which this call has begun, or nil.
@@ -37,7 +69,8 @@ func newCaller(ctx context.Context, timeout, longestWait time.Duration, outer *o
 	}
 }
 
-// availableTime takes 0 as no timeout.
+// availableTime is the shorter of timeout and the time until the deadline of ctx. A timeout of 0
+// means none.
 func availableTime(ctx context.Context, timeout time.Duration) time.Duration {
 	available := cmp.Or(timeout, base.Forever)
 	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
@@ -51,17 +84,18 @@ func newWaitLimits(ctx context.Context, timeout, longest time.Duration, now base
 	short := now.Add(min(longest, available/viewPart))
 	limits := waitLimits{view: short, hold: short, permit: now.Add(min(longest, available/permitPart))}
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline && ctx.Done() != nil {
-		// A timer can be behind the cancellation, such as that of a server's client.
+		// The context can hide a deadline: a server cancels it when its own client times out.
 		limits.view = min(short, now.Add(longest/4))
 	}
 	return limits
 }
 
-// Admit decides about a call, and fills its empty ticket. Copies of that would slow each call.
-// timeout limits the call, or is 0. The error comes from Environment.NewError, or is that of ctx.
+// Admit decides about a call. If it returns nil, it has filled the empty ticket t, which the caller
+// later gives to End. The caller provides the ticket, because a copy would slow each call. timeout
+// limits the call, or is 0. The error comes from Environment.NewError, or is that of ctx.
 //
-// Admit has step 1 of "Decide" in docs/internals/protocol.md, which needs no lock, and the waits.
-// The fast paths around step 1 are cached results of the list. refresh keeps them current.
+// Admit makes check 1, which needs no lock, and does the waiting. Its fast paths use cached results
+// of the checks, which Gate.refresh keeps current.
 func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) error {
 	now, stalls := base.Now(), g.env.Stalls
 	t.askedAt, t.AdmittedAt, t.stalled, t.successes = now, now, stalls.Before(now), g.allSuccesses.Load()
@@ -132,8 +166,9 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 	}
 }
 
-// decide follows the list of "Decide" from step 2 on. It returns a grant, or the time until which
-// the call waits for a change, or neither after it has set g.rejection.
+// decide makes the checks 2 to 9. It returns a grant if the call is admitted, or else the time
+// until which the call waits for a change. If it returns neither, the call is rejected, and
+// g.rejection says why.
 func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 	v := &g.view
 	// 2. View. refresh lets a heard mode take its place.

@@ -8,6 +8,11 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// These tests cover the time that a call loses in the client. A call may wait for the cluster for
+// only a part of its timeout: a tenth for a view (the node's decision) or a hold (the answer to a
+// report of failures), and a quarter for a permit to probe. A timeout is not counted as a failure
+// if the wait, or a stall in which the process did not run, has used up much of the call's time.
+
 func TestAWaitTakesAPartOfTheCallsTime(t *testing.T) {
 	cancellable, cancel := context.WithCancel(background)
 	defer cancel()

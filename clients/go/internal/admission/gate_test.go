@@ -14,6 +14,11 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file has the fakes that the tests of the package share, and one test of the Gate, which
+// admits or rejects the calls of one circuit. A standalone gate has no cluster, and decides with a
+// breaker of its own. A streamed gate obeys a view: the message in which a node says what to do
+// with a circuit. A permit lets one call of a half-open circuit test the dependency.
+
 // A fakeClient is all parts of an environment. It sends no report, and grants one permit.
 type fakeClient struct {
 	permits atomic.Int32
@@ -104,6 +109,8 @@ func halfOpenAlone(t *testing.T, g *Gate) *Gate {
 	return g
 }
 
+// A listener can make a call at once. So the fast path that admits calls without the lock must be
+// gone before the listener learns of an opening.
 func TestCallsObeyAStateBeforeItsListenerIsNotified(t *testing.T) {
 	g := standaloneGate()
 	g.ResetAlone()

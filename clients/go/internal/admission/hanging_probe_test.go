@@ -13,6 +13,12 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// These tests cover the calls beside a probe that never ends. A probe is the call with which a
+// half-open circuit tests its dependency. Its siblings are the calls that begin before it is 100 ms
+// old. Here they wait for the probe, because their rejection could cancel it. A sibling that has
+// waited for a quarter of its timeout is overdue, and only 8 of those may pass. Calls that are no
+// siblings are rejected at once.
+
 // besideAHangingProbe runs the test in fake time: with a probe of the offline breaker, and with one
 // that has a permit. The probe has just begun, and its siblings wait.
 func besideAHangingProbe(t *testing.T, test func(t *testing.T, g *Gate)) {

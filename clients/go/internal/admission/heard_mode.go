@@ -2,8 +2,26 @@ package admission
 
 import "brama.example/brama.git/clients/go/internal/base"
 
+// This file has the wait of a call for its first view, and the modes from nodes without a quorum.
+//
+// A *mode* is an operator's order to reject all calls of a circuit (forced_open), or to admit all.
+// A client normally learns it from a *view*, the message in which a node says what to do with a
+// circuit. The client ignores the views of a node without a quorum, because they can be out of
+// date. But an old order is better than none, so the client remembers the mode of such a view: the
+// *heard mode*.
+//
+// For example, an operator forces a circuit open for an hour, and then two of the three nodes fail.
+// A process that starts now gets no valid view, and would call the dependency. The third node still
+// tells it the mode, so it rejects calls for the rest of the hour.
+//
+// The client obeys a heard mode only if it finds no quorum: each node has answered without one or
+// has failed, a call's wait for a view has run out, or the client is offline. Of two views, the one
+// with the higher *revision* is newer. A newer view without a mode lifts the known mode.
+//
+// See "Modes without a quorum" in docs/internals/protocol.md.
+
 // A heardMode is what the nodes without a quorum have said about the mode of a circuit, if that is
-// newer than its view: "Modes without a quorum" in docs/internals/protocol.md.
+// newer than the gate's view.
 type heardMode struct {
 	// cluster is "" until such a node has answered.
 	cluster  string
@@ -18,7 +36,8 @@ type heardMode struct {
 	isFinal bool
 }
 
-// HearMode takes the view of a node without a quorum. Only its mode can come to decide.
+// HearMode takes the view of a node without a quorum. The gate uses only its mode, and only after
+// obeyHeardMode.
 func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
 	g.update(func(now base.Instant) {
 		h := &g.heard
@@ -51,7 +70,8 @@ func (g *Gate) LacksView() bool {
 	return g.view.missing() || base.Now() < g.staleUntil
 }
 
-// awaitView returns until when the call waits for a view.
+// awaitView returns until when the call waits for a view, or 0. A call waits if the circuit has no
+// view yet, or if its view is from before a long pause of the process.
 func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {
 	v, h := &g.view, &g.heard
 	until := min(g.staleUntil, g.offlineAt)
@@ -99,7 +119,8 @@ func (g *Gate) obeyHeardMode(now base.Instant) {
 	}
 }
 
-// reviewHeardMode follows a view with a quorum. That ends the heard mode, unless it is older.
+// reviewHeardMode runs after a view with a quorum has arrived. That view ends the heard mode,
+// unless it has a lower revision.
 func (g *Gate) reviewHeardMode() {
 	if h := &g.heard; h.revision > g.view.revision && h.cluster == g.env.Cluster.ClusterID() {
 		h.isPending, g.view.tag = true, ""
@@ -108,7 +129,7 @@ func (g *Gate) reviewHeardMode() {
 	}
 }
 
-// withModeOf takes from other only what its mode decides.
+// withModeOf returns a view that decides as the mode of other does, and keeps the rules of v.
 func (v *view) withModeOf(other *view) view {
 	return view{
 		admit: other.admit, state: other.state, reason: other.reason, retryAt: other.retryAt, modeUntil: other.modeUntil,

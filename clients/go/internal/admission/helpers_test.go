@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+// This file has the assertions that the tests of the package share.
+
 // The tests wait for so long for what must happen.
 const waitLimit = time.Minute
 

@@ -7,7 +7,33 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// A run is the consecutive failures of this process for one count of the hold.
+// This file counts the failures in a row of this process, and begins a hold when they are enough.
+//
+// A report takes milliseconds, in which a busy process could send many more calls to a dead
+// dependency. So when its own failures are enough to open the circuit, the client reports them at
+// once, and new calls wait for the cluster's answer. This wait is the *hold*.
+//
+// For example, the policy opens the circuit after 5 failures in a row. The fifth failure of this
+// process begins a hold. The answer comes 4 ms later. If the circuit has opened, the waiting calls
+// are rejected, and otherwise they run. If no answer comes within the acquire timeout (1 s by
+// default), a breaker in this process opens, and decides until the answer comes.
+//
+// Terms:
+//   - run: the failures in a row of this process.
+//   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+//     class.
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - sampled call: one of a random share of calls that is reported at once. In a large fleet, only
+//     these count for failures in a row.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+//
+// See "Hold" in docs/internals/protocol.md.
+
+// A run counts failures in a row. Each class with a rule of its own has one run, and all other
+// failures share one. A success ends all runs.
 type run struct {
 	rule      string // A class or range with a rule, or "" for all other failures.
 	began     base.Instant
@@ -15,7 +41,8 @@ type run struct {
 	unsampled uint64
 }
 
-// limitOf is the consecutive failures that begin a hold or open the breaker, or 0.
+// limitOf is the length at which the run of this rule begins a hold or opens the offline breaker. 0
+// means never.
 func (g *Gate) limitOf(rule string) int {
 	if rule != "" {
 		return toInt(g.view.classes[rule].HoldAfter)
@@ -25,6 +52,8 @@ func (g *Gate) limitOf(rule string) int {
 	return g.view.holdAfter
 }
 
+// extendRun adds a failure to its run. At the limit, it opens the offline breaker if that decides,
+// and otherwise begins a hold. i is the entry of the next report that has the failure.
 func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Instant) {
 	v, b := &g.view, g.breaker
 	rule, index := v.ruleOf(o.Class), 0
@@ -43,6 +72,7 @@ func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Ins
 	case b != nil && b.state == base.StateClosed:
 		b.open(outcome.PublicReason(o.Text()), now.Add(v.offline.Open))
 	case b == nil && g.holdUntil == base.Never && v.modeUntil == 0:
+		// Such a fast burst is no coincidence, so its unsampled failures count as sampled too.
 		if now.Since(r.began)/time.Duration(limit) <= g.report.Burst.Duration() {
 			i.sampled.add(outcome.Failed, r.unsampled)
 		}

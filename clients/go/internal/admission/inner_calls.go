@@ -10,11 +10,29 @@ import (
 	"sync/atomic"
 )
 
-// A call inside a probe of the same circuit needs no permit, and one inside a call that counts as
-// running needs no slot. If it were rejected, the outer call could never succeed.
+// This file lets a call pass that begins inside another call of the same circuit.
+//
+// Guarded calls can be nested, as when a guarded function uses a guarded HTTP client of the same
+// circuit. The nested call is an *inner call*, and the call around it is its *outer call*. An
+// adaptive circuit can limit how many calls run at a time, and each running call takes one *slot*.
+// With a limit of 1, the outer call would take the only slot, and then fail because its inner call
+// is rejected. So an inner call shares the slot of its outer call.
+//
+// An outer call can last for hours, as a batch job does, and its inner calls must not escape the
+// circuit for so long. So the sharing ends after 3 failed inner calls, or after one while the
+// circuit has stopped the fleet. It also ends with the *generation*, a number that the cluster
+// raises when the circuit changes its state or stops the fleet.
+//
+// The same problem arises inside a *probe*, the one call with which a half-open circuit tests its
+// dependency. So a call inside a probe needs no permit of its own from the cluster.
+//
+// The client finds the outer call through the context. For code that does not pass its context on,
+// it also marks the goroutine of the outer call.
+//
+// See "Limit" and "Probes" in docs/internals/protocol.md.
 
 const (
-	// So many attempts of a loop of retries share the slot of their outer call.
+	// After so many failed inner calls, an outer call stops sharing its slot.
 	maxInnerFailures = 3
 	outerEnded       = 1 << 30
 )
@@ -31,14 +49,15 @@ type outerCall struct {
 	progress atomic.Int32
 }
 
-// sharingTerms belong to the outer calls of one generation. Such a call can last for hours, and
-// must not turn the guard off.
+// sharingTerms say after how many failed inner calls an outer call stops sharing its slot. All
+// outer calls of one generation point to the same terms, so one store changes them for all.
 type sharingTerms struct {
 	gate        *Gate
 	maxFailures atomic.Int32 // 0 after that generation.
 }
 
-// renewTerms follows each view, and needs the lock.
+// renewTerms runs for each new view of the cluster, and needs the gate's lock. isDown says that the
+// circuit has stopped the fleet.
 func (g *Gate) renewTerms(isNewGeneration, isDown bool) {
 	if isNewGeneration {
 		g.terms.Swap(&sharingTerms{gate: g}).maxFailures.Store(0)
@@ -68,7 +87,8 @@ func (o *outerCall) sharesSlot() bool {
 	return o != nil && o.progress.Load() < o.terms.maxFailures.Load()
 }
 
-// nestedGrant belongs to no epoch, so its calls count in the totals only.
+// nestedGrant admits a call inside a probe. Its epoch is never the gate's, so the outcome counts
+// only in the circuit's totals, and cannot change its state.
 var nestedGrant = &grant{epoch: math.MaxUint64}
 
 // markedGoroutines has the outer calls by the ids of the goroutines that run their functions.

@@ -12,9 +12,32 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// This file counts the running calls of an adaptive circuit, and applies its limit.
+//
+// An overloaded dependency recovers only if fewer calls run at a time. So the cluster can give each
+// client of an adaptive circuit a *limit*, as a part of the circuit's *view* (what a node tells the
+// client to do). To find that limit, the cluster needs each client's *load*: how many calls run,
+// how long the last success took, and which timeout calls have. If no call states a timeout, the
+// duration of the last call that timed out serves as a guess.
+//
+// A call must pass three checks of the limit:
+//   - share: it passes with this probability.
+//   - running: it needs a free *slot*, and each running call takes one. A limit of 2.4 gives 3
+//     slots with a probability of 0.4, and otherwise 2. That rounding is drawn again when a call
+//     ends, so that asking again gains nothing.
+//   - rate: it takes a token from a bucket that gains so many tokens a second. A rate of 0 turns
+//     this check off.
+//
+// A call that never ends must not keep its slot. So calls are counted in *cohorts*, by the span of
+// time in which they began, and only the last two cohorts count. With a span of 2 s, such a call is
+// forgotten after 2 to 4 s.
+//
+// See "Limit" in docs/internals/protocol.md.
+
 const (
 	maxCallWithoutLimit = 10 * time.Minute
-	// After so many successes in one report, only a sample pays for a reading of the clock.
+	// The first 1024 successes of a report are timed, and then every 16th. That saves readings of
+	// the clock.
 	timedSuccesses, timeEvery = 1024, 16
 )
 
@@ -24,23 +47,26 @@ type cohort struct {
 	ended int64
 }
 
-// sharedSlot is the cohort of a call inside another one. It is timed, but does not count.
+// sharedSlot is the cohort of a call inside another call of the same circuit. Such a call is timed,
+// but uses the slot of its outer call.
 var sharedSlot = new(cohort)
 
-// A load counts and limits the running calls of a gate: "Limit" in docs/internals/protocol.md.
-// All but begin and isCounted need the lock of the gate.
+// A load counts and limits the running calls of one circuit. All methods but begin and isCounted
+// need the lock of the Gate.
 type load struct {
 	young                   atomic.Pointer[cohort] // nil without report.load.
 	old                     *cohort
 	limit                   base.ViewLimit
 	cohortBeganAt, filledAt base.Instant
 	// rounding decides whether the fraction of limit.Running is a slot.
-	rounding, tokens  float64
-	successes         uint64 // Since the last report.
+	rounding, tokens float64
+	successes        uint64 // Since the last report.
+	// The durations of the last success and of the last call that timed out.
 	success, timedOut time.Duration
 	timeoutMs         atomic.Int64
 }
 
+// follow applies a new view. counts says whether the view asks for the load, and limit can be nil.
 func (l *load) follow(counts bool, limit *base.ViewLimit, now base.Instant) {
 	if !counts {
 		l.young.Store(nil)
@@ -63,6 +89,7 @@ func (l *load) cohortSpan() time.Duration {
 	return cmp.Or(l.limit.MaxCall.Duration(), maxCallWithoutLimit)
 }
 
+// running returns the number of running calls. It first begins a new cohort if the span has passed.
 func (l *load) running(now base.Instant) int64 {
 	young := l.young.Load()
 	if young == nil {
@@ -78,6 +105,7 @@ func (l *load) running(now base.Instant) int64 {
 	return max(0, young.began.Load()-young.ended+l.old.began.Load()-l.old.ended)
 }
 
+// fill adds the tokens that the bucket has gained since filledAt.
 func (l *load) fill(now base.Instant) {
 	if rate := l.limit.Rate; rate == 0 {
 		l.tokens, l.filledAt = 1, now
@@ -86,7 +114,7 @@ func (l *load) fill(now base.Instant) {
 	}
 }
 
-// admits takes a token if the call passes.
+// admits makes the three checks of the limit. A call that passes takes a token.
 func (l *load) admits(now base.Instant) bool {
 	slots := max(1, math.Floor(l.limit.Running+l.rounding))
 	if l.fill(now); rand.Float64() >= l.limit.Share || float64(l.running(now)) >= slots || l.tokens < 1 {
@@ -96,6 +124,7 @@ func (l *load) admits(now base.Instant) bool {
 	return true
 }
 
+// begin counts an admitted call as running, and notes its timeout.
 func (l *load) begin(ctx context.Context, t *Ticket, timeout time.Duration) {
 	if t.cohort != sharedSlot {
 		if t.cohort = l.young.Load(); t.cohort == nil {
@@ -111,6 +140,7 @@ func (l *load) begin(ctx context.Context, t *Ticket, timeout time.Duration) {
 	}
 }
 
+// end frees the slot of a call, and notes the duration of a success or a timeout.
 func (l *load) end(t *Ticket, o *outcome.Outcome) {
 	if t.cohort != sharedSlot {
 		if t.cohort.ended++; l.limit.Running > 0 {
@@ -118,7 +148,7 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 		}
 	}
 	if o.Kind == outcome.Succeeded {
-		// Any success can refute a guessed timeout.
+		// A success that takes longer than the guessed timeout refutes the guess, so each is timed.
 		guesses := l.timedOut > 0 && l.timeoutMs.Load() == 0
 		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 || guesses {
 			if l.success = max(time.Microsecond, base.Now().Since(t.AdmittedAt)); l.success > l.timedOut {
@@ -130,6 +160,8 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 	}
 }
 
+// addToItems states the load in each entry of a report. share is the probability with which the
+// client samples a success for an early report.
 func (l *load) addToItems(items []TakenItem, share float64, now base.Instant) {
 	running, timeout := l.running(now), cmp.Or(l.timeoutMs.Load(), l.timedOut.Milliseconds())
 	for _, item := range items {

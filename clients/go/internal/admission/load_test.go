@@ -8,6 +8,10 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// An adaptive circuit limits how many calls run at a time. A call that never ends must not keep its
+// place for ever. So it stops counting after one to two spans of the limit's MaxCall, here 2 s. If
+// it ends after all, it must not free the place of another call.
+
 func TestACallThatNeverEndsCountsForOneToTwoSpans(t *testing.T) {
 	const second = base.Instant(time.Second)
 	var l load

@@ -9,8 +9,37 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// An offlineBreaker decides for a gate without the cluster: "Offline" in
-// docs/internals/protocol.md.
+// This file has the breaker that decides without the cluster.
+//
+// Calls need a guard also while the cluster cannot decide. So each circuit can fall back on a
+// classic breaker in this process, the *offline breaker*. It also decides during a *suspension*, in
+// which the cluster tells this client to reject its own calls because only they fail.
+//
+// For example, with the built-in policy, 5 failures in a row open the breaker for 60 s. It is then
+// half-open, and admits one call as a *probe* of the dependency. A success of the probe closes the
+// breaker, and a failure opens it again. If the probe has not ended after 30 s, another call may
+// probe.
+//
+// The breaker begins in the state of the last view, so an open circuit stays open when the cluster
+// is lost. The setting OnUnreachable can make the client allow or reject all calls instead. A
+// standalone client has no cluster, and always decides with this breaker.
+//
+// Terms:
+//   - gate: all that this process knows about one circuit. It admits or rejects that circuit's
+//     calls.
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - hold: calls wait for the cluster's answer, because this process has just reported failures
+//     that can open the circuit.
+//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+//   - sibling: a call that begins together with a probe of its circuit, before that probe is 100 ms
+//     old.
+//   - own breaker: a model of the breaker that this process would have without Brama. It only says
+//     when that breaker would probe.
+//
+// See "Offline" and "Suspension" in docs/internals/protocol.md.
+
+// An offlineBreaker decides for a gate without the cluster. Its methods need the gate's lock.
 type offlineBreaker struct {
 	state  base.State
 	reason string
@@ -20,12 +49,15 @@ type offlineBreaker struct {
 	probe *grant
 	// probes is set while the breaker is half-open.
 	probes *probes
-	// The probes of the last half-open period. Their rule for siblings lasts until it closes.
+	// The probes of the last half-open period. If their siblings had to wait, so do those of the
+	// next probes, until the breaker closes.
 	earlier *probes
 	window  window
-	// A view, a hold or a suspension has opened the breaker, and it has not closed since.
+	// A view, a hold or a suspension has opened the breaker, and it has not closed since. The own
+	// breaker then says how long it stays open after a failed probe.
 	inherited bool
-	// backoff ends when the breaker opens, closes or is replaced.
+	// The pause of a queue's consumer after a rejection. It ends when the breaker opens, closes or
+	// is replaced.
 	backoff backoff
 }
 
@@ -33,6 +65,7 @@ func (b *offlineBreaker) open(reason string, until base.Instant) {
 	*b = offlineBreaker{state: base.StateOpen, reason: reason, retryAt: until, inherited: b.inherited, earlier: cmp.Or(b.probes, b.earlier)}
 }
 
+// inherit opens the breaker for another cause than its own count of failures.
 func (b *offlineBreaker) inherit(reason string, until base.Instant) {
 	b.inherited = true
 	b.open(reason, until)
@@ -40,6 +73,7 @@ func (b *offlineBreaker) inherit(reason string, until base.Instant) {
 
 func (b *offlineBreaker) close() { *b = offlineBreaker{state: base.StateClosed} }
 
+// advance makes room for a probe once the open period, or the time of the last probe, has passed.
 func (b *offlineBreaker) advance(now base.Instant) {
 	if b.state != base.StateClosed && now >= b.retryAt {
 		if b.state, b.probe = base.StateHalfOpen, nil; b.probes == nil {
@@ -53,6 +87,8 @@ func (b *offlineBreaker) owns(granted *grant) bool {
 	return b != nil && b.probes != nil && b.probes == granted.period
 }
 
+// decideLocally decides about a call while there is an offline breaker. Its results are those of
+// decide: a grant that admits the call, a time until which it waits, or neither for a rejection.
 func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Instant) {
 	if now >= g.unansweredAt && now < g.offlineAt {
 		g.ask(now) // The call does not wait for the answer.
@@ -75,6 +111,7 @@ func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Insta
 	}
 }
 
+// localChoice says whether the breaker decides, or all calls are allowed or rejected.
 func (g *Gate) localChoice() base.Unreachable {
 	if g.suspended || g.env.Alone.Load() {
 		return base.UnreachableLocal
@@ -116,6 +153,7 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 	g.breaker.advance(now)
 }
 
+// endLocalProbe closes the breaker after a successful probe, and opens it again after a failed one.
 func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
 	if o.Kind == outcome.Failed {
 		until := now.Add(g.view.offline.Open)
@@ -130,6 +168,7 @@ func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
 	g.beginEpoch(now)
 }
 
+// obey opens the breaker if the suspension is new and names this client.
 func (g *Gate) obey(s *base.Suspension, now base.Instant) {
 	if s == nil || s.Revision == g.lastSuspension || !slices.ContainsFunc(s.Sessions, g.env.Reporter.IsOwn) {
 		return
@@ -140,7 +179,8 @@ func (g *Gate) obey(s *base.Suspension, now base.Instant) {
 	g.breaker.inherit(s.Reason, now.Add(s.Remaining.OrForever()))
 }
 
-// A window counts the recent calls of this process, for a failure rate.
+// A window counts the recent calls of this process, for a rule such as "half of the calls of the
+// last 10 s have failed".
 type window [10]bucket
 
 // A bucket has the calls of a tenth of the window.

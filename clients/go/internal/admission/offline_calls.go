@@ -7,8 +7,23 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// offlineCalls are what a circuit has seen of its dependency while it was offline. The cluster can
-// count them as a probe: "Report an offline probe" in docs/internals/protocol.md.
+// This file tells the cluster of a recovery that the client has seen without it.
+//
+// A client is *offline* while it cannot reach the cluster. A breaker in this process then decides,
+// and tests the dependency with single calls, its *probes*. The cluster sees none of that. If the
+// calls end before the cluster returns, nothing would tell it of a recovery, and the circuit would
+// stay down. So the client remembers what it has seen, and reports that once, as an extra *item*
+// (an entry of a report). The cluster can count that item as a successful probe.
+//
+// For example, the last failure ends at 0 s, a successful probe begins at 5 s, and 16 more calls
+// succeed. At 9 s the client is online again, and the node's *view* of the circuit says that it is
+// still open. The item then has a failure age of 9 s, a probe age of 4 s, and 17 successes. It
+// names the view's *generation*, the number of the circuit's current state. No item is sent if the
+// circuit is closed, or if an operator has overruled it with a *mode*.
+//
+// See "Report an offline probe" in docs/internals/protocol.md.
+
+// offlineCalls are what a circuit has seen of its dependency while it was offline.
 type offlineCalls struct {
 	// When the last successful probe began, and when the last failure ended. 0: there was none.
 	probeAt, failureAt base.Instant
@@ -20,7 +35,7 @@ type offlineCalls struct {
 
 func (r *offlineCalls) isEmpty() bool { return r.probeAt == 0 && r.failureAt == 0 }
 
-// noteOfflineCall follows the end of a call, before the breaker learns of it.
+// noteOfflineCall notes the end of a call. It must run before that end changes the offline breaker.
 func (g *Gate) noteOfflineCall(t *Ticket, o *outcome.Outcome) {
 	isProbe := o.Kind == outcome.Succeeded && !o.WasSlow && g.breaker.owns(t.grant) && !g.isOldProbe(t.grant)
 	if r := &g.offlineCalls; o.Kind == outcome.Succeeded && !o.WasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
@@ -38,7 +53,8 @@ func (g *Gate) noteOfflineCall(t *Ticket, o *outcome.Outcome) {
 	}
 }
 
-// reportOfflineCalls follows each answer after which the cluster decides again.
+// reportOfflineCalls runs when the cluster decides again. It makes the item due if the view still
+// says open or half-open, and otherwise forgets the calls.
 func (g *Gate) reportOfflineCalls() {
 	if v := &g.view; g.offlineCalls.isEmpty() || v.modeUntil != 0 || (v.admit != base.AdmitNone && v.admit != base.AdmitAsk) {
 		g.offlineCalls = offlineCalls{}

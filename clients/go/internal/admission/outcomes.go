@@ -7,10 +7,37 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// This file keeps the outcomes of one circuit until they are reported.
+//
+// A client does not report each call. It adds outcomes up in *items*, the entries of a report. An
+// item has counts, from which the cluster can still tell failures in a row. For example, the calls
+// F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes, with 2
+// leading failures, 1 trailing failure, and at most 3 failures in a row.
+//
+// A new item begins for another generation, for a probe, and for a failure whose class has another
+// rule. At most 128 items wait. Further outcomes, and those that have waited too long, become
+// *old*: they count only in the totals, so that they cannot open a circuit that has recovered.
+//
+// Terms:
+//   - generation: a number that the cluster raises when a circuit changes its state or stops the
+//     fleet. A call belongs to the generation that has admitted it.
+//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+//     counts only there, and cannot change the state.
+//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
+//   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+//     class.
+//   - facts: what the client reads from an error, such as its status and its code.
+//   - slow call: a call that runs for longer than the policy's time for slow calls.
+//   - sampled call: one of a random share of calls that is reported at once. In a large fleet, only
+//     these count for failures in a row.
+//   - regular report: the report of all waiting outcomes, about once a second.
+//
+// See "Items" in docs/internals/protocol.md.
+
 const (
 	MaxItems   = 128
 	MaxClasses = 16
-	// A longer order is left out. The node can do without it.
+	// An order (see tally) with more entries is left out. The node can do without it.
 	maxRuns = 256
 	// The node's limit for each count of an item. A busy process reaches it in a long outage.
 	maxCount = 1_000_000_000
@@ -68,7 +95,9 @@ func (s *counts) takeTotals() (part counts) {
 	return part
 }
 
-// A tally describes a sequence of calls.
+// A tally describes a sequence of calls: their counts, their failures by class, and their order.
+// Each entry of order stands for equal outcomes in a row. It is 4 times their number, plus 1 for
+// failures or 2 for slow calls. So three successes and then two failures are [12, 9].
 type tally struct {
 	counts
 	classes map[string]uint64
@@ -107,7 +136,8 @@ func (t *tally) merge(other *tally) {
 	}
 }
 
-// encode takes the sample from period, which can be nil.
+// encode returns the tally as a message. If period is not nil, it becomes the field "sample", from
+// which the cluster computes rates.
 func (t *tally) encode(period *tally) base.CallResults {
 	results, ordered := base.CallResults{Summary: t.counts.Summary, Classes: t.classes}, t
 	if period != nil {
@@ -125,18 +155,20 @@ func (t *tally) encode(period *tally) base.CallResults {
 	return results
 }
 
-// An item has outcomes that wait for their report: "Items" in docs/internals/protocol.md.
+// An item has outcomes that wait for their report.
 type item struct {
 	generation int64
 	began      base.Instant
 	permit     string
-	// calls has each call once, a slow one at the limit. results has each call at its end.
+	// calls counts a slow call when it becomes slow, and any other call at its end. results counts
+	// each success and failure at its end, slow or not.
 	calls, results tally
 	sampled        counts
 	hasSlow        bool
 	lastFailure    outcome.Failure
 	facts          outcome.FactEntries
-	// The count of the hold to which the failures of the item belong.
+	// The class or range of statuses whose rule counts the failures of the item, or "" for the
+	// circuit's own rule.
 	rule string
 	// No further outcome belongs into the item.
 	complete bool
@@ -152,12 +184,14 @@ func (i *item) count(o *outcome.Outcome, count uint64, withOrder bool) {
 	i.hasSlow = i.hasSlow || o.WasSlow || o.Kind == outcome.Slow
 }
 
-// shorten lets go of a long text. Only the items that still get outcomes keep theirs.
+// shorten cuts a long text of the last failure, to save memory. Only an item that still gets
+// outcomes keeps the whole text.
 func (i *item) shorten() { i.lastFailure.Shorten() }
 
 func (i *item) isEmpty() bool { return i.calls.Total() == 0 && !i.hasSlow }
 
-// encode takes the samples from period, which can be nil. The reason still has its secrets.
+// encode returns the item as a message. period has the calls that count for rates, and can be nil.
+// The reason still has its secrets.
 func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *base.ReportItem {
 	var calls, results *tally
 	if period != nil {
@@ -184,7 +218,8 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 // outcomes are all that a circuit has not reported. Their size is bounded.
 type outcomes struct {
 	items []item
-	// The calls of the current generation since the last regular report.
+	// The calls of the current generation since the last regular report. Early reports have more
+	// than their share of failures, so the cluster computes rates only from these calls.
 	period item
 	// What counts in the totals only.
 	old item
@@ -239,7 +274,8 @@ type TakenItem struct {
 	began base.Instant
 }
 
-// take removes all items. Only a regular report has the sample of the current generation.
+// take removes all items. In a regular report, the last item of the current generation also carries
+// the period.
 func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation int64, regular bool) []TakenItem {
 	if len(w.items) == 0 && w.old.isEmpty() && w.period.began == 0 {
 		return nil
@@ -274,6 +310,7 @@ func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation in
 	return taken
 }
 
+// takeOld removes the old outcomes, as items with generation 0 whose counts the node accepts.
 func (w *outcomes) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < MaxOldItems; {
 		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.Text()}}

@@ -9,6 +9,11 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// These tests cover the bounds on outcomes that wait for a report. The outcomes are added up in
+// items, the entries of a report. Items that have waited too long are merged into one old item,
+// which counts only in the circuit's totals. An item has room for 16 classes (kinds of failures,
+// such as "404"), and for 16 entries of facts (what the client has read from the errors).
+
 func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
 	var waiting outcomes
 	long := strings.Repeat("a ", 10_000)

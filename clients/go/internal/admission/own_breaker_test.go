@@ -8,6 +8,11 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// A client that has lost its cluster can inherit an open circuit, and then tests the dependency
+// with single calls, its probes. It should probe as often as a breaker of this process alone would:
+// the own breaker. This test lists the seconds at which probes happen while all of them fail. gap
+// is the seconds between calls. held says that this process's own failures have opened the circuit.
+
 func TestProbesAfterAnInheritedOpeningFollowAnOwnBreaker(t *testing.T) {
 	// The circuit opens at 0 s, and the offline breaker is ready for a probe at 55 s.
 	probes := func(rules OfflineRules, gap int, held bool) (made []int) {

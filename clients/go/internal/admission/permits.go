@@ -8,6 +8,34 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// This file asks the cluster for permits, and hands them to calls.
+//
+// A half-open circuit tests its dependency with a real call, the *probe*. A fleet of 1,000 clients
+// must not send 1,000 probes. So a client first asks the cluster for a *permit*, and by default the
+// cluster gives out one at a time. A refusal states a pause, during which the client rejects calls
+// without asking.
+//
+// A permit can arrive after its caller has left. For example, a call with a timeout of 20 ms waits
+// for only 5 ms, and the answer takes 8 ms. The client then keeps the permit for the next call, or
+// such calls would never probe. If no call takes it in time, the client gives it back, by reporting
+// it with the outcome "ignored".
+//
+// If the requests get no answer for 3 s (by default), this circuit alone goes *offline*: a breaker
+// in this process decides. Calls still cause a request, at most one a second, but do not wait for
+// it.
+//
+// Terms:
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - generation: a number that the cluster raises when a circuit changes its state or stops the
+//     fleet. A call belongs to the generation that has admitted it.
+//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
+//     probe.
+//   - sibling: a call that begins together with a probe of its circuit, before that probe is 100 ms
+//     old.
+//
+// See "Probes" in docs/internals/protocol.md.
+
 const (
 	// The shortest pause after a request that has brought no permit.
 	minAskPause = 20 * time.Millisecond
@@ -18,6 +46,8 @@ const (
 	permitWaitLimit = time.Second
 )
 
+// decideProbe decides about a call while the view says "ask". It returns a grant that admits the
+// call, a time until which the call waits, or neither for a rejection.
 func (g *Gate) decideProbe(now base.Instant, call *caller) (*grant, base.Instant) {
 	if g.probes.coversCall(now) {
 		return nestedGrant, 0
@@ -43,13 +73,14 @@ func (g *Gate) ask(now base.Instant) {
 	}
 }
 
-// A PermitAnswer is the end of one request for a permit: "Probes" in docs/internals/protocol.md.
+// A PermitAnswer is the end of one request for a permit.
 type PermitAnswer struct {
 	ID      string
 	AskedAt base.Instant
 	// Result is empty if no node has answered.
 	Result base.PermitResult
-	// IsUnsure says that an attempt without an answer can have taken the permit.
+	// IsUnsure says that the cluster may have granted the permit, although no answer has come. The
+	// client then gives it back.
 	IsUnsure bool
 }
 
@@ -112,7 +143,7 @@ func (g *Gate) GiveUpPermit(ctx context.Context) {
 	g.returnPermit()
 }
 
-// returnPermit needs the lock.
+// returnPermit gives back the permit that no call has taken, if there is one. It needs the lock.
 func (g *Gate) returnPermit() {
 	permit := g.permit
 	if g.permit = nil; permit != nil && permit.permit != "" {

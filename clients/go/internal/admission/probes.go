@@ -9,10 +9,38 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// This file tracks the running probes of this process, and the calls that begin beside them.
+// siblings.go decides from cancelled probes whether such calls must wait.
+//
+// A half-open circuit admits one call as a *probe* of its dependency, and rejects the others. A
+// call that begins together with the probe, before that is 100 ms old, is its *sibling*. Some
+// programs start several calls as a group, and cancel all of them at the first error. There, the
+// rejection of a sibling cancels the probe, so the circuit would never close. The cure is that
+// siblings wait for the probe's end, instead of being rejected.
+//
+// For example, a group starts 3 calls. The first becomes the probe, and succeeds after 80 ms. The
+// other two wait until the cluster has answered its report, and then pass the closed circuit.
+//
+// A probe can hang, so a waiting sibling becomes *overdue* after 30 s, or after a quarter of its
+// timeout if that is shorter. The first 8 overdue siblings of a probe are admitted, and their
+// outcomes cannot change the circuit's state. The others are rejected when their whole time has
+// passed, or after 2 minutes if they have no timeout.
+//
+// Terms:
+//   - permit: the cluster's permission for one probe.
+//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
+//     probe.
+//   - inner call: a call that begins inside another call of the same circuit, its outer call.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+//
+// See "Probes" in docs/internals/protocol.md.
+
 const (
 	// A call that begins before a probe is this old is its sibling.
 	siblingAge = 100 * time.Millisecond
-	// For so long, a probe makes its siblings wait, and is the only probe of an offline breaker.
+	// After this time, the siblings of a probe are overdue, and an offline breaker admits another
+	// probe.
 	probeWaitLimit = 30 * time.Second
 	// So many overdue siblings of one probe pass without a permit.
 	maxOverdue = 8
@@ -20,21 +48,24 @@ const (
 	longestSiblingWait = 2 * time.Minute
 )
 
-// overdueGrant counts in the totals only. The calls inside such a call pass like those inside a
-// probe, because their rejection would cancel the probe, too.
+// overdueGrant admits an overdue sibling, whose outcome counts only in the circuit's totals. The
+// calls inside it pass like those inside a probe, because their rejection would cancel the probe
+// too.
 var overdueGrant = &grant{epoch: math.MaxUint64}
 
-// probes are the probes of this process in one half-open period: "Probes" in
-// docs/internals/protocol.md. Its methods need the gate's lock.
+// probes are the probes of this process in one half-open period. Their methods need the lock of the
+// Gate.
 type probes struct {
 	// The probes that run, or whose report has no answer yet.
 	pending []ownProbe
-	// The rejection of a sibling would cancel the next probe.
+	// Siblings wait, because their rejection has been seen to cancel probes.
 	siblingsWait bool
-	// A probe has ended with a rejection by its own circuit, so its inner calls lack its context.
+	// A probe has ended with a rejection by its own circuit. So the client has failed to recognize
+	// an inner call, and now admits all calls while a probe runs.
 	hidesInnerCalls bool
 }
 
+// An ownProbe is one probe of this process.
 type ownProbe struct {
 	grant *grant
 	// endedAt is Never while the probe runs.
@@ -43,13 +74,14 @@ type ownProbe struct {
 	passed int
 	// The last rejection of a sibling that has reached its caller as an error, or 0.
 	rejectedAt base.Instant
-	// The siblings of the probe wait, because it follows the last late round.
+	// The siblings of this probe wait as an experiment, because several earlier probes were
+	// cancelled without a clear cause.
 	isTrial bool
 	// The probe has waited for another probe, so its caller can be about to give up anyway.
 	hasAwaitedProbe bool
-	// A probe that ran at the same time has counted their round.
+	// The unclear cancellation of a parallel probe is counted already, so that of this one is not.
 	isRoundCounted bool
-	// sent says that the outcome of the probe is in the batch in flight.
+	// sent says that the outcome of the probe is in the report that awaits its answer.
 	hasRejectedSibling, sent bool
 }
 
@@ -64,7 +96,7 @@ func (p *probes) begin(probe *grant, now base.Instant) *grant {
 	return probe
 }
 
-// coversCall reports whether a call must be taken for one inside a probe.
+// coversCall reports whether any call counts as inside a probe now, because of hidesInnerCalls.
 func (p *probes) coversCall(now base.Instant) bool {
 	return p.hidesInnerCalls && slices.ContainsFunc(p.pending, func(probe ownProbe) bool {
 		return probe.isRunning() && now.Since(probe.began) < probeWaitLimit
@@ -128,13 +160,14 @@ func (p *probes) end(granted *grant, o *outcome.Outcome) {
 	}
 }
 
+// onSent notes that a report leaves with the outcomes of the probes that have ended.
 func (p *probes) onSent() {
 	for index := range p.pending {
 		p.pending[index].sent = !p.pending[index].isRunning()
 	}
 }
 
-// onReported reports whether the answered batch had a probe.
+// onReported forgets the probes whose report is answered, and reports whether there were any.
 func (p *probes) onReported() bool {
 	return p.forget(func(probe ownProbe) bool { return probe.sent })
 }

@@ -7,16 +7,31 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file says when the process should try its next call: "Readiness" in
-// docs/internals/protocol.md.
+// This file says when the process should try its next call.
 //
 // A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit to
 // close: only a call shows that the dependency is back, and a fleet that waits makes none. So each
-// pause ends by the time or by a view. The circuit is then *ready*.
+// pause ends after a time, or with a new *view* (a node's message about the circuit). The circuit
+// is then *ready*.
 //
 // An open circuit rejects all calls, so its pause is the rest of the open period. A half-open
-// circuit and a stop admit some calls, and the process cannot know which. They are ready until they
-// reject a call. That rejection begins a short pause, the *backoff*.
+// circuit admits some calls, and so does an adaptive circuit that has *stopped* the fleet because
+// its dependency is down. The process cannot know which calls will pass. So these circuits are
+// ready until they reject a call. That rejection begins a short pause, the *backoff*: its time to
+// retry, but at least 0.5 s and at most 5 s.
+//
+// For example, a circuit that stays open for 40 s more is ready in 40 s. A stopped circuit is ready
+// now. If it then rejects a call with a time to retry of 3 s, it is ready in 3 s.
+//
+// Terms:
+//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+//   - hold: calls wait for the cluster's answer, because this process has just reported failures
+//     that can open the circuit.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+//   - permit: the cluster's permission for one probe.
+//
+// See "Readiness" in docs/internals/protocol.md.
 
 const (
 	// shortestBackoff is also the pause of an open view whose time has passed. longestBackoff is
@@ -125,7 +140,8 @@ func (g *Gate) currentBackoff(now base.Instant) *backoff {
 	return nil
 }
 
-// backOff follows the rejection in g.rejection.
+// backOff begins the backoff for the rejection in g.rejection, if the circuit is in a state that
+// has one.
 func (g *Gate) backOff(now base.Instant) {
 	if b, retry := g.currentBackoff(now), g.rejection.Retry; b != nil {
 		b.until = now.Add(min(max(retry.at.Since(now), retry.pause, shortestBackoff), longestBackoff))

@@ -8,10 +8,48 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// While the calls of this process reach the failure rate, their reports have this gap.
+// This file counts the end of each call, and decides when the cluster must learn of it.
+//
+// One request for each call would overload the cluster, but a failure must reach it quickly. So
+// most outcomes wait for the *regular report*, about once a second. An outcome that can change a
+// decision causes an *early report* at once. The node says which outcomes these are. For example,
+// 500 successes in a second cause one report, and a failure after them can cause another at once.
+//
+// In a large fleet, stray failures would seem to come in a row if only they were reported early.
+// There the node asks the client to *sample* a random share of its calls, such as 1 %, both
+// successes and failures. Sampled calls are reported early, and only they count for failures in a
+// row.
+//
+// End has three paths. A plain success of a healthy circuit only raises a counter. Calls after a
+// failure can extend a streak (see streak.go). All others take the general path through record.
+//
+// Terms:
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - item: the part of a report that has outcomes of one circuit and one generation.
+//   - generation: a number that the cluster raises when a circuit changes its state or stops the
+//     fleet. A call belongs to the generation that has admitted it.
+//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+//     counts only there, and cannot change the state.
+//   - epoch: a counter of the gate. It rises when all calls so far stop saying anything about the
+//     present, as after a recovery.
+//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
+//     probe.
+//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
+//   - permit: the cluster's permission for one probe.
+//   - slow call: a call that runs for longer than the policy's time for slow calls.
+//   - stall: a time in which this process did not run, as in a long garbage collection.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+//
+// See "When to report" in docs/internals/protocol.md.
+
+// While the calls of this process reach the policy's failure rate, it reports at most once in this
+// time for that cause.
 const rateReportGap = 100 * time.Millisecond
 
-// End counts the end of a call, and returns as what.
+// End counts the end of a call, and returns the outcome as which it has counted. A failure becomes
+// ignored if the policy ignores its class, or if it is a timeout that a wait or a stall explains.
 func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	var now base.Instant
 	var stalled time.Duration
@@ -96,7 +134,8 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	return o.Kind
 }
 
-// shareOf is the probability that a call which ends so is sampled, if the node asks for a share.
+// shareOf is the probability that a call with this outcome is sampled, if the node asks for
+// sampling.
 func (g *Gate) shareOf(k outcome.Kind) float64 {
 	if k == outcome.Failed && g.report.FailureFactor > 1 {
 		return g.share * g.report.FailureFactor
@@ -104,8 +143,9 @@ func (g *Gate) shareOf(k outcome.Kind) float64 {
 	return g.share
 }
 
-// countResult counts a success or a failure, which is sampled if the random draw is below its
-// share. It returns the item of an ordinary call.
+// countResult counts a success or a failure. The call is sampled if draw, a random number from 0 to
+// 1, is below its share. The result is the call's item, or nil unless the call is ordinary (see
+// isOrdinary).
 func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now base.Instant) *item {
 	report, isFailure := &g.report, o.Kind == outcome.Failed
 	sampled := report.Share == nil || draw < g.shareOf(o.Kind) || granted.permit != ""
@@ -156,7 +196,8 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	return i
 }
 
-// hurry tells the reporter of each urgency once between two reports.
+// hurry asks for a report before the regular one. It asks only once for each urgency, until the
+// outcomes are taken.
 func (g *Gate) hurry(why Urgency) {
 	if g.hurried&why == 0 {
 		g.hurried |= why
@@ -166,7 +207,8 @@ func (g *Gate) hurry(why Urgency) {
 
 func (g *Gate) watchesRate() bool { return g.report.Rates && g.view.offline.Rate > 0 }
 
-// isFailing reports whether a success can be the call that the rate of this process still needs.
+// isFailing reports whether the recent calls of this process reach the failure rate. Even a success
+// can then meet the rule, by completing its minimum of calls.
 func (g *Gate) isFailing(now base.Instant) (failing bool) {
 	if g.watchesRate() {
 		failing, _ = g.recent.evaluate(&g.view.offline, now)
@@ -180,7 +222,8 @@ func (g *Gate) isOrdinary(granted *grant) bool {
 		(granted.generation == g.current.generation || granted.generation == noGeneration)
 }
 
-// isOldProbe reports whether the call must only return its permit.
+// isOldProbe reports whether the call is a probe of an earlier epoch. Its outcome is out of date,
+// so it is reported as ignored, which gives its permit back.
 func (g *Gate) isOldProbe(granted *grant) bool {
 	isProbe := granted.permit != "" || g.breaker.owns(granted)
 	return isProbe && granted.epoch != g.current.epoch
@@ -232,7 +275,8 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	return i
 }
 
-// keepFailure keeps the text only with a cluster. Without one, no report would ever take it away.
+// keepFailure stores the text and the facts of a failure in its item. A client without a cluster
+// keeps no text, because no report would ever take it away.
 func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
 	if !g.env.Settings.Standalone {
 		i.lastFailure = o.Failure
@@ -242,11 +286,15 @@ func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
 	}
 }
 
+// hasPeriod reports whether the call also counts among the calls since the last regular report,
+// which the cluster needs for rates.
 func (g *Gate) hasPeriod(granted *grant) bool {
 	return granted.generation > 0 && (g.report.Rates || g.report.EveryCalls > 0)
 }
 
-// settle must precede each use of the outcomes, and each change of the current grant.
+// settle brings the outcomes up to date. It moves the counts of the fast paths into items, reacts
+// to a long stall of the process, and gives old items generation 0. It must precede each use of the
+// outcomes, and each change of the current grant.
 func (g *Gate) settle(now base.Instant) {
 	g.streak.grant = nil
 	g.settleSuccesses()
@@ -265,6 +313,7 @@ func (g *Gate) settle(now base.Instant) {
 	g.outcomes.expire(g.oldBefore(now))
 }
 
+// settleSuccesses moves the successes of the fast path into their item.
 func (g *Gate) settleSuccesses() {
 	if count := g.successes; count > 0 {
 		g.successes, g.own = 0, ownBreaker{}
@@ -279,6 +328,7 @@ func (g *Gate) maxAge() time.Duration {
 	return max(g.view.offline.Window, 2*g.report.Limit(g.env.Cluster.ReportInterval()))
 }
 
+// oldBefore is the time before which outcomes count in the totals only.
 func (g *Gate) oldBefore(now base.Instant) base.Instant {
 	return max(g.recoveredAt, now.Add(-g.maxAge()))
 }

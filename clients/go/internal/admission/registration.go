@@ -8,6 +8,31 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file creates a circuit in the cluster, with the policy that the program has declared.
+//
+// The cluster counts the calls of a circuit only after a client has *registered* it, with the
+// policy that the program declares. Until then the circuit is *missing*. The cluster removes idle
+// circuits, so a later call can have to register the circuit again. A circuit that somebody has
+// *unregistered* on purpose must stay gone. For that, the client sends seen: the *revision* (the
+// position in the cluster's log) at which it last saw the circuit exist.
+//
+// An existing circuit keeps its policy, unless the declared policy *follows the deployment*. Then
+// the policy of the newest process wins. For example, a rollout changes max_attempts from 5 to 10.
+// The first new process sets 10, and a process that started earlier cannot set 5 again.
+//
+// If a declared policy does not apply, the node's answer has a *note* that says why. The client
+// logs each kind of note once for a circuit.
+//
+// Terms:
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+//
+// A Sync is the request with which a client registers circuits, reports outcomes and reads views.
+//
+// See "Register" in docs/internals/protocol.md.
+
 // The pause after the cluster has refused a registration.
 const registerPause = 10 * time.Second
 
@@ -63,7 +88,8 @@ func (g *Gate) registerMessage() *base.CircuitRegistration {
 	}
 }
 
-// OnRegistered follows the answer to a registration, and its views.
+// OnRegistered runs after the answer to a registration, and after the views in it. If the circuit
+// is still missing, the next attempt waits for registerPause.
 func (g *Gate) OnRegistered() {
 	g.update(func(now base.Instant) {
 		if g.view.missing() && !g.unregistered {
@@ -93,11 +119,12 @@ func (g *Gate) OnFollowed() {
 	g.hasFollowed = true
 }
 
-// TakeNote reports whether the log needs a note of this kind.
+// TakeNote reports whether a note of this kind must be logged, and remembers that it was.
 func (g *Gate) TakeNote(kind string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// Later registrations of a policy that follows do not say so, so "kept" means nothing.
+	// Only the first registration asks to follow the deployment. The node can answer the later ones
+	// with the note "kept", which then means nothing.
 	if slices.Contains(g.noted, kind) || (kind == "kept" && g.registration.Follows) {
 		return false
 	}
@@ -105,8 +132,8 @@ func (g *Gate) TakeNote(kind string) bool {
 	return true
 }
 
-// followAfterRemoval follows each new view, with the lock held. It declares the policy again when a
-// missing circuit returns: the process that has restored it can be older than this one.
+// followAfterRemoval runs after each new view, with the lock held. It declares the policy again
+// when a missing circuit returns: the process that has restored it can be older than this one.
 func (g *Gate) followAfterRemoval() {
 	if g.view.missing() {
 		g.hasFollowed = false

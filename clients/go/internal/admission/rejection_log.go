@@ -10,6 +10,16 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file writes the log lines about rejected calls.
+//
+// An outage can reject thousands of calls a second, on hundreds of circuits. So the log has no line
+// for a single rejection. It has one line when a circuit begins to reject calls, and one when it
+// admits all again. A circuit gets one such pair in 10 s, and the client names circuits in at most
+// 20 lines in a *period* of 10 s. Further changes are only counted.
+//
+// For example, if 100 circuits open at once, the log names 20 of them. After the period, it says
+// "80 more circuits reject calls".
+
 const (
 	// A circuit has one pair of lines in this time, and the client has maxRejectionLines.
 	rejectionPeriod   = 10 * time.Second
@@ -21,7 +31,8 @@ type RejectionLog struct {
 	log        *base.Log
 	background Spawner
 
-	mu          sync.Mutex
+	mu sync.Mutex
+	// How many more lines may name a circuit in this period.
 	room        int
 	periodUntil base.Instant
 	// The changes of this period that had no room for a line.
@@ -29,7 +40,8 @@ type RejectionLog struct {
 	// The circuits of which the log is out of date.
 	waiting map[*loggedCircuit]bool
 	timer   *time.Timer
-	// A handler is code of the program, so a goroutine writes these. It ends when there are none.
+	// The lines that are not written yet. A log handler is code of the program and can block, so a
+	// goroutine writes them. It ends when there are none.
 	lines []logLine
 }
 
@@ -50,7 +62,8 @@ type logLine struct {
 	text  string
 }
 
-// A loggedCircuit needs the lock of the rejectionLog.
+// A loggedCircuit compares what a circuit does with what the log says about it. It needs the lock
+// of the RejectionLog.
 type loggedCircuit struct {
 	name base.Name
 	// Whether calls are rejected now, and the first of those rejections.
@@ -61,8 +74,8 @@ type loggedCircuit struct {
 	quietUntil    base.Instant
 }
 
-// note takes nil when the circuit admits all calls again. It runs no code of the program, so the
-// lock of a gate may be held.
+// note takes the first rejection of a circuit, or nil when the circuit admits all calls again. It
+// runs no code of the program, so the lock of a Gate may be held.
 func (l *RejectionLog) note(circuit *loggedCircuit, rejection *Rejection, now base.Instant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,6 +86,7 @@ func (l *RejectionLog) note(circuit *loggedCircuit, rejection *Rejection, now ba
 	l.plan(now)
 }
 
+// check runs at the end of a period, and writes what had to wait.
 func (l *RejectionLog) check() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,10 +99,12 @@ func (l *RejectionLog) check() {
 	l.plan(now)
 }
 
+// update logs or counts the change of one circuit, or lets it wait for a later period.
 func (l *RejectionLog) update(c *loggedCircuit, now base.Instant) {
 	l.beginPeriod(now)
 	rejects := c.rejects
-	// The end of a named circuit is never only counted, so its last line comes to be true.
+	// If the log has named a circuit as rejecting, it must also name its recovery. So that line
+	// waits for room, and is never only counted.
 	if rejects != c.logged && ((rejects && now < c.quietUntil) || (!rejects && c.named && l.room == 0)) {
 		l.waiting[c] = true
 		return
@@ -126,6 +142,7 @@ func (l *RejectionLog) beginPeriod(now base.Instant) {
 	l.room, l.periodUntil, l.begun, l.ended = maxRejectionLines, now.Add(rejectionPeriod), 0, 0
 }
 
+// plan sets the timer for check, if anything waits.
 func (l *RejectionLog) plan(now base.Instant) {
 	if l.timer == nil && len(l.waiting)+l.begun+l.ended > 0 && !l.background.IsStopped() {
 		l.timer = time.AfterFunc(l.periodUntil.Since(now), l.check)

@@ -10,13 +10,35 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file decides whether the rejections of siblings cancel probes, so that siblings must wait:
-// "Probes" in docs/internals/protocol.md.
+// This file learns from cancelled probes whether the calls beside a probe must wait.
+//
+// A half-open circuit admits one call as a *probe* of its dependency, and rejects the others. A
+// call that begins together with the probe, before that is 100 ms old, is its *sibling*. Some
+// programs start several calls as a group, and cancel all of them at the first error. There, the
+// rejection of a sibling cancels the probe, so the circuit would never close. The cure is that
+// siblings wait for the probe's end, instead of being rejected.
+//
+// Waiting delays calls, so the client first needs evidence. A busy process always rejects some
+// sibling, so a cancelled probe alone shows little:
+//   - A probe is cancelled within 250 ms after the rejection of a sibling. The client *blames* that
+//     rejection, and the siblings of the next probes wait.
+//   - A probe with a rejected sibling is cancelled later, say after 2 s. That counts as one *late
+//     round*. Probes that run at the same time are one round.
+//   - After 3 late rounds, the siblings of one probe wait, as a *trial*. If that probe succeeds,
+//     the siblings of the next probes wait too.
+//
+// A probe can hang, so a waiting sibling becomes *overdue* after 30 s, or after a quarter of its
+// timeout if that is shorter. The first 8 overdue siblings of a probe are admitted, and their
+// outcomes cannot change the circuit's state. The others are rejected when their whole time has
+// passed, or after 2 minutes if they have no timeout.
+//
+// A *grant* stands for the admission of a call, and each probe has its own. See "Probes" in
+// docs/internals/protocol.md.
 
 const (
 	// A cancellation within this time after the rejection of a sibling is blamed on that rejection.
 	blameWindow = 250 * time.Millisecond
-	// After so many rounds of other cancellations, the siblings of one probe wait.
+	// After so many late rounds, the next probe is a trial.
 	maxLateRounds = 3
 )
 
@@ -27,8 +49,9 @@ type cancellation struct {
 	stop func() bool
 }
 
-// NoteUnanswered follows a rejection in the half-open state that no fallback has answered with a
-// value. Only such a one can make its caller cancel a probe. It takes the lock.
+// NoteUnanswered notes that a rejection in the half-open state has reached its caller as an error.
+// Only such a rejection can be blamed: one that a fallback answers with a value cancels nothing. It
+// takes the lock.
 func (g *Gate) NoteUnanswered(t *Ticket) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -43,7 +66,8 @@ func (g *Gate) NoteUnanswered(t *Ticket) {
 	}
 }
 
-// startProbe needs the lock.
+// startProbe watches for the cancellation of a new probe, and makes it a trial if one is due. It
+// needs the lock.
 func (g *Gate) startProbe(ctx context.Context, granted *grant, hasAwaitedProbe bool) {
 	c := &granted.cancellation
 	c.stop = context.AfterFunc(ctx, func() { c.at.Store(int64(base.Now())) })
@@ -53,7 +77,8 @@ func (g *Gate) startProbe(ctx context.Context, granted *grant, hasAwaitedProbe b
 	}
 }
 
-// endProbe needs the lock.
+// endProbe applies the rules above to the end of a probe, and wakes its siblings. It needs the
+// lock.
 func (g *Gate) endProbe(granted *grant, o *outcome.Outcome) {
 	granted.cancellation.stop()
 	probes := granted.period
@@ -78,7 +103,9 @@ func (g *Gate) endProbe(granted *grant, o *outcome.Outcome) {
 	g.changes.Send()
 }
 
-// decideBesideProbe is for a call that cannot be a probe.
+// decideBesideProbe decides about a call of a half-open circuit that cannot be a probe. It returns
+// a grant for an overdue sibling that passes, the time until which a sibling waits, or neither for
+// a rejection.
 func (g *Gate) decideBesideProbe(probes *probes, now base.Instant, call *caller, canWait bool) (*grant, base.Instant) {
 	until := call.overdueAt
 	if !canWait || now >= until {

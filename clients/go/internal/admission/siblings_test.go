@@ -7,6 +7,12 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// These tests cover the calls that begin together with a probe, the call with which a half-open
+// circuit tests its dependency. Such a call is a sibling. If rejected siblings make the program
+// cancel its probes, siblings wait for the probe instead. One that has waited too long is overdue,
+// and up to 8 of those pass. A late round is a cancellation of probes that is not clearly due to a
+// rejection.
+
 func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
 	g, probes := standaloneGate(), probes{siblingsWait: true}
 	probes.begin(&grant{}, 0)

@@ -7,8 +7,19 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// This file notices calls that become slow while they still run.
+//
+// A policy can count a call as *slow* if it runs for longer than a given time. A dependency that
+// hangs ends no call, so the client cannot wait for the end. For example, with a time of 2 s, a
+// call that hangs for a minute is counted as slow after 2 s. One timer for each circuit, the
+// *timekeeper*, wakes the Gate when its next call can become slow.
+//
+// A *stall* is a time in which the process did not run, as in a long garbage collection. It is not
+// the dependency's fault, so it does not count: after a stall of 1 s, the call above is slow at
+// 3 s.
+
 // timedCalls are the running calls that can still become slow. Their entries are used again, so a
-// call allocates nothing. A call that never ends leaves its entry when it becomes slow.
+// call allocates nothing. A call that never ends gives up its entry when it becomes slow.
 type timedCalls struct {
 	entries []timedCall
 	free    []int
@@ -19,12 +30,13 @@ type timedCalls struct {
 
 type timedCall struct {
 	serial uint64 // 0 in a free entry.
-	// The sum of the stalls is left out of this time, so that no call is slow by one.
+	// When the call becomes slow, on a clock that stands still during stalls.
 	slowAt base.Instant
 	grant  *grant
 }
 
-// A timerID has the serial 0 if the call is not timed.
+// A timerID names the entry of a call. Its serial tells the call from later users of that entry,
+// and is 0 if the call is not timed.
 type timerID struct {
 	index  int
 	serial uint64
@@ -42,7 +54,8 @@ func (t *timedCalls) start(granted *grant, slowAt base.Instant) timerID {
 	return id
 }
 
-// stop returns the limit of the call, or false if it was already counted as slow.
+// stop frees the entry, and returns its slowAt. running is false if the call was already counted as
+// slow.
 func (t *timedCalls) stop(id timerID) (slowAt base.Instant, running bool) {
 	call := &t.entries[id.index]
 	if call.serial != id.serial {
@@ -66,7 +79,8 @@ func (g *Gate) StopTiming(t *Ticket) {
 	}
 }
 
-// CountSlowCalls counts the running calls that have passed their limit.
+// CountSlowCalls counts the running calls that have become slow, and sets the timer for the next
+// one.
 func (g *Gate) CountSlowCalls() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -95,6 +109,7 @@ func (g *Gate) checkSlowCallsAt(at base.Instant) {
 	}
 }
 
+// countSlow adds one slow call to the next report, and sends that at once if the node asks for it.
 func (g *Gate) countSlow(granted *grant, now base.Instant) {
 	g.record(granted, &outcome.Outcome{Kind: outcome.Slow}, 1, now)
 	if g.report.SlowCalls {

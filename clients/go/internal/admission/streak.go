@@ -7,6 +7,28 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// This file has a fast path for counting calls while some of them fail.
+//
+// The general path of Gate.End reads the clock and recomputes the gate's state for each call. Most
+// outcomes change nothing, so that work is wasted. For example, 5 failures in a row open the
+// circuit, and every third call fails. The first failure takes the general path, asks for a report,
+// and begins a *streak*. The next calls only add to the counts of that failure's item. A fifth
+// failure in a row, or a failure of another class, takes the general path again.
+//
+// Terms:
+//   - item: the part of a report that has outcomes of one circuit and one generation.
+//   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+//     class.
+//   - run: the failures in a row of this process.
+//   - hold: calls wait for the cluster's answer, because this process has just reported failures
+//     that can open the circuit.
+//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
+//     probe.
+//   - sampled call: one of a random share of calls that is reported at once. In a large fleet, only
+//     these count for failures in a row.
+//   - own breaker: a model of the breaker that this process would have without Brama. It only says
+//     when that breaker would probe.
+
 // After so many calls of a streak, one takes the general path and looks at the time.
 const maxStreak = 4096
 
@@ -23,9 +45,11 @@ type streak struct {
 	room  uint64
 }
 
-// beginStreak follows a failure that is counted in i, and the refresh after it.
+// beginStreak begins a streak if that is safe. It runs after a failure is counted in i, and after
+// the refresh that follows.
 func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
-	// That failure has asked for a report, unless the node only wants the next success.
+	// The next success must cause a report, and the failure has asked for none. A streak would miss
+	// that.
 	waits := g.reportNextSuccess && !g.report.Failures
 	if g.steady && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
 		rule := g.view.ruleOf(o.Class)
@@ -33,7 +57,8 @@ func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
 	}
 }
 
-// extendStreak counts a call, unless that needs the general path.
+// extendStreak counts a call and returns true, unless the call needs the general path. draw is the
+// random number that decides whether the call is sampled.
 func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bool {
 	s, report := &g.streak, &g.report
 	if granted != s.grant || s.room == 0 || o.WasSlow || o.Kind > outcome.Failed || draw < g.shareOf(o.Kind) {
@@ -55,6 +80,7 @@ func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bo
 	return true
 }
 
+// extendStreakRun adds a failure to its run and returns true, unless it needs the general path.
 func (g *Gate) extendStreakRun(o *outcome.Outcome) bool {
 	s := &g.streak
 	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || !s.item.facts.HasRoomFor(&o.Failure) {
@@ -73,7 +99,8 @@ func (g *Gate) extendStreakRun(o *outcome.Outcome) bool {
 	} else if g.report.Failures {
 		g.reportNextSuccess = true
 	}
-	// Without the time, only the next call on the general path can open it.
+	// This path does not read the clock, so only the next call on the general path can open the own
+	// breaker.
 	g.own.attempts, g.own.failures = g.own.attempts+1, g.own.failures+1
 	g.keepFailure(s.item, o)
 	return true

@@ -11,6 +11,10 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
+// A streak is the fast path that counts calls after a failure. It must be invisible. So this test
+// ends the same 3,000 random calls with and without streaks. It compares the reports, the requests
+// for early reports, and the holds, in which calls wait for the cluster's answer.
+
 // history is all that random calls make a gate report and ask for.
 func history(t *testing.T, report base.Reporting, withStreaks bool) (seen []string) {
 	g, random := gateIn(newEnvironment(false, io.Discard), "pay"), rand.New(rand.NewPCG(1, 2))

@@ -6,7 +6,35 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// Watched is the entry of the circuit in a Watch.
+// This file has the methods through which the client's background work connects a Gate with the
+// cluster. Outcomes leave through Take, and the cluster's decisions arrive through OnView.
+//
+// For example, five calls fail. The reporter fetches them with Take, and sends them to a node. The
+// answer has a view that says "open", with the next generation. OnView stores it, OnReported ends
+// the hold, and the gate now rejects calls.
+//
+// Terms:
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - stream: a connection on which a node sends each new view at once.
+//   - revision: the position in the cluster's log. Of two views, the one with the higher revision
+//     is newer.
+//   - tag: identifies a view. The client sends it back, so that the node can leave out a view that
+//     has not changed.
+//   - generation: a number that the cluster raises when a circuit changes its state or stops the
+//     fleet. A call belongs to the generation that has admitted it.
+//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+//     counts only there, and cannot change the state.
+//   - item: the part of a report that has outcomes of one circuit and one generation.
+//   - regular report: the report of all waiting outcomes, about once a second.
+//   - hold: calls wait for the cluster's answer, because this process has just reported failures
+//     that can open the circuit.
+//   - permit: the cluster's permission for one probe.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+
+// Watched is the entry of the circuit in the request that opens a stream.
 func (g *Gate) Watched() base.WantedCircuit {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -45,7 +73,8 @@ func (g *Gate) Discard() uint64 {
 	return count
 }
 
-// Age gives generation 0 to the items of a batch that have become old.
+// Age gives generation 0 to the items of an unanswered report that have become old. Old failures
+// must not open a circuit whose dependency may have recovered.
 func (g *Gate) Age(items []TakenItem) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -57,7 +86,8 @@ func (g *Gate) Age(items []TakenItem) {
 	}
 }
 
-// OnReported follows the answer to the items of the last Take.
+// OnReported says that the cluster has answered the items of the last Take. That ends a hold, and
+// the wait of calls for a probe, if the report had their outcomes.
 func (g *Gate) OnReported() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -80,12 +110,14 @@ func (g *Gate) SetOfflineAt(at base.Instant) {
 	})
 }
 
-// Attach gives the gate to a watcher, which goes offline at that time.
+// Attach connects the gate with the part of the client that fetches its views. offlineAt is as for
+// SetOfflineAt.
 func (g *Gate) Attach(search NodeSearch, offlineAt base.Instant) {
 	g.update(func(base.Instant) { g.offlineAt, g.search = offlineAt, search })
 }
 
-// OnPolled follows a poll that has brought the current view, also after a pause of the process.
+// OnPolled says that a request has brought the current view. Calls that wait for a fresh view after
+// a pause of the process can go on.
 func (g *Gate) OnPolled() { g.update(func(base.Instant) { g.staleUntil = 0 }) }
 
 // OnUnreachable lets waiting calls decide again, because no node can be reached.
@@ -135,6 +167,7 @@ func (g *Gate) OnView(message *base.CircuitView, fromStream bool) {
 	})
 }
 
+// replaceView stores v, and resets all that belongs to the previous generation or that a mode ends.
 func (g *Gate) replaceView(v view, now base.Instant) {
 	isNew := v.generation != g.current.generation
 	if isNew || v.modeUntil != 0 {

@@ -8,6 +8,28 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file has what the Gate remembers about an admitted call until its end.
+//
+// Gate.Admit fills a *ticket*, and Gate.End reads it. The circuit can change in between. For
+// example, a call is admitted in generation 7, hangs through a whole outage, and fails in
+// generation 10. Its ticket still says 7, so the failure cannot open the circuit again. These terms
+// of admission are the *grant*, which all ordinary calls of a generation share.
+//
+// A timeout is not the dependency's fault if this process has used up the time. *Lost time* is the
+// call's wait for admission, plus the *stalls* in which the process did not run. For example, a
+// call that times out after 2 s counts as a failure after a stall of 300 ms, and is ignored after
+// one of 1.2 s.
+//
+// Terms:
+//   - generation: a number that the cluster raises when a circuit changes its state or stops the
+//     fleet. A call belongs to the generation that has admitted it.
+//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+//     counts only there, and cannot change the state.
+//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
+//   - permit: the cluster's permission for one probe.
+//   - slot: one of the running calls that the limit of an adaptive circuit allows.
+//   - inner call: a call that begins inside another call of the same circuit, its outer call.
+
 const (
 	// Less lost time than this excuses no timeout.
 	leastLostTime = 10 * time.Millisecond
@@ -23,11 +45,12 @@ type Ticket struct {
 	cohort    *cohort    // nil unless the call counts as running, or sharedSlot.
 	outer     *outerCall // nil unless the calls inside this one share its slot or its permit.
 	slotOwner *outerCall // nil unless this call shares the slot of another.
-	// The call has waited for the client between these. AdmittedAt is also the time of a rejection.
+	// When the call asked for admission, and when it was admitted or rejected. It has waited in
+	// between.
 	askedAt, AdmittedAt base.Instant
 	// The sum of the stalls of the process at AdmittedAt.
 	stalled time.Duration
-	// The successes of the gate at AdmittedAt.
+	// How many calls of the circuit had succeeded in this process at AdmittedAt.
 	successes uint64
 }
 
@@ -42,7 +65,8 @@ func (t *Ticket) Context(parent context.Context) context.Context {
 // IsProbe reports whether the call is a probe that has not ended.
 func (t *Ticket) IsProbe() bool { return t.grant != nil && t.probing.Load() }
 
-// NeedsGoroutine reports whether the work of the call must run after MarkGoroutine.
+// NeedsGoroutine reports whether the caller must call MarkGoroutine before the work. The gate then
+// recognizes inner calls even if they lack the call's context.
 func (t *Ticket) NeedsGoroutine() bool { return t.outer != nil && t.outer.hasGoroutine }
 
 // MarkGoroutine makes the calls of this goroutine inner calls of t, until unmark.
@@ -58,7 +82,8 @@ func (t *Ticket) hasLostTime(now base.Instant, stalled time.Duration) bool {
 	return exceeds(waited, waitPart) || exceeds(waited+stalled-t.stalled, stallPart)
 }
 
-// start needs the lock.
+// start completes the ticket of an admitted call, and times it if the policy counts slow calls. It
+// needs the lock.
 func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *outerCall, timeout time.Duration) {
 	t.grant = granted
 	if g.takeSlot(ctx, t, outer, timeout); t.outer != nil {
@@ -83,10 +108,12 @@ func (g *Gate) takeSlot(ctx context.Context, t *Ticket, outer *outerCall, timeou
 	}
 }
 
-// A grant says under which terms calls were admitted. They never change. Each probe has its own.
+// A grant says under which terms calls were admitted. These terms never change. Each probe has a
+// grant of its own.
 type grant struct {
 	generation int64
-	// Calls of an earlier epoch count in the totals only. See beginEpoch.
+	// The gate raises its epoch when all calls so far stop saying anything about the present, as
+	// after a recovery. Calls of an earlier epoch count in the totals only.
 	epoch  uint64
 	permit string
 	// The grant belongs to a probe that has not ended.

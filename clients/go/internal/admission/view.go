@@ -9,6 +9,38 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file turns the message of a node about a circuit into the form by which calls are decided.
+//
+// Clients do not run the rules of a policy. The cluster does, and sends each client the result for
+// each circuit: the *view*. Its field admit says to admit all calls, to admit none, or to ask for a
+// *permit*, with which one call may test the dependency. It is "missing" if the cluster does not
+// have the circuit.
+//
+// A node sends durations, because clocks differ. For example, the view of an open circuit says to
+// admit none, and to retry after 60,000 ms. The client turns that into a time of its own clock,
+// 60 s after the view has arrived.
+//
+// Terms:
+//   - generation: a number that the cluster raises when a circuit changes its state or stops the
+//     fleet. A call belongs to the generation that has admitted it.
+//   - revision: the position in the cluster's log. Of two views, the one with the higher revision
+//     is newer.
+//   - tag: identifies a view. The client sends it back, so that the node can leave out a view that
+//     has not changed.
+//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+//   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
+//     quorum.
+//   - ramp: after a closing, the share of admitted calls rises gradually to all.
+//   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
+//     overloaded or down.
+//   - limit: how many calls this client may run at a time while the dependency is overloaded.
+//   - hold: calls wait for the cluster's answer, because this process has just reported failures
+//     that can open the circuit.
+//   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+//     class.
+//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
+//     a suspension.
+
 // The generation of calls without a view. The node counts them for its current one.
 const noGeneration = -1
 
@@ -28,11 +60,14 @@ type view struct {
 	shedding   *base.Shedding
 	rejection  base.ViewRejection // What a call gets that shedding or the limit rejects.
 	limit      *base.ViewLimit
-	holdAfter  int
-	slow       time.Duration
-	classes    map[string]base.ClassRule
-	offline    OfflineRules
-	// The rules below the declared policy of a missing circuit.
+	// So many failures in a row begin a hold. 0: none do.
+	holdAfter int
+	// A call that runs for longer counts as slow. 0: none does.
+	slow    time.Duration
+	classes map[string]base.ClassRule
+	offline OfflineRules
+	// For a missing circuit: the offline rules before the program's declared policy is put over
+	// them.
 	defaults OfflineRules
 }
 
@@ -45,7 +80,8 @@ type OfflineRules struct {
 
 var builtInRules = OfflineRules{Failures: 5, MinCalls: 20, Window: 10 * time.Second, Open: time.Minute}
 
-// newView uses the registration only if the cluster does not have the circuit.
+// newView converts a message that has arrived now. If the cluster does not have the circuit, the
+// rules come from own, which is what the program has declared.
 func newView(message *base.CircuitView, own *Registration, now base.Instant) view {
 	rules := builtInRules
 	if sent := message.Offline; sent != nil {
@@ -83,10 +119,12 @@ func newView(message *base.CircuitView, own *Registration, now base.Instant) vie
 	return v
 }
 
-// missing also holds for a view that has only a heard mode.
+// missing reports whether the cluster lacks the circuit, or no view has arrived. A heard mode does
+// not change that.
 func (v *view) missing() bool { return v.generation == noGeneration }
 
-// ruleOf is the entry of classes that counts the failures of a class, or "" for the circuit's rule.
+// ruleOf is the key in classes whose rule applies to a class: the class itself, or its range such
+// as "5xx" for "503". It is "" if the circuit's own rule applies.
 func (v *view) ruleOf(class string) string {
 	if _, hasRule := v.classes[class]; hasRule {
 		return class
@@ -109,5 +147,5 @@ func (v *view) rampShare(now base.Instant) float64 {
 	return max(v.rampMin, 1-float64(v.rampUntil.Since(now))/float64(v.rampTotal))
 }
 
-// An int can have 32 bits.
+// toInt limits a count, because an int can have 32 bits.
 func toInt(count uint32) int { return int(min(count, math.MaxInt32)) }

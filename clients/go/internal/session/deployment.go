@@ -7,10 +7,21 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// Policies that follow a deployment, and the notes about policies: "Register" in
-// docs/internals/protocol.md.
+// This file has the session's part in registering circuits with the policies that the program
+// declares. A Sync is the request that carries the registrations.
+//
+// An existing circuit keeps its policy, unless the declared policy *follows the deployment*. Then
+// the policy of the newest process wins. For example, a rollout changes max_attempts from 5 to 10.
+// The first new process sets 10, and a process that started earlier cannot set 5 again.
+//
+// If a declared policy does not apply, the node's answer has a *note* that says why. The client
+// logs each kind of note once for a circuit.
+//
+// See "Register" in docs/internals/protocol.md.
 
-// setProcessAge prepares one attempt of a Sync.
+// setProcessAge states the age of this process in each registration that follows the deployment. By
+// that age, the cluster tells newer processes from older ones. It runs before each attempt of a
+// Sync, so that the age is current.
 func setProcessAge(entries []base.WantedCircuit) {
 	for _, entry := range entries {
 		if entry.Register != nil && entry.Register.Follow {
@@ -19,7 +30,9 @@ func setProcessAge(entries []base.WantedCircuit) {
 	}
 }
 
-// takeNotes follows the answer to a Sync, before its views. No lock may be held.
+// takeNotes logs the notes in the answer to a Sync, and tells each circuit's gate if its policy was
+// sent to follow the deployment. It runs before the views of that answer are applied. No lock may
+// be held.
 func (rt *Runtime) takeNotes(entries []base.WantedCircuit, notes []base.PolicyNote) {
 	// A node before 0.8.0 ignores what needs feature level 8, and sends no list of notes.
 	isOldNode := notes == nil
