@@ -1,13 +1,18 @@
 defmodule Brama.Admission.Backup do
   @moduledoc false
   # What a circuit's process needs to begin, and to go on after a crash.
+  #
+  # Each circuit has one process in this VM. If that crashes, the policy and the options that the
+  # program has registered would be lost with it. So the process keeps a copy in an ETS table that
+  # outlasts it, and its successor begins from that copy.
 
   alias Brama.{Policy, Status}
   alias Brama.Admission.OfflineBreaker
   alias Brama.Base.{CallOptions, Name}
 
-  # `declared` says that `Brama.register/2` was called, not only a guarded function. Only a
-  # standalone circuit has `breaker`: other ones get their state from the cluster.
+  # `declared` says that `Brama.register/2` was called, not only a guarded function. `follows` says
+  # that the policy replaces the one in the cluster with each deployment. Only a standalone circuit,
+  # which has no cluster, has a `breaker`: other ones get their state from the cluster.
   defstruct [:name, :status, :policy, :options, :breaker, declared: false, follows: false]
 
   @type t :: %__MODULE__{

@@ -1,9 +1,19 @@
 defmodule Brama.Admission.Callers do
   @moduledoc false
-  # The calls that run in each process: in its dictionary, and in a table that outlasts it.
+  # Records which guarded calls run in each process.
   #
-  # A process asks once to be monitored, so a call sends no message. The circuit itself monitors
-  # probes and timed calls, so these are here only if they have a slot.
+  # The client needs that for two purposes. If a process is killed during a call, somebody else must
+  # count the end of that call. And a call must find the calls around it: for example, a guarded
+  # function starts a task, which calls the same circuit. An adaptive circuit limits how many calls
+  # run, and each takes one *slot*. The task's call must share the slot of the function.
+  #
+  # So the calls of a process are in its dictionary, and in an ETS table that outlasts it. Each call
+  # is a `Brama.Permit`. A process asks one server once to monitor it, so later calls send no
+  # message. The circuit's own process monitors some calls, such as those that can become slow.
+  # These are recorded here only if they have a slot.
+  #
+  # `Brama.available?/2` asks for admission before the call begins. The slot that it takes is *held*
+  # until that call, and is recorded here too.
 
   alias Brama.Permit
 
@@ -44,6 +54,7 @@ defmodule Brama.Admission.Callers do
     outer
   end
 
+  @doc "Ends the innermost call of this process. Takes the result of its `enter/1`."
   @spec leave([running()]) :: term()
   def leave(outer) do
     {server, starter, _} = Process.get(__MODULE__, {nil, nil, []})
@@ -65,7 +76,10 @@ defmodule Brama.Admission.Callers do
     ArgumentError -> []
   end
 
-  @doc "Notes the permit of `available?`, or `nil`, so that an exit frees its slot."
+  @doc """
+  Records that this process holds a slot from `Brama.available?/2`, or with `nil` that it no longer
+  does. The exit of the process then frees the slot.
+  """
   @spec hold(Brama.Base.Name.t(), Permit.t() | nil) :: term()
   def hold(name, permit) do
     held = Process.get(:brama_held, %{})

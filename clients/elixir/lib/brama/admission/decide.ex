@@ -1,8 +1,45 @@
 defmodule Brama.Admission.Decide do
   @moduledoc false
-  # Decides about the calls for which the gate has no final answer: calls that wait, probes, calls
-  # inside a probe, and calls under shedding or a ramp. See "Decide" and "Waits" in
-  # docs/internals/protocol.md. `Permits`, `Probes` and `Siblings` share the struct of this module.
+  # Admits, rejects or queues the calls that need the circuit's process: calls that wait, probes,
+  # calls inside a probe, and calls under shedding or a ramp. All other callers read their answer
+  # from the gate.
+  #
+  # Most calls are decided from memory, by the circuit's *view*: what a node of the cluster last
+  # told this client to do. The view says to admit all calls, to admit none, or to ask for a permit.
+  # Nine checks run in a fixed order, and the first that admits or rejects the call ends the
+  # decision. The numbers in the comments below are those of "Decide" in docs/internals/protocol.md.
+  #
+  # A call can have to wait for the cluster, but it must keep most of its time. For example, a call
+  # with a timeout of 200 ms waits for at most 20 ms for a view or for the end of a hold, and 50 ms
+  # for a permit. No such wait is longer than the acquire timeout, which is 1 s by default.
+  #
+  # Waiting callers form a queue. `enqueue/3` adds one, `serve/1` answers those that can be decided,
+  # and `waited/2` handles the end of a wait. `Permits`, `Probes` and `Siblings` share the struct of
+  # this module.
+  #
+  # Terms:
+  #   - circuit: the state of the process that each circuit has in this VM, a
+  #     `Brama.Admission.State`.
+  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
+  #     circuit's process.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
+  #     with each change of the circuit's state, and tells current calls from late ones.
+  #   - probe: a real call that tests whether the dependency is back, while the circuit is
+  #     half-open.
+  #   - permit: the cluster's permission for one probe.
+  #   - Permit: the struct that each admitted call has. Only that of a probe can also have a permit
+  #     of the cluster, in `id`.
+  #   - sibling: a call that begins together with a probe of its circuit, before that probe is
+  #     100 ms old.
+  #   - hold: calls wait for the cluster's answer, because this VM has just reported failures that
+  #     can open the circuit.
+  #   - offline breaker: the breaker in this VM that decides while the cluster cannot, or during a
+  #     suspension.
+  #   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
+  #     quorum.
+  #   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
+  #     overloaded or down.
+  #   - ramp: after a closing, the share of admitted calls rises gradually to all.
 
   alias Brama.Permit
   alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes}
@@ -13,22 +50,21 @@ defmodule Brama.Admission.Decide do
   alias Brama.Base.{Clock, Settings}
 
   # `waiting` has the callers in their order. `asking` is the request for a permit that is in
-  # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
-  # `{epoch, until}`.
+  # flight, and `granted` its answer until a caller takes it. After a refused permit, `pause` is
+  # `{epoch, until}`, and no request begins before that time.
   #
-  # At `unanswered_at`, the circuit goes offline because its requests get no answer. A call from
-  # `ask_at` on then causes another request.
+  # If the requests for permits get no answer, the offline breaker takes over at `unanswered_at`. A
+  # call from `ask_at` on then causes another request.
   #
-  # `heard` is what nodes without a quorum say about the mode.
+  # `heard` has the heard mode. `backlog` computes the `retry_after` of shed calls, and `advice`
+  # that of the calls after an open period. `waiters` make no call: they wait in
+  # `Brama.wait_ready/2`.
   #
-  # `backlog` gives shed calls their `retry_after`, and `advice` the calls after an open period.
-  #
-  # `waiters` are no callers: they wait until the circuit is ready for a call.
-  #
-  # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. In the epoch
-  # `siblings_wait_in`, the `cancellations` have shown that rejections cancel probes. Since then,
-  # `siblings` wait until the outcome `ended` of a probe is answered. The offline breaker has a mark
-  # of its own, because each of its pauses begins another epoch.
+  # The other fields are for siblings. In a group of tasks, the rejection of a sibling can cancel
+  # the probe, and `cancellations` collects the evidence for that. With evidence, `siblings_wait_in`
+  # is the current epoch. The `siblings` then wait until the cluster has answered the probe's
+  # outcome, whose number is `ended`. The offline breaker has a flag of its own for this, because
+  # each of its openings begins another epoch.
   defstruct [:waiting, :asking, :granted, :pause, :siblings_wait_in, :ended] ++
               [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}, waiters: %Waiters{}] ++
               [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
@@ -52,9 +88,11 @@ defmodule Brama.Admission.Decide do
 
   # The `retry_after` of a rejection for which the cluster has given no time, in milliseconds.
   @retry_soon 100
-  # The fields of a permit whose call counts in the totals only.
+  # The fields of a `Brama.Permit` whose call passes with a probe. Its generation is 0, so its
+  # outcome counts only in the circuit's totals, and cannot change the state.
   @beside_probe [epoch: {nil, 0, :none}, nested: true, slow_at: nil]
-  # A sibling is overdue after so many milliseconds, and so many of them pass beside a probe.
+  # A sibling that has waited so many milliseconds, or a quarter of its timeout, is overdue. Up to
+  # `@max_overdue` of those are admitted beside one probe.
   @sibling_wait 30_000
   @max_overdue 8
 
@@ -113,7 +151,10 @@ defmodule Brama.Admission.Decide do
 
   defp remind(key, time), do: time && Process.send_after(self(), {:waited, key}, Clock.left(time))
 
-  @doc "Decides about a caller without the cluster, if it has waited long enough."
+  @doc """
+  Handles the timer of the waiting caller with this key. If its time is over, the caller is admitted
+  or rejected without the cluster's answer.
+  """
   @spec waited(State.t(), integer()) :: State.t()
   def waited(%{admission: %{siblings: siblings}} = circuit, key) when is_map_key(siblings, key) do
     {caller, without} = pop_in(circuit.admission.siblings[key])
@@ -169,7 +210,10 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  @doc "Resets what a closing or a new open period ends. The gate must be up to date."
+  @doc """
+  Resets the advice after a closing or a new open period, and the evidence about siblings after a
+  closing. The gate must be up to date.
+  """
   @spec follow_gate(State.t()) :: State.t()
   def follow_gate(%{gate: gate, admission: admission} = circuit) do
     cond do
@@ -292,7 +336,7 @@ defmodule Brama.Admission.Decide do
         # An inner call passes.
         permit.slot_owner -> {true, circuit}
         view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, permit.paid))
-        # `Brama.available?/2` has drawn for this call.
+        # The call has passed the random draw already, in `Brama.available?/2`.
         permit.paid -> {true, circuit}
         true -> {:rand.uniform() < View.admitted_share(view), circuit}
       end
@@ -310,7 +354,8 @@ defmodule Brama.Admission.Decide do
   # 9. Admit.
   defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
-  # The caller gets no permit for another probe.
+  # The caller cannot be a probe. It waits if it is a sibling and siblings wait, and is otherwise
+  # rejected.
   defp refuse(circuit, key, %{permit: permit} = caller, pause) do
     probes = for probe <- Siblings.probes_beside(circuit, caller), do: probe.permit
 

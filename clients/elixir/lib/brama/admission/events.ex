@@ -2,18 +2,26 @@ defmodule Brama.Admission.Events do
   @moduledoc false
   # Makes the events of a circuit, and sends them to the subscribers that want them.
   #
-  # The registry `Brama.Subscribers` has each subscription under `{topic, connection, scope}`, with
-  # the value `{owner, wanted events, mailbox of its filter}`.
+  # A program can subscribe to the events of one circuit, of one scope, or of all circuits. For
+  # example, when `payments` opens, a subscriber gets `{:brama_event, %{event: :circuit_opened,
+  # connection: "payments", ...}}`. The public API calls a circuit's identifier its *connection*.
+  # Events of this VM's circuits also go to the handlers of telemetry.
+  #
+  # The registry `Brama.Subscribers` has each subscription under `{topic, connection, scope}`, where
+  # `nil` means any. The value is `{owner, wanted events, mailbox of its filter}`. If a subscription
+  # has a filter, its events go to that mailbox instead of the owner.
 
   alias Brama.Status
   alias Brama.Base.{Mailbox, Name, Telemetry}
 
   @with_reason [:failure, :circuit_opened, :circuit_closed, :circuit_reset]
+  # Other names by which a subscriber can ask for these events.
   @aliases %{
     registration: :connection_registered,
     circuit_half_opened: :expiry,
     connection_removed: :cleanup
   }
+  # A subscriber gets these events only if it asks for them.
   @on_request ~w(condition_change condition_updated suspension_started suspension_ended
                  wrong_requests_started wrong_requests_ended)a
 
@@ -103,8 +111,8 @@ defmodule Brama.Admission.Events do
   @spec topic(atom()) :: :success | :failure | :other
   def topic(type), do: if(type in [:success, :failure], do: type, else: :other)
 
-  # An event has the name by which the subscriber has asked for it. Only those that ask get the
-  # events of the cluster that are no transition and no removal.
+  # The name under which a subscriber gets the event, or `nil` if it does not want it. That is the
+  # name by which it has asked, such as `:state_change` for `:circuit_opened`.
   defp name(type, _data, nil) when type in @on_request, do: nil
   defp name(type, _data, nil), do: type
 

@@ -1,20 +1,31 @@
 defmodule Brama.Admission.Gate do
   @moduledoc false
-  # What a circuit publishes for its callers: its decision, and counters for outcomes that can wait.
+  # The *gate* is what a circuit's process publishes in ETS for its callers: its decision, and
+  # counters for outcomes that can wait.
   #
-  # `successes` belongs to one epoch. The circuit retires it by making it negative, so each success
-  # is either collected with its epoch or refused. `shared` lasts as long as the circuit.
+  # If each call sent a message to that process, it would be a bottleneck. So a caller reads the
+  # gate. For example, while `admit` is `:all`, 10,000 successful calls only add to an atomic
+  # counter, which the process collects for its next report. While `admit` is `:none`, callers make
+  # their rejections from the gate's `status`. With any other value they ask the process.
   #
-  # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
-  # call copies the gate, so it holds an error term only while it rejects all.
+  # An *epoch* is the time between two changes of the circuit's state, and a success must count for
+  # the epoch that has admitted it. So each epoch has its own counter `successes`. The process
+  # retires a counter by making it negative, so each success is either collected with its epoch or
+  # refused. The counters in `shared` last as long as the circuit.
   #
-  # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker. `down`
-  # says that the fleet is stopped, and `readiness` when a consumer should try its next call.
+  # Callers also ask the process in these cases:
+  #   - The process must monitor the call: see `tracks?/2`.
+  #   - The circuit is `probing`: a call tests the dependency, and the calls inside it must pass.
+  #   - The VM has stood still for seconds since the `pause` that the gate knows, so the decision
+  #     can be out of date.
+  #   - A call would be rejected at `counts_at` or later. The process must count it for
+  #     `Brama.Admission.OwnBreaker`.
   #
-  # The first rejected call tells the circuit, which tells the log. `@rejecting` has how far that
-  # message has come.
+  # `down` says that an adaptive circuit has stopped the fleet. `readiness` says when a consumer of
+  # a queue should try its next call. Each call copies the gate, so `status` has the term of an
+  # error, which can be large, only while all calls are rejected.
   #
-  # Cleanups read the gate too, so they wake no idle circuit.
+  # The cleanup of idle circuits reads the gate too, so it wakes no process.
 
   alias Brama.Status
   alias Brama.Admission.{Decide, Readiness, WorkQueue}
@@ -27,12 +38,15 @@ defmodule Brama.Admission.Gate do
   @type t :: %__MODULE__{}
 
   @retired -(2 ** 62)
+  # The indexes in `shared`.
   @counters %{rejected: 1, ignored: 2}
   @last_success 3
   @wake_at 4
   @waiting 5
   @idle_since 6
   @rejecting 7
+  # The first rejected call tells the circuit's process, which tells the log. The value at
+  # `@rejecting` says how far that message has come, and is 0 before it.
   @told_circuit 1
   @told_log 2
   @never 2 ** 62
@@ -107,7 +121,7 @@ defmodule Brama.Admission.Gate do
   @spec tracks?(t(), Decide.via()) :: boolean()
   def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
-  @doc "False if the epoch of the gate is over."
+  @doc "Counts a success. Returns false, and counts none, if the epoch of this gate is over."
   @spec count_success(t()) :: boolean()
   def count_success(gate) do
     note_success(gate)
@@ -136,6 +150,7 @@ defmodule Brama.Admission.Gate do
     :ok
   end
 
+  @doc "Counts a rejected call, and returns its error. `retry_after` is in milliseconds."
   @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
   def reject(gate, retry_after) do
     count(gate, :rejected)
@@ -152,7 +167,7 @@ defmodule Brama.Admission.Gate do
   @spec begin_rejections(t()) :: :ok
   def begin_rejections(gate), do: :atomics.put(gate.shared, @rejecting, @told_log)
 
-  @doc "Whether the log knows of rejections that are over now. Each end is true only once."
+  @doc "Whether the log must now say that calls pass again. That is true only once for each end."
   @spec end_rejections(t()) :: boolean()
   def end_rejections(gate),
     do:

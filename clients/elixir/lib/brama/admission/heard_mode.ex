@@ -1,10 +1,26 @@
 defmodule Brama.Admission.HeardMode do
   @moduledoc false
-  # What nodes without a quorum say about the mode of a circuit, if that is newer than its view.
+  # Remembers the mode of a circuit that nodes without a quorum have told.
   #
-  # Without a `revision`, they have said nothing newer. Once it is `obeyed`, `mode` replaces the
-  # mode of the view, also if it is `nil`. The calls of a circuit that begins offline wait for
-  # these nodes until `awaited_until`.
+  # A *mode* is an operator's order to reject all calls of a circuit (`forced_open`), or to admit
+  # all. A client normally learns it from a *view*, the message in which a node says what to do with
+  # a circuit. The client ignores the views of a node without a quorum, because they can be out of
+  # date. But an old order is better than none, so the client remembers the mode of such a view: the
+  # *heard mode*.
+  #
+  # For example, an operator forces a circuit open for an hour, and then two of the three nodes
+  # fail. A VM that starts now gets no valid view, and would call the dependency. The third node
+  # still tells it the mode, so it rejects calls for the rest of the hour.
+  #
+  # The client obeys a heard mode only if it finds no quorum: each node has answered without one or
+  # has failed, a call's wait for a view has run out, or the client is offline. Of two views, the
+  # one with the higher *revision* is newer. A newer view without a mode lifts the known mode.
+  #
+  # `revision` is `nil` while these nodes have said nothing newer than the circuit's own view. Once
+  # the struct is `obeyed`, `mode` replaces the mode of that view, also if it is `nil`. The calls of
+  # a circuit that begins offline wait for these nodes until `awaited_until`.
+  #
+  # See "Modes without a quorum" in docs/internals/protocol.md.
 
   alias Brama.Status
   alias Brama.Admission.View
@@ -14,7 +30,11 @@ defmodule Brama.Admission.HeardMode do
 
   @type t :: %__MODULE__{}
 
-  @doc "An equal revision keeps the known end, because the time of such a node can stand still."
+  @doc """
+  Takes the view `wire` of a node without a quorum, if it is the newest so far. `own` is the
+  circuit's current view. A view with an equal revision does not move the known end of the mode,
+  because the clock of such a node can stand still.
+  """
   @spec hear(t(), String.t(), map(), View.t()) :: t()
   def hear(heard, cluster_id, wire, own) do
     view = View.parse(wire)
@@ -24,15 +44,15 @@ defmodule Brama.Admission.HeardMode do
       else: heard
   end
 
-  @doc "The client has found no node with a quorum."
+  @doc "Lets the heard mode decide, because the client has found no node with a quorum."
   @spec obey(t()) :: t()
   def obey(heard), do: %{heard | obeyed: heard.revision != nil}
 
-  @doc "Each node has answered or failed, or the time for that is over."
+  @doc "Ends the wait for the nodes, and obeys: each has answered or failed, or the time is over."
   @spec surveyed(t()) :: t()
   def surveyed(heard), do: obey(%{heard | awaited_until: nil})
 
-  @doc "A view with a quorum has come."
+  @doc "Forgets the heard mode for a view with a quorum, unless that view is older."
   @spec replace(t(), String.t(), View.t()) :: t()
   def replace(%{cluster_id: id, revision: known} = heard, id, view)
       when known != nil and view.revision < known,

@@ -1,13 +1,32 @@
 defmodule Brama.Admission.Load do
   @moduledoc false
-  # Counts and limits the running calls of a circuit: "Limit" in docs/internals/protocol.md.
+  # Counts the running calls of an adaptive circuit, and applies its limit.
   #
-  # Time passes in spans of the view's `max_call_ms`. `young` counts the calls that began in this
-  # span, and `old` those of the span before. Older calls are forgotten. `last` has the figures of
-  # the latest calls. Callers change these atomics themselves, through a slot.
+  # An overloaded dependency recovers only if fewer calls run at a time. So the cluster can give
+  # each client of an adaptive circuit a *limit*, as a part of the circuit's *view* (what a node
+  # tells the client to do). To find that limit, the cluster needs each client's *load*: how many
+  # calls run, how long the last success took, and which timeout calls have. If no call states a
+  # timeout, the duration of the last call that timed out serves as a guess.
   #
-  # An inner call has a slot owner, and gets a slot without a counter. So it is timed, but does not
-  # count as running.
+  # A call must pass three checks of the limit:
+  #   - `share`: it passes with this probability.
+  #   - `running`: it needs a free *slot*, and each running call takes one. A limit of 2.4 gives 3
+  #     slots with a probability of 0.4, and otherwise 2. That rounding is drawn again when a call
+  #     ends, so that asking again gains nothing.
+  #   - `rate`: it takes a token from a bucket that gains so many tokens a second. A rate of 0 turns
+  #     this check off.
+  #
+  # A call that never ends must not keep its slot. So time passes in spans of the limit's
+  # `max_call_ms`. `young` counts the calls that began in this span, and `old` those of the span
+  # before. With a span of 2 s, a call that never ends is forgotten after 2 to 4 s. `last` has the
+  # figures of the latest calls.
+  #
+  # These three are atomics, which callers change without a message. Each admitted call has a
+  # `Brama.Permit`, whose `slot` is `{its counter, last}`. A call inside another call of the same
+  # circuit shares the slot of that *slot owner*. It gets `nil` as its counter, so it is timed, but
+  # does not count as running.
+  #
+  # See "Limit" in docs/internals/protocol.md.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Base.Clock
@@ -20,6 +39,7 @@ defmodule Brama.Admission.Load do
   @indexes %{ends: 1, success_us: 2, timeout_ms: 3, timed_out_ms: 4}
   @range 2 ** 32 - 1
 
+  @doc "Applies a new view. Returns `nil` if that neither asks for the load nor has a limit."
   @spec follow(t() | nil, Brama.Admission.View.t()) :: t() | nil
   def follow(load, view) do
     if view.report["load"] || view.limit do
@@ -34,10 +54,16 @@ defmodule Brama.Admission.Load do
     %__MODULE__{young: counter(), old: counter(), last: last, young_since: now, filled_at: now}
   end
 
-  @doc "Takes a token if the call passes, unless `Brama.available?/2` has `paid?` for it."
+  @doc """
+  Whether a call passes the three checks. A call that passes takes a token.
+
+  `paid?` says that the caller has asked `Brama.available?/2` first, which has passed the share and
+  taken the token. Such a call only needs a free slot.
+  """
   @spec admit(t(), boolean()) :: {boolean(), t()}
   def admit(%{limit: limit} = load, paid?) do
     load = advance(load)
+    # A number from 0 to 1 that looks random, and changes only when a call ends.
     rounding = :erlang.phash2({load.last, get(load, :ends)}, @range) / @range
     free? = running(load) < max(1, floor(limit["running"] + rounding))
 
@@ -49,6 +75,7 @@ defmodule Brama.Admission.Load do
   @spec slot(t() | nil) :: slot()
   def slot(load), do: load && {load.young, load.last}
 
+  @doc "Counts an admitted call as running, notes its timeout, and puts the slot into its permit."
   @spec begin(Permit.t(), slot()) :: Permit.t()
   def begin(permit, nil), do: permit
 
@@ -64,6 +91,7 @@ defmodule Brama.Admission.Load do
   @spec own_slot?(Permit.t()) :: boolean()
   def own_slot?(permit), do: match?({running, _} when running != nil, permit.slot)
 
+  @doc "Frees the slot of a call, and notes the duration of a success or a timeout."
   @spec finish(Permit.t(), Outcome.t() | nil) :: :ok
   def finish(%{slot: nil}, _outcome), do: :ok
 
@@ -93,6 +121,10 @@ defmodule Brama.Admission.Load do
 
   def timed(outcome, _permit), do: outcome
 
+  @doc """
+  States the load in each item (entry) of a report. The number is the probability with which the
+  client samples a success for an early report.
+  """
   @spec state(t() | nil, [{term(), map()}], number()) :: {[{term(), map()}], t() | nil}
   def state(nil, items, _share), do: {items, nil}
 

@@ -1,12 +1,31 @@
 defmodule Brama.Admission.OfflineBreaker do
   @moduledoc false
-  # The breaker that decides without a cluster: consecutive failures, one rate and one probe.
+  # The breaker that decides without the cluster. A standalone client, which has no cluster, always
+  # uses it.
   #
-  # `rules` are an effective policy. Offline, they also have `rate`, `min_calls`, `window`,
-  # and in `classes` the limits of the classes that have counts of their own. `runs` has the counts.
+  # Calls need a guard also while the cluster cannot decide. So each circuit can fall back on a
+  # classic breaker in this VM, the *offline breaker*. It also decides during a *suspension*, in
+  # which the cluster tells this client to reject its own calls because only they fail.
   #
-  # The breaker is `inherited` if a view, a hold or a suspension has opened it. `siblings_wait` says
-  # that the siblings of its probes wait. Both last until the breaker closes.
+  # For example, with the built-in policy, 5 failures in a row open the breaker for 60 s. It is then
+  # half-open, and admits one call as a *probe* of the dependency. A success of the probe closes the
+  # breaker, and a failure opens it again. If the probe has not ended after 30 s, another call may
+  # probe.
+  #
+  # `rules` are a policy with all defaults filled in. They can also have a failure rate (`rate`,
+  # `min_calls` and `window`). A *class* is a kind of failure, such as "503". The classes in
+  # `rules.classes` have limits of their own, and `runs` has their failures in a row. `failures`
+  # counts all others. Each change of the state gives the breaker a new `generation`, which tells
+  # current calls from earlier ones.
+  #
+  # Two flags last until the breaker closes:
+  #   - `inherited`: something else than its own count has opened it, such as the last known state
+  #     of the shared circuit. `Brama.Admission.OwnBreaker` then says how long it stays open after a
+  #     failed probe.
+  #   - `siblings_wait`: calls that begin together with a probe wait for its end, because their
+  #     rejection has been seen to cancel probes.
+  #
+  # See "Offline" in docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.Window
@@ -23,7 +42,7 @@ defmodule Brama.Admission.OfflineBreaker do
   @spec new(map(), non_neg_integer()) :: t()
   def new(rules, failures), do: enter(%__MODULE__{rules: rules, failures: failures}, :closed)
 
-  @doc "`expiry` replaces the rules for this opening."
+  @doc "Opens the breaker. `expiry` is the open period, or `nil` for that of the rules."
   @spec open(t(), non_neg_integer() | :never | nil) :: t()
   def open(breaker, expiry \\ nil) do
     openings = if breaker.state == :open, do: breaker.openings, else: breaker.openings + 1
@@ -37,6 +56,7 @@ defmodule Brama.Admission.OfflineBreaker do
   @spec reset(t()) :: t()
   def reset(breaker), do: close(%{breaker | failures: 0})
 
+  @doc "Makes the breaker half-open if its open period has passed."
   @spec expire(t()) :: t()
   def expire(breaker),
     do: if(Clock.passed?(open_until(breaker)), do: enter(breaker, :half_open), else: breaker)
@@ -58,6 +78,7 @@ defmodule Brama.Admission.OfflineBreaker do
 
   def period(breaker), do: breaker.expiry || breaker.rules.expiry
 
+  @doc "Counts an outcome, which can open or close the breaker."
   @spec record(t(), Outcome.t()) :: t()
   def record(%{state: :half_open} = breaker, %{kind: :successes}), do: reset(breaker)
 

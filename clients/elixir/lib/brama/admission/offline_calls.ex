@@ -1,8 +1,22 @@
 defmodule Brama.Admission.OfflineCalls do
   @moduledoc false
-  # What a circuit has seen offline. With it, the cluster can end an outage without a call.
+  # Tells the cluster of a recovery that this VM has seen without it.
   #
-  # The struct has a `generation` while its item waits for a report.
+  # A client is *offline* while it cannot reach the cluster. A breaker in this VM then decides, and
+  # tests the dependency with single calls, its *probes*. The cluster sees none of that. If the
+  # calls end before the cluster returns, nothing would tell it of a recovery, and the circuit would
+  # stay down. So the client remembers what it has seen, and reports that once, as an extra *item*
+  # (an entry of a report). The cluster can count that item as a successful probe.
+  #
+  # For example, the last failure ends at 0 s, a successful probe begins at 5 s, and 16 more calls
+  # succeed. At 9 s the client is online again, and the node's *view* of the circuit says that it is
+  # still open. The item then has a failure age of 9 s, a probe age of 4 s, and 17 successes. It
+  # names the view's *generation*, the number of the circuit's current state. No item is sent if the
+  # circuit is closed, or if an operator has overruled it with a *mode*.
+  #
+  # The struct has a `generation` only while its item waits for a report.
+  #
+  # See "Report an offline probe" in docs/internals/protocol.md.
 
   alias Brama.Admission.{Outcomes, View}
   alias Brama.Base.Clock
@@ -19,14 +33,16 @@ defmodule Brama.Admission.OfflineCalls do
   @spec failure(t()) :: t()
   def failure(calls), do: %{calls | failure_ended: Clock.now(), successes: 0}
 
-  @doc "Successes count from the first successful probe on, or since a later failure."
+  @doc "Counts successes, but only after a successful probe. A failure sets the count back to 0."
   @spec successes(t(), non_neg_integer()) :: t()
   def successes(%{probe_began: began, generation: nil} = calls, count) when began != nil,
     do: %{calls | successes: min(calls.successes + count, @max_successes)}
 
   def successes(calls, _count), do: calls
 
-  @doc "The circuit is online again, with this view."
+  @doc """
+  The circuit is online again. Makes the item due if the view needs it, or else forgets all.
+  """
   @spec online(t(), View.t()) :: t()
   def online(calls, view) do
     if view.admit in [:none, :ask] and view.mode == nil and not empty?(calls),

@@ -1,13 +1,43 @@
 defmodule Brama.Admission.Outcomes do
   @moduledoc false
-  # The outcomes of a circuit that wait for their report, as items of the protocol, newest first.
+  # Keeps the outcomes of one circuit until they are reported.
+  #
+  # A client does not report each call. It adds outcomes up in *items*, the entries of a report. An
+  # item has counts, from which the cluster can still tell failures in a row. For example, the calls
+  # F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes, with 2
+  # leading failures, 1 trailing failure, and at most 3 failures in a row.
+  #
+  # A new item begins for another generation, for a probe, and for a failure whose class has another
+  # rule. From 64 items on, failures are no longer kept apart. At 128, an outcome that fits into no
+  # item is `dropped`. The list has the newest item first.
+  #
+  # Old failures must not open a circuit that has recovered. So the items that began before the
+  # argument `cutoff` will count in the totals only, and newer outcomes begin another item.
   #
   # `period` is an item with the calls of the current generation since the last regular report.
-  # Items that began before `cutoff` count in the totals only, so they get no newer outcomes.
+  # Early reports have more than their share of failures, so the cluster computes rates only from
+  # the period. It travels in the field `sample`.
   #
-  # The reason of an item can be a `Brama.Outcome.Reason`, which holds an error of any size. Only
-  # the newest items keep their errors. The `facts` of an item are pairs of a key and an entry,
-  # newest first.
+  # The reason of an item can be a `Brama.Outcome.Reason`, which holds an error of any size. So only
+  # the newest 8 items keep their errors, and older ones keep the text. The `facts` of an item are
+  # pairs of a key and an entry, newest first.
+  #
+  # Terms:
+  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+  #     and when to report them.
+  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
+  #     fleet. A call belongs to the generation that has admitted it.
+  #   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+  #     counts only there, and cannot change the state.
+  #   - probe: a real call that tests whether the dependency is back, while the circuit is
+  #     half-open.
+  #   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+  #     class.
+  #   - facts: what the client reads from an error, such as its status and its code.
+  #   - regular report: the report of all waiting outcomes, about once a second.
+  #   - early report: a report that is sent at once, because an outcome can change a decision.
+  #
+  # See "Items" in docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.View
@@ -28,6 +58,9 @@ defmodule Brama.Admission.Outcomes do
   @max_facts_bytes 4_096
   @max_count 1_000_000_000
 
+  @doc """
+  Adds an outcome, which can stand for many equal calls, to an item that fits or to a new one.
+  """
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
   def add(outcomes, %{count: count} = outcome, view, cutoff) when count > @max_count do
     sampled = min(outcome.sampled, @max_count)
@@ -117,6 +150,9 @@ defmodule Brama.Admission.Outcomes do
     end
   end
 
+  # `summary` and `classes` count a slow call when it becomes slow, and any other at its end.
+  # `results` and `result_classes` count each call at its end. `consecutive` has the calls that
+  # count for failures in a row: in a large fleet, only a random share of them.
   defp item(%{generation: generation, permit_id: id}) do
     [:summary, :classes, :results, :result_classes, :consecutive, :details]
     |> Map.from_keys(%{})

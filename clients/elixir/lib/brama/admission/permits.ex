@@ -1,13 +1,42 @@
 defmodule Brama.Admission.Permits do
   @moduledoc false
-  # The permits that a half-open circuit gets from the cluster: "Probes" in
-  # docs/internals/protocol.md. A circuit has one request in flight, and keeps one granted permit.
+  # Asks the cluster for permits, and keeps a granted one until a call takes it. A circuit has at
+  # most one request in flight.
+  #
+  # A half-open circuit tests its dependency with a real call, the *probe*. A fleet of 1,000 clients
+  # must not send 1,000 probes. So a client first asks the cluster for a *permit*, and by default
+  # the cluster gives out one at a time. A refusal states a pause, during which the client rejects
+  # calls without asking.
+  #
+  # A permit can arrive after its caller has left. For example, a call with a timeout of 20 ms waits
+  # for only 5 ms, and the answer takes 8 ms. The client then keeps the permit for the next call, or
+  # such calls would never probe. If no call takes it in time, the client gives it back, by
+  # reporting it with the outcome "ignored".
+  #
+  # If the requests get no answer for 3 s (by default), this circuit alone goes *offline*: a breaker
+  # in this VM decides. Calls still cause a request, at most one a second, but do not wait for it.
+  #
+  # Terms:
+  #   - circuit: the state of the process that each circuit has in this VM, a
+  #     `Brama.Admission.State`.
+  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+  #     and when to report them.
+  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
+  #     fleet. A call belongs to the generation that has admitted it.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
+  #     with each change of the circuit's state, and tells current calls from late ones.
+  #
+  # See "Probes" in docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.{Recorder, State}
   alias Brama.Base.{Clock, Settings, Wire}
 
-  @typedoc "The answer to a request for a permit: the generation, or the pause after a refusal."
+  @typedoc """
+  The answer to a request. `:probe` grants a permit, and `:admitted` admits the call without one.
+  Both have the generation. `:refused` has the pause in milliseconds. After `:unknown` the cluster
+  may have granted the permit, and after `:not_applied` it has not.
+  """
   @type answer :: {:probe | :admitted | :refused, integer()} | :unknown | :not_applied
 
   # The milliseconds after a request without an answer, until a waiting call causes the next one.
@@ -15,7 +44,10 @@ defmodule Brama.Admission.Permits do
   # The same pause for a circuit that is offline because its requests get no answer.
   @unanswered_pause 1_000
 
-  @doc "Whether a circuit without answers must ask again, although no call waits for the permit."
+  @doc """
+  Whether a circuit that is offline for lack of answers must ask again, because a call has come
+  since its pause ended. No call waits for that request.
+  """
   @spec asks_alone?(State.t()) :: boolean()
   def asks_alone?(%{local: :unanswered, offline: false, admission: %{asking: nil}} = circuit),
     do: circuit.active_at >= circuit.admission.ask_at

@@ -1,24 +1,38 @@
 defmodule Brama.Admission.Readiness do
   @moduledoc false
-  # Says when this VM should try its next call: "Readiness" in docs/internals/protocol.md.
+  # Says when this VM should try its next call.
   #
   # A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit
   # to close: only a call shows that the dependency is back, and a fleet that waits makes none. So
-  # each pause ends by the time or by a view. The circuit is then *ready*.
+  # each pause ends after a time, or with a new *view* (a node's message about the circuit). The
+  # circuit is then *ready*.
   #
   # An open circuit rejects all calls, so its pause is the rest of the open period. A half-open
-  # circuit and a stop admit some calls, and the VM cannot know which. They are ready until they
-  # reject a call. That rejection begins a short pause, the *backoff*.
+  # circuit admits some calls, and so does an adaptive circuit that has *stopped* the fleet because
+  # its dependency is down. The VM cannot know which calls will pass. So these circuits are ready
+  # until they reject a call. That rejection begins a short pause, the *backoff*: its time to retry,
+  # but at least 0.5 s and at most 5 s.
   #
-  # The circuit publishes its readiness in the gate, so a question sends no message.
+  # For example, a circuit that stays open for 40 s more is ready in 40 s. A stopped circuit is
+  # ready now. If it then rejects a call with a time to retry of 3 s, it is ready in 3 s.
+  #
+  # The circuit's process publishes its readiness in the *gate*, a row in ETS. So a question sends
+  # no message.
+  #
+  # See "Readiness" in docs/internals/protocol.md.
 
   alias Brama.Admission.{OfflineBreaker, State}
   alias Brama.Base.Clock
 
   @typedoc """
-  A circuit is ready if this is `nil`. A `:breaker` rejects until its deadline, and a `:view` until
-  the next one. `:offline` is the setting that rejects all calls. A `:backoff` has its end in
-  atomics, which callers write. Each cause gets new ones, so a late write has no effect.
+  What the next call must wait for:
+    - `nil`: nothing. The circuit is ready.
+    - `:offline`: the client has lost the cluster, and is set to reject all calls then.
+    - `{:breaker, until}`: the breaker that decides without the cluster is open until that time.
+    - `{:view, until}`: the view rejects all calls, and does so even after that time until the next
+      view comes.
+    - `{:backoff, cause, atomics}`: rejected callers write the end of the backoff into the atomics.
+      Each cause gets new ones, so a late write has no effect.
   """
   @type t ::
           nil

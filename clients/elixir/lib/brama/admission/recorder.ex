@@ -1,7 +1,51 @@
 defmodule Brama.Admission.Recorder do
   @moduledoc false
-  # Counts the outcomes of a circuit, and decides when they are reported and when calls wait:
-  # "When to report" and "Hold" in docs/internals/protocol.md.
+  # Counts the outcomes of a circuit, decides when they are reported, and begins holds.
+  #
+  # One request for each call would overload the cluster, but a failure must reach it quickly. So
+  # most outcomes wait for the *regular report*, about once a second. An outcome that can change a
+  # decision causes an *early report* at once. The node says which outcomes these are. For example,
+  # 500 successes in a second cause one report, and a failure after them can cause another at once.
+  #
+  # In a large fleet, stray failures would seem to come in a row if only they were reported early.
+  # There the node asks the client to *sample* a random share of its calls, such as 1 %, both
+  # successes and failures. Sampled calls are reported early, and only they count for failures in a
+  # row.
+  #
+  # A report takes milliseconds, in which a busy VM could send many more calls to a dead dependency.
+  # So when its own failures are enough to open the circuit, the client reports them at once, and
+  # new calls wait for the cluster's answer. This wait is the *hold*.
+  #
+  # For example, the policy opens the circuit after 5 failures in a row. The fifth failure of this
+  # VM begins a hold. The answer comes 4 ms later. If the circuit has opened, the waiting calls are
+  # rejected, and otherwise they run. If no answer comes within the acquire timeout (1 s by
+  # default), a breaker in this VM opens, and decides until the answer comes.
+  #
+  # Two other outcomes begin a hold too, because they can change the state at once: that of a
+  # probe, and a failure with a time to retry if the policy obeys such times.
+  #
+  # Terms:
+  #   - circuit: the state of the process that each circuit has in this VM, a
+  #     `Brama.Admission.State`.
+  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
+  #     circuit's process.
+  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+  #     and when to report them.
+  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
+  #     fleet. A call belongs to the generation that has admitted it.
+  #   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+  #     counts only there, and cannot change the state.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
+  #     with each change of the circuit's state, and tells current calls from late ones.
+  #   - item: the part of a report that has outcomes of one circuit and one generation.
+  #   - probe: a real call that tests whether the dependency is back, while the circuit is
+  #     half-open.
+  #   - offline breaker: the breaker in this VM that decides while the cluster cannot, or during a
+  #     suspension.
+  #   - own breaker: a model of the breaker that this VM would have without Brama. It only says when
+  #     that breaker would probe.
+  #
+  # See "When to report" and "Hold" in docs/internals/protocol.md.
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
@@ -9,7 +53,7 @@ defmodule Brama.Admission.Recorder do
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
   defstruct [
-    # During a hold, calls wait until the outcome with the number `mark` is answered.
+    # During a hold, calls wait until the cluster has answered the outcome with the number `mark`.
     :hold,
     # The reporter knows that an early report waits: :can_wait or :urgent.
     :due,
@@ -20,7 +64,8 @@ defmodule Brama.Admission.Recorder do
     # The `Brama.Outcome.Reason` of the last failure while it has no text. Meanwhile, the status has
     # the text of an earlier failure.
     :unprepared,
-    # The failures of `Brama.Admission.Recorder.Repeats`, as one outcome.
+    # The failures that the fast path `Brama.Admission.Recorder.Repeats` has counted, as one
+    # outcome.
     :repeats,
     :load,
     outcomes: %Outcomes{},
@@ -30,9 +75,11 @@ defmodule Brama.Admission.Recorder do
     window: %{},
     # Consecutive failures by rule: how many, since when, and how many of them were not sampled.
     runs: %{},
-    # The share of sampled successes, and how many precede the next sample.
+    # The share of successes that are sampled, and how many pass before the next sampled one.
     sampling: {1, 0},
+    # The next success causes an early report.
     next_success: false,
+    # The next report counts as a regular one, although it comes before its time.
     regular: false,
     # Outcomes are numbered, so that a flush knows when it is done.
     recorded: 0,
@@ -70,7 +117,10 @@ defmodule Brama.Admission.Recorder do
     |> record(outcome, gate.epoch)
   end
 
-  @doc "Updates the gate, and tells it which success cannot wait."
+  @doc """
+  Writes the circuit's decision into the gate. Also sets after how many successes callers must wake
+  the circuit's process, because a report can then be due.
+  """
   @spec publish(State.t()) :: State.t()
   def publish(%{gate: old, view: view} = circuit) do
     epoch = State.epoch(circuit)
@@ -216,7 +266,10 @@ defmodule Brama.Admission.Recorder do
 
   defp count_offline(circuit, _outcome), do: circuit
 
-  @doc "The view is current. Reports what the circuit has seen offline, also for a waiting flush."
+  @doc """
+  The cluster decides again. If it must learn of the calls that the circuit has seen offline, this
+  asks for a report, and lets a waiting flush wait for that too.
+  """
   @spec online(State.t()) :: State.t()
   def online(%{reports: reports} = circuit) do
     case OfflineCalls.online(reports.offline, circuit.view) do
@@ -234,8 +287,8 @@ defmodule Brama.Admission.Recorder do
   def forget_offline(circuit), do: put_in(circuit.reports.offline, %OfflineCalls{})
 
   @doc """
-  Tells subscribers of an outcome. One that changes the state has only the event of the transition.
-  With a cluster, the end of the hold shows whether it has.
+  Tells subscribers of an outcome. An outcome that changes the state gets only the event of that
+  change. So the event of one that begins a hold waits until the cluster's answer shows which it is.
   """
   @spec announce(State.t(), atom(), Outcome.t(), State.t()) :: {[Telemetry.event()], State.t()}
   def announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
@@ -256,6 +309,10 @@ defmodule Brama.Admission.Recorder do
     end
   end
 
+  @doc """
+  Counts an outcome for the next report and for the offline breaker. The tuple is the epoch in which
+  its call was admitted.
+  """
   @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
   def record(circuit, outcome, {cluster_id, generation, local_generation}) do
     generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
@@ -305,7 +362,7 @@ defmodule Brama.Admission.Recorder do
 
   defp record_locally(circuit, outcome), do: OfflineBreaker.record(circuit.breaker, outcome)
 
-  @doc "The length of an open period that begins now, by the breaker that this VM would have alone."
+  @doc "The length of an open period that begins now, as the own breaker says."
   @spec own_period(State.t()) :: non_neg_integer() | :never
   def own_period(circuit),
     do: OwnBreaker.period(circuit.reports.own, circuit.view.offline, Clock.now())
@@ -314,7 +371,9 @@ defmodule Brama.Admission.Recorder do
   def open_own(circuit),
     do: update_in(circuit.reports.own, &OwnBreaker.open(&1, circuit.view.offline, Clock.now()))
 
-  @doc "Counts a call that the circuit itself rejects for its own breaker."
+  @doc """
+  Counts a rejected call for the own breaker, unless a mode, shedding or a ramp is the cause.
+  """
   @spec count_rejection(State.t()) :: State.t()
   def count_rejection(circuit) do
     if circuit.gate.admit != :share and counts_rejection?(circuit),
@@ -427,7 +486,8 @@ defmodule Brama.Admission.Recorder do
     if share == old, do: circuit, else: put_in(circuit.reports.sampling, {share, gap(share)})
   end
 
-  # Successes arrive in bulk. So this draws the gaps between samples, not a number for each call.
+  # Successes arrive as counts. So this draws the gaps between sampled calls, and not a number for
+  # each call.
   defp samples(calls, gap, _share, sampled) when calls <= gap, do: {sampled, gap - calls}
 
   defp samples(calls, gap, share, sampled),
@@ -505,14 +565,17 @@ defmodule Brama.Admission.Recorder do
   def give_up(%{reports: reports} = circuit),
     do: {Outcomes.count(reports.outcomes.items), put_in(circuit.reports.outcomes, %Outcomes{})}
 
-  @doc "Applies what a view of the stream asks for: the next success, and the share of samples."
+  @doc """
+  Applies what a view from the node's stream asks for: an early report of the next success, and the
+  share of calls to sample.
+  """
   @spec obey_stream(State.t()) :: State.t()
   def obey_stream(circuit) do
     asked? = circuit.view.report["next_success"] == true
     draw(update_in(circuit.reports.next_success, &(&1 or asked?)))
   end
 
-  @doc "The outcomes so far count in the totals only."
+  @doc "Lets all outcomes so far count in the totals only, as after a recovery."
   @spec outdate(State.t()) :: State.t()
   def outdate(circuit), do: put_in(circuit.reports.outdated, Clock.stamp())
 
@@ -542,7 +605,7 @@ defmodule Brama.Admission.Recorder do
       else: circuit
   end
 
-  @doc "The circuit's part of a batch, or `nil`."
+  @doc "Removes the circuit's part of the next report. That is `nil` if there is nothing to send."
   @spec take(State.t(), boolean()) :: {map() | nil, State.t()}
   def take(%{reports: reports} = circuit, regular?) do
     {items, outcomes} =

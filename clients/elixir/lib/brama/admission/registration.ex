@@ -1,15 +1,27 @@
 defmodule Brama.Admission.Registration do
   @moduledoc false
   # What this VM has told the cluster about the policy of a circuit, and what it has logged of the
-  # answers: "Register" in docs/internals/protocol.md.
+  # answers.
+  #
+  # The cluster counts the calls of a circuit only after a client has *registered* it, with the
+  # policy that the program declares. Until then the circuit is *missing*.
+  #
+  # An existing circuit keeps its policy, unless the declared policy *follows the deployment*. Then
+  # the policy of the newest process wins. For example, a rollout changes `max_attempts` from 5 to
+  # 10. The first new process sets 10, and a process that started earlier cannot set 5 again.
+  #
+  # If a declared policy does not apply, the node's answer has a *note* that says why. The client
+  # logs each kind of note once for a circuit.
+  #
+  # See "Register" in docs/internals/protocol.md.
 
   alias Brama.{Log, Policy}
   alias Brama.Admission.State
   alias Brama.Base.Name
 
   # `answered` says that the cluster has answered a registration since the circuit was missing.
-  # `found` is the policy of the first view. `noted` has the kinds of the notes in the log.
-  # `metadata` has the texts that a registration sends.
+  # `found` is the policy that the circuit had when this VM first saw it. `noted` has the kinds of
+  # the notes in the log. `metadata` has the labels that a registration sends.
   defstruct [:found, :metadata, answered: false, noted: []]
 
   @type t :: %__MODULE__{
@@ -19,10 +31,14 @@ defmodule Brama.Admission.Registration do
           noted: [String.t()]
         }
 
-  # What a node before 0.8.0 drops without a word.
+  # A node before 0.8.0 ignores these options and sends no note, so the client makes that note
+  # itself.
   @new_options [:follow_deployment, :adaptive]
 
-  @doc "The field `register`. Only the first registration follows the deployment."
+  @doc """
+  The field `register` of a request. It asks to follow the deployment only until the cluster has
+  answered once.
+  """
   @spec message(State.t()) :: map()
   def message(%{policy: policy, follows: follows} = circuit) do
     wire = Policy.to_wire(policy)
@@ -34,7 +50,10 @@ defmodule Brama.Admission.Registration do
     }
   end
 
-  @doc "Completes a `WantedCircuit` for one attempt."
+  @doc """
+  Adds the age of this VM to a registration that follows the deployment, for one attempt to send it.
+  By that age, the cluster tells newer processes from older ones.
+  """
   @spec with_age(map()) :: map()
   def with_age(%{register: %{follow: true}} = wanted) do
     age = System.monotonic_time() - :erlang.system_info(:start_time)
@@ -43,7 +62,10 @@ defmodule Brama.Admission.Registration do
 
   def with_age(wanted), do: wanted
 
-  @doc "Follows the views of the answer to `register`. A node before 0.8.0 has no `notes`."
+  @doc """
+  Takes the answer to `register`, after the circuit's state in it is applied, and logs its notes.
+  `notes` is `nil` from a node before 0.8.0.
+  """
   @spec answer(State.t(), map(), [map()] | nil) :: State.t()
   def answer(circuit, register, notes) do
     answered? = circuit.view.admit != :missing and register.follow == circuit.follows
@@ -51,7 +73,8 @@ defmodule Brama.Admission.Registration do
     Enum.reduce(notes || notes_of_old_node(circuit, register), circuit, &log_once/2)
   end
 
-  # Later registrations of a policy that follows do not say so, so `kept` means nothing.
+  # Only the first registration asks to follow the deployment. The node can answer the later ones
+  # with the note `kept`, which then means nothing.
   defp log_once(%{"kind" => "kept"}, %{follows: true} = circuit), do: circuit
 
   defp log_once(%{"kind" => kind, "text" => text}, %{registration: %{noted: noted}} = circuit) do

@@ -1,6 +1,29 @@
 defmodule Brama.Admission.Running do
   @moduledoc false
-  # The calls that a circuit monitors, and what the end of each call counts as.
+  # The calls that a circuit's process monitors, and what the end of each call counts as.
+  #
+  # Some calls need watching while they run. A probe must end even if its process is killed, or no
+  # other call could test the dependency. A call that hangs must count as slow before it ends: if
+  # the policy's time for slow calls is 2 s, a timer counts it after 2 s. So the circuit monitors
+  # probes, calls that can become slow, and calls whose end the program reports by hand.
+  #
+  # A timeout is not the dependency's fault if this VM has used up the time. *Lost time* is the
+  # call's wait for admission, plus the *stalls* in which the VM did not run. For example, a call
+  # that times out after 2 s counts as a failure after a stall of 300 ms, and is ignored after one
+  # of 1.2 s.
+  #
+  # Terms:
+  #   - circuit: the state of the process that each circuit has in this VM, a
+  #     `Brama.Admission.State`.
+  #   - Permit: the struct that each admitted call has. Only that of a probe can also have a permit
+  #     of the cluster, in `id`.
+  #   - probe: a real call that tests whether the dependency is back, while the circuit is
+  #     half-open.
+  #   - permit: the cluster's permission for one probe.
+  #   - overdue sibling: a call that began together with a probe, and has waited too long for that
+  #     probe's end.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
+  #     with each change of the circuit's state, and tells current calls from late ones.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
@@ -8,9 +31,11 @@ defmodule Brama.Admission.Running do
   alias Brama.Base.{Clock, Telemetry}
   alias Brama.Outcome.{Classifier, Failure}
 
-  # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
-  # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
-  # A probe has in `passed` the monitors of the overdue siblings that it has let pass.
+  # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes. A
+  # probe has in `passed` the monitors of the overdue siblings that were admitted beside it.
+  #
+  # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit. That
+  # shows that the client cannot recognize the calls inside its probes.
   defstruct [:nests_in, calls: %{}, probes: []]
 
   @type t :: %__MODULE__{}
@@ -25,7 +50,9 @@ defmodule Brama.Admission.Running do
       else: circuit
   end
 
-  @doc "A guarded call takes the probe of `available?`."
+  @doc """
+  `Brama.available?/2` was admitted as a probe. The guarded call that follows takes it over.
+  """
   @spec adopt(State.t(), reference(), Decide.caller()) :: State.t()
   def adopt(%{running: %{calls: calls}} = circuit, monitor, request)
       when is_map_key(calls, monitor) do
@@ -41,7 +68,10 @@ defmodule Brama.Admission.Running do
   defp time(permit),
     do: Process.send_after(self(), {:slow, permit.monitor}, Clock.left(Permit.slow_at(permit)))
 
-  @doc "A monitored call has passed the limit for slow calls, unless the VM has stalled."
+  @doc """
+  Handles the timer of a monitored call. Counts the call as slow, or sets the timer again if a stall
+  has used up a part of its time.
+  """
   @spec slow(State.t(), reference()) :: State.t()
   def slow(circuit, monitor) do
     call = circuit.running.calls[monitor]
@@ -101,7 +131,9 @@ defmodule Brama.Admission.Running do
     paused? = Permit.paused?(permit)
     if outcome.kind == :successes, do: Gate.note_success(circuit.gate)
 
-    # A success meanwhile shows that the slots of a pool are held by calls that get answers.
+    # Two kinds of timeouts are ignored. One is explained by lost time. The other is a wait for a
+    # connection of a pool while another call has succeeded: the pool is busy, and the dependency
+    # works.
     excused? =
       (outcome.class == "timeout" and Permit.delayed?(permit)) or
         (outcome.pool_timeout and Gate.succeeded_since?(circuit.gate, permit.started))
@@ -146,6 +178,9 @@ defmodule Brama.Admission.Running do
     end_for_caller(circuit, permit, Load.timed(outcome, permit), ending)
   end
 
+  @doc """
+  Ends all probes that have a permit of the cluster as ignored, which gives the permits back.
+  """
   @spec cancel_probes(State.t()) :: State.t()
   def cancel_probes(circuit) do
     probes = for %{permit: permit} <- Probes.all(circuit), permit.id, do: permit

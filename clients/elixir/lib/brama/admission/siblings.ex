@@ -1,7 +1,32 @@
 defmodule Brama.Admission.Siblings do
   @moduledoc false
-  # Which calls are siblings of a probe, and whether they wait for it: "Probes" in
-  # docs/internals/protocol.md. `Brama.Admission.Decide` queues and answers them.
+  # Says which calls are siblings of a probe, and whether they wait for it.
+  #
+  # A half-open circuit admits one call as a *probe* of its dependency, and rejects the others. A
+  # call that begins together with the probe, before that is 100 ms old, is its *sibling*. Some
+  # programs start several calls as a group, and cancel all of them at the first error. There, the
+  # rejection of a sibling cancels the probe, so the circuit would never close. The cure is that
+  # siblings wait for the probe's end, instead of being rejected.
+  #
+  # For example, a process starts 3 tasks that call the same circuit. The first becomes the probe,
+  # and succeeds after 80 ms. The other two wait until the cluster has answered its report, and then
+  # pass the closed circuit.
+  #
+  # Waiting delays calls, so siblings wait only after `Brama.Admission.Siblings.Cancellations` has
+  # seen rejections cancel probes. `Brama.Admission.Decide` queues and answers them.
+  #
+  # Terms:
+  #   - circuit: the state of the process that each circuit has in this VM, a
+  #     `Brama.Admission.State`.
+  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
+  #     circuit's process.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
+  #     with each change of the circuit's state, and tells current calls from late ones.
+  #   - Permit: the struct that each admitted call has. Only that of a probe can also have a permit
+  #     of the cluster, in `id`.
+  #   - lineage: a calling process, and the processes for which it is a task.
+  #
+  # See "Probes" in docs/internals/protocol.md.
 
   alias Brama.Permit
   alias Brama.Admission.{Decide, Probes, State}
@@ -12,7 +37,10 @@ defmodule Brama.Admission.Siblings do
   # The milliseconds for which a sibling without a `timeout` waits.
   @overdue_wait 120_000
 
-  @doc "Notes a rejection that can cancel probes. `at` is `nil` if a fallback answers it."
+  @doc """
+  Notes that the caller was rejected at the time `at`, which can cancel the probes whose sibling it
+  is. `at` is `nil` if a fallback answers the rejection.
+  """
   @spec note_rejection(State.t(), Decide.caller(), integer() | nil) :: State.t()
   def note_rejection(circuit, caller, at) do
     # A call that has waited for a probe is close to its own limit, so its end shows nothing.
@@ -24,7 +52,10 @@ defmodule Brama.Admission.Siblings do
     update_in(circuit.admission.cancellations, &Cancellations.reject(&1, probes, at))
   end
 
-  @doc "The probes whose sibling the caller is. A caller that holds a probe would wait for itself."
+  @doc """
+  The probes whose sibling the caller is. Those of its own process are left out, because it would
+  wait for itself.
+  """
   @spec probes_beside(State.t(), Decide.caller()) :: [map()]
   def probes_beside(circuit, caller) do
     for %{permit: probe, request: %{lineage: [pid | _]}} = call <- Probes.all(circuit),
@@ -34,14 +65,15 @@ defmodule Brama.Admission.Siblings do
   end
 
   @doc """
-  When a sibling stops waiting for this probe. A timeout begins at the admission, and the probe must
-  reach its own timeout before a rejection cancels it.
+  When a sibling stops waiting for this probe, and is rejected. The sibling's timeout counts from
+  the probe's admission, plus 100 ms. So a probe with the same timeout reaches it first, and counts
+  as a failure before a rejection can cancel it.
   """
   @spec gives_up_at(Permit.t(), Permit.t()) :: integer()
   def gives_up_at(permit, probe),
     do: Permit.admitted_at(probe) + @sibling_window + (permit.options[:timeout] || @overdue_wait)
 
-  @doc "Whether siblings wait."
+  @doc "Whether siblings wait for their probe now, instead of being rejected."
   @spec wait?(State.t()) :: boolean()
   def wait?(%{admission: %{cancellations: %{trial: true}}}), do: true
 

@@ -1,13 +1,29 @@
 defmodule Brama.Admission.SlotOwner do
   @moduledoc false
-  # The outer call whose slot an inner call shares: "Limit" in docs/internals/protocol.md.
+  # Finds the outer call whose slot an inner call shares: its *slot owner*.
   #
-  # The table has a row for each failed inner call, so that successes write nothing. The rows of a
-  # call that has ended go with the next failure in its process, or with that process.
+  # Guarded calls can be nested, as when a guarded function uses a guarded HTTP client of the same
+  # circuit. The nested call is an *inner call*, and the call around it is its *outer call*. An
+  # adaptive circuit can limit how many calls run at a time, and each running call takes one *slot*.
+  # With a limit of 1, the outer call would take the only slot, and then fail because its inner call
+  # is rejected. So an inner call shares the slot of its outer call.
+  #
+  # An outer call can last for hours, as a batch job does, and its inner calls must not escape the
+  # circuit for so long. So the sharing ends after 3 failed inner calls, or after one while the
+  # circuit has stopped the fleet. It also ends with the *generation*, a number that the cluster
+  # raises when the circuit changes its state or stops the fleet.
+  #
+  # The ETS table has a row for each failed inner call, so that successes write nothing. The rows of
+  # a slot owner that has ended are removed with the next failure in its process, or with that
+  # process.
+  #
+  # See "Limit" in docs/internals/protocol.md.
 
   alias Brama.Admission.{Callers, Gate, Load}
 
-  @typedoc "The process of the call, that of its circuit, and its start."
+  @typedoc """
+  A slot owner: the process of the call, the process of its circuit, and the call's start.
+  """
   @type t :: {pid(), pid(), integer()}
 
   @max_failures 3
@@ -16,7 +32,10 @@ defmodule Brama.Admission.SlotOwner do
   def create_table,
     do: :ets.new(__MODULE__, [:named_table, :public, :duplicate_bag, read_concurrency: true])
 
-  @doc "The innermost call of these processes that shares its slot."
+  @doc """
+  The innermost running call that still shares its slot, or `nil`. The gate has the circuit's
+  published state. The pids are the caller, and the processes for which it is a task.
+  """
   @spec find(Gate.t(), [pid()]) :: t() | nil
   def find(_gate, []), do: nil
   def find(gate, [pid | rest]), do: among(Callers.calls_of(pid), pid, gate) || find(gate, rest)

@@ -1,6 +1,44 @@
 defmodule Brama.Admission.State do
   @moduledoc false
-  # What a VM knows about a circuit, and who decides: the cluster's view or the offline breaker.
+  # All that this VM knows about one circuit, and who decides about its calls. Each circuit has one
+  # process, and this struct is its state.
+  #
+  # Normally the cluster decides, through the circuit's view. For example, the view says to admit
+  # all calls. Five calls fail and are reported, and the next view says to admit none for 60 s. If
+  # the VM then loses the cluster, the offline breaker takes over. It begins open for the rest of
+  # those 60 s, and then probes by itself. When the cluster is back, the breaker is dropped.
+  #
+  # `decision/1` says what applies now. The functions after it handle the passing of time, the
+  # messages of the cluster, and the offline breaker.
+  #
+  # Terms:
+  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+  #     and when to report them.
+  #   - missing: the cluster does not have the circuit, or no view of it has arrived yet.
+  #   - stream: a connection on which a node sends each new view at once.
+  #   - revision: the position in the cluster's log. Of two views, the one with the higher revision
+  #     is newer.
+  #   - tag: identifies a view. The client sends it back, so that the node can leave out a view that
+  #     has not changed.
+  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
+  #     fleet. A call belongs to the generation that has admitted it.
+  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
+  #     circuit's process.
+  #   - probe: a real call that tests whether the dependency is back, while the circuit is
+  #     half-open.
+  #   - permit: the cluster's permission for one probe.
+  #   - hold: calls wait for the cluster's answer, because this VM has just reported failures that
+  #     can open the circuit.
+  #   - offline breaker: the breaker in this VM that decides while the cluster cannot, or during a
+  #     suspension.
+  #   - suspension: the cluster tells this client to reject its own calls, because they fail while
+  #     those of other clients succeed.
+  #   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+  #   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
+  #     quorum.
+  #   - pause: the VM has stood still for 3 s or more. The client then distrusts its views and its
+  #     running calls.
+  #   - standalone: the client is set to work without any cluster, as in tests.
 
   alias Brama.{Log, Outcome, Policy, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
@@ -22,7 +60,9 @@ defmodule Brama.Admission.State do
     # The tag of the view, if a stream has sent it.
     :stream_tag,
     :breaker,
-    # Why the breaker decides: :standalone, :offline, :missing, :suspended, :hold or :unanswered.
+    # Why the offline breaker decides: the client is `:standalone`, `:offline` or `:suspended`, the
+    # circuit is `:missing`, a `:hold` has got no answer in time, or the requests for permits are
+    # `:unanswered`. It is `nil` while the view decides.
     :local,
     # The revision of the last suspension.
     :suspension,
@@ -36,24 +76,28 @@ defmodule Brama.Admission.State do
     :stale_until,
     # The type of the event for which a command waits.
     :expected,
+    # The time of the last outcome or command. The cleanup of idle circuits goes by it.
     :active_at,
+    # The state of `Brama.Admission.Recorder`, and that of `Brama.Admission.Decide`.
     :reports,
     :admission,
     running: %Running{},
     registration: %Registration{},
-    # Whether the policy follows the deployment.
+    # Whether the declared policy follows the deployment: it replaces that of older processes.
     follows: false,
     view: %View{},
-    # The last reasons of this VM, as `{text, term, what rejected callers get}`. The cluster's
-    # events come a little later.
+    # The last reasons of failures in this VM, as `{text, term, what rejected callers get}`. The
+    # cluster knows only the text. When that comes back in an event, the program gets its own term.
     reasons: [],
+    # The revision of the last view in which the circuit existed.
     seen: 0,
     offline: false,
+    # Whether a stream sends the views of this circuit.
     watched: false,
     unregistered: false,
     # `Brama.register/2` was called, not only a guarded function.
     declared: false,
-    # Requests that wait for a condition.
+    # Requests to the circuit's process that wait for a condition, such as the end of a flush.
     parked: []
   ]
 
@@ -143,7 +187,7 @@ defmodule Brama.Admission.State do
 
   def register(circuit), do: circuit
 
-  @doc "The `WantedCircuit` for a report or a stream."
+  @doc "The circuit's entry in a report (`:sync`), or in the request for a stream (`:watch`)."
   @spec wanted(t(), :sync | :watch) :: map()
   def wanted(circuit, :watch) do
     tag = if not (circuit.offline or needs_view?(circuit)), do: circuit.stream_tag
@@ -162,15 +206,25 @@ defmodule Brama.Admission.State do
     do:
       circuit.admission.heard.revision != nil or not OfflineCalls.empty?(circuit.reports.offline)
 
-  @doc "Outcomes count for the rules of the cluster and the breaker that have admitted their calls."
+  @doc """
+  The *epoch* names the cluster, its generation, and the generation of the offline breaker. Each
+  call remembers the epoch of its admission, so that a late outcome cannot change a newer state.
+  """
   @spec epoch(t()) :: tuple()
   def epoch(circuit),
     do:
       {circuit.cluster_id, circuit.view.generation, circuit.breaker && circuit.breaker.generation}
 
   @doc """
-  The step of "Decide" in docs/internals/protocol.md that applies to the calls of the circuit.
-  `Brama.Admission.Decide` takes that step for each caller.
+  What applies to the calls of the circuit now:
+    - `:all` and `:none`: all calls are admitted, or all are rejected.
+    - `:ask` and `:local_probe`: a call can be a probe, with a permit or of the offline breaker.
+    - `:share`: only a part of the calls is admitted.
+    - `:hold`, `:stale` and `:missing`: calls wait for the answer to a report, for a fresh view, or
+      for the first view.
+
+  The numbers below are the steps of "Decide" in docs/internals/protocol.md.
+  `Brama.Admission.Decide` takes the step for each caller.
   """
   @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
   # 2. View: a heard mode replaces it.
@@ -257,7 +311,10 @@ defmodule Brama.Admission.State do
 
   def status(circuit), do: own_reason(status_with_text(circuit), circuit)
 
-  @doc "The status for the gate. Each call copies that, so it has an error's term only to reject."
+  @doc """
+  The status for the gate. Each call copies the gate, so the status has the term of an error, which
+  can be large, only while all calls are rejected.
+  """
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
@@ -298,6 +355,10 @@ defmodule Brama.Admission.State do
 
   defp recall(circuit, text), do: List.keyfind(circuit.reasons, text, 0, {text, text, text})
 
+  @doc """
+  Sets the reason of the last failure. `term` is the program's value, and `text` what the cluster
+  gets. A `Brama.Outcome.Reason` stands for a text that is made later: see `prepared/3`.
+  """
   @spec put_reason(t(), term(), Reason.t() | String.t() | nil, boolean()) :: t()
   def put_reason(circuit, term, text, hidden? \\ false)
 
@@ -464,6 +525,7 @@ defmodule Brama.Admission.State do
       else: circuit
   end
 
+  @doc "Takes the view `wire` of a node with a quorum, unless the circuit has a newer one."
   @spec put_view(t(), map(), source()) :: t()
   def put_view(circuit, wire, source) do
     {old, new} = {circuit.view, View.parse(wire)}
@@ -480,7 +542,7 @@ defmodule Brama.Admission.State do
     if streamed?, do: Recorder.obey_stream(%{circuit | watched: true}), else: circuit
   end
 
-  # Settles what the circuit has learnt without a quorum.
+  # A view has come. It ends the heard mode, and the calls seen offline can now be reported.
   defp reconcile(circuit) do
     circuit =
       update_in(circuit.admission.heard, &HeardMode.replace(&1, circuit.cluster_id, circuit.view))

@@ -1,7 +1,30 @@
 defmodule Brama.Admission.View do
   @moduledoc false
-  # A `CircuitView` of the protocol, with deadlines for its durations and `nil` for "off".
-  # The empty struct stands for a view that has not arrived.
+  # The message of a node about one circuit, in the form by which calls are decided.
+  #
+  # Clients do not run the rules of a policy. The cluster does, and sends each client the result for
+  # each circuit: the *view*. Its field `admit` says to admit all calls, to admit none, or to ask
+  # for a *permit*, with which one call may test the dependency. It is "missing" if the cluster does
+  # not have the circuit.
+  #
+  # A node sends durations, because clocks differ. For example, the view of an open circuit says to
+  # admit none, and to retry after 60,000 ms. The client turns that into a time of its own clock,
+  # 60 s after the view has arrived.
+  #
+  # The empty struct stands for a view that has not arrived. `nil` means "off" in most fields:
+  #   - `generation`: a number that rises when the circuit changes its state or stops the fleet.
+  #   - `revision` and `tag`: the higher revision is the newer view, and the tag lets a node leave
+  #     out an unchanged one.
+  #   - `mode`: an operator's order to reject or admit all calls.
+  #   - `shedding` and `limit`: an adaptive circuit admits only a share of the calls, or only so
+  #     many at a time.
+  #   - `ramp`: after a closing, the admitted share rises gradually to all calls.
+  #   - `hold_after`: so many failures in a row begin a *hold*, in which calls wait for the
+  #     cluster's answer to their report.
+  #   - `slow_ms`: a call that runs for longer counts as slow.
+  #   - `classes`: the rules for kinds of failures, such as "503".
+  #   - `report`: which outcomes the client must report at once.
+  #   - `offline`: the rules of the breaker that decides while the cluster cannot.
 
   alias Brama.Base.Clock
 

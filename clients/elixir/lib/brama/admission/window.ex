@@ -1,9 +1,18 @@
 defmodule Brama.Admission.Window do
   @moduledoc false
-  # The calls and failures of this VM in a sliding time, as ten buckets.
+  # Counts the recent calls and failures of this VM, for a failure rate.
+  #
+  # A policy can open a circuit by a rate, such as "half of the calls of the last 10 s have failed,
+  # and there were at least 20 calls". The client checks that rule on its own calls for two
+  # purposes: to report at once when they reach the rate, and to decide alone while the cluster
+  # cannot.
+  #
+  # The window has ten buckets, so its memory is constant. For 10 s, each bucket has the calls of
+  # one second, and the oldest bucket is dropped as a whole.
 
   alias Brama.Base.Clock
 
+  @typedoc "The `{calls, failures}` of each bucket, by the bucket's number."
   @type t :: %{integer() => {non_neg_integer(), non_neg_integer()}}
 
   @typedoc "`rate` is a share of failures, and `window` is in milliseconds."
@@ -26,7 +35,11 @@ defmodule Brama.Admission.Window do
     |> Map.update(current, added, &sum(&1, added))
   end
 
-  @doc "After how many more successes the rate is reached: 0 if it is, `nil` if they cannot."
+  @doc """
+  How many more calls the rule needs. With a rate of 0.5 and a minimum of 20 calls, 12 failures give
+  8: the rule is met even if all of those succeed. The result is 0 if the rule is met, and `nil` if
+  successes alone cannot meet it.
+  """
   @spec missing_calls(t(), rules()) :: non_neg_integer() | nil
   def missing_calls(window, rules) do
     {calls, failures} = window |> Map.values() |> Enum.reduce({0, 0}, &sum/2)

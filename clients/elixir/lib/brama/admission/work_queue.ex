@@ -1,10 +1,16 @@
 defmodule Brama.Admission.WorkQueue do
   @moduledoc false
-  # The circuits that the next regular report must ask, so that idle circuits cost it nothing.
+  # The circuits that have something for the next *regular report*, which sends the waiting outcomes
+  # of all circuits to the cluster about once a second.
   #
-  # A circuit adds itself while it has something to report. A caller adds it with the first outcome
-  # that it counts at the gate. If that caller is killed in between, the next cleanup finds the
-  # outcome.
+  # Each circuit is a process. If a VM has 10,000 circuits and 3 of them have had calls, the report
+  # should ask only those 3. So this ETS table lists them, and idle circuits cost nothing.
+  #
+  # A circuit adds itself while it has something to report. Callers count most outcomes in atomics,
+  # without a message to the circuit, so the caller that counts the first one adds the circuit. If
+  # that caller is killed in between, the periodic cleanup of idle circuits finds the outcome.
+  #
+  # A second table has the circuits for which the cluster limits the time between two reports.
 
   @intervals Module.concat(__MODULE__, Intervals)
 

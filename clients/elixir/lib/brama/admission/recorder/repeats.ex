@@ -1,8 +1,15 @@
 defmodule Brama.Admission.Recorder.Repeats do
   @moduledoc false
-  # The fast path for a failure that follows another in the same millisecond, and changes no
-  # decision. The gate and the deadlines stay as they are. `Brama.Admission.Recorder.collect/1` puts
-  # these failures among the waiting outcomes before the circuit handles another message.
+  # A fast path for bursts of equal failures.
+  #
+  # Each failure is a message to the circuit's process, which normally updates its timers and the
+  # *gate*, the row in ETS from which callers read its decision. In a burst, most of that work
+  # changes nothing. For example, 5 failures in a row open the circuit, and 4 calls fail alike
+  # within one millisecond. The first takes the general path, and asks for a report. The other three
+  # only raise a count here. A fifth would take the general path, because it can stop calls.
+  #
+  # The count is one outcome, in `repeats`. `Brama.Admission.Recorder.collect/1` puts it among the
+  # outcomes that wait for a report, before the circuit handles a message of another kind.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{Events, Gate, OfflineBreaker, Recorder, State}
@@ -23,6 +30,8 @@ defmodule Brama.Admission.Recorder.Repeats do
     end
   end
 
+  # Whether this is a plain failure of a plain call, in the same millisecond as the last failure,
+  # and with no success in between.
   defp ordinary?(
          %{gate: %{admit: :all, epoch: epoch} = gate, parked: [], registering_until: nil} =
            circuit,
@@ -38,6 +47,7 @@ defmodule Brama.Admission.Recorder.Repeats do
 
   defp ordinary?(_circuit, _permit, _outcome), do: false
 
+  # A client without a cluster reports nothing, so only its breaker counts the failure.
   defp add(%{local: :standalone} = circuit, outcome),
     do: %{circuit | breaker: OfflineBreaker.record(circuit.breaker, outcome)}
 

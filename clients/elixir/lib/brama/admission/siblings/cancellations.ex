@@ -1,11 +1,27 @@
 defmodule Brama.Admission.Siblings.Cancellations do
   @moduledoc false
-  # Decides from cancelled probes whether siblings must wait: see "Siblings" in
-  # docs/internals/protocol.md. A probe is named by its monitor.
+  # Learns from cancelled probes whether the calls beside a probe must wait.
   #
-  # `rejected` has the running probes with a rejected sibling, each with the time of the last
-  # rejection that no fallback has answered. `counted` has the probes of the last late round.
-  # During a `trial`, the siblings of one probe wait.
+  # A half-open circuit admits one call as a *probe* of its dependency, and rejects the others. A
+  # call that begins together with the probe, before that is 100 ms old, is its *sibling*. Some
+  # programs start several calls as a group, and cancel all of them at the first error. There, the
+  # rejection of a sibling cancels the probe, so the circuit would never close. The cure is that
+  # siblings wait for the probe's end, instead of being rejected.
+  #
+  # Waiting delays calls, so the client first needs evidence. A busy VM always rejects some sibling,
+  # so a cancelled probe alone shows little:
+  #   - A probe is cancelled within 250 ms after the rejection of a sibling. The client *blames*
+  #     that rejection, and the siblings of the next probes wait.
+  #   - A probe with a rejected sibling is cancelled later, say after 2 s. That counts as one *late
+  #     round*. Probes that run at the same time are one round.
+  #   - After 3 late rounds, the siblings of one probe wait, as a *trial*. If that probe succeeds,
+  #     the siblings of the next probes wait too.
+  #
+  # A probe is named by the reference of its monitor. `rejected` has the running probes with a
+  # rejected sibling. Each has the time of the last rejection that no fallback has answered, because
+  # only such a one can be blamed. `counted` has the probes whose late round is counted already.
+  #
+  # See "Probes" in docs/internals/protocol.md.
 
   defstruct rejected: %{}, counted: [], late_rounds: 0, trial: false
 
