@@ -18,7 +18,43 @@ import brama.client.internal.base.Json;
 import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
-/** Admits or rejects calls: "Decide" and "Probes" in protocol.md. Needs the gate's lock. */
+/**
+ * Decides whether one call is admitted, is rejected, or waits. Needs the gate's lock.
+ *
+ * <p>Most calls are decided from memory, by the circuit's <i>view</i>: what a node of the cluster
+ * last told this client to do. The view says to admit all calls, to admit none, or to ask for a
+ * permit. Nine checks run in a fixed order, and the first that admits or rejects the call ends the
+ * decision. The numbers in the comments below are those of "Decide" in docs/internals/protocol.md.
+ *
+ * <p>A call can have to wait for the cluster, but it must keep most of its time. For example, a
+ * call with a timeout of 200 ms waits for at most 20 ms for a view or for the end of a hold, and 50
+ * ms for a permit. No such wait is longer than the acquire timeout, which is 1 s by default.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>gate: all that this process knows about one circuit. It admits or rejects that circuit's
+ *       calls.
+ *   <li>ticket: an admitted call, with what is needed to count its end.
+ *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
+ *       half-open.
+ *   <li>permit: the cluster's permission for one probe.
+ *   <li>sibling: a call that begins together with a probe of its circuit, before that probe is 100
+ *       ms old.
+ *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
+ *       that can open the circuit.
+ *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
+ *       during a suspension.
+ *   <li>heard mode: an operator's order to reject or admit all calls, as told by a node without a
+ *       quorum.
+ *   <li>shedding: an adaptive circuit rejects a part of the calls, because its dependency is
+ *       overloaded or down.
+ *   <li>limit: how many calls this client may run at a time while the dependency is overloaded.
+ *   <li>ramp: after a closing, the share of admitted calls rises gradually to all.
+ *   <li>totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+ *       counts only there, and cannot change the state.
+ * </ul>
+ */
 public final class Decide {
   /** The time to retry during a hold. */
   private static final long RETRY_SOON = 100 * MILLI;
@@ -147,6 +183,7 @@ public final class Decide {
     return null;
   }
 
+  /** Decides in the half-open state: the call takes a permit, waits for one, or gets none. */
   private static @Nullable Admission decideProbe(Gate gate, Caller caller, long now) {
     Permits.Permit permit = gate.permits.take(now);
     if (permit != null) {
@@ -168,6 +205,11 @@ public final class Decide {
     return decideWithoutPermit(gate, caller, gate.view.reason, gate.permits.askAt, now);
   }
 
+  /**
+   * Decides about a call that cannot be a probe. It is rejected, unless it is a sibling whose
+   * rejection would cancel its probe. Such a call waits. After 30 s or a quarter of its time it is
+   * overdue, and a few overdue siblings pass.
+   */
   private static @Nullable Admission decideWithoutPermit(
       Gate gate, Caller caller, @Nullable String reason, long pausedUntil, long now) {
     long overdueAt = caller.askedAt + Math.min(Probes.TIMEOUT, caller.deadline / 4);
@@ -193,6 +235,7 @@ public final class Decide {
         now);
   }
 
+  /** Decides with the offline breaker, unless the client is set to allow or reject all calls. */
   private static @Nullable Admission decideLocally(
       Gate gate, Caller caller, OfflineBreaker breaker, long now) {
     GateContext context = gate.context;
@@ -232,6 +275,7 @@ public final class Decide {
     return ticket;
   }
 
+  /** Returns whether the offline breaker decides, or all calls are allowed or rejected. */
   static Unreachable offlineChoice(Gate gate) {
     GateContext context = gate.context;
     return gate.suspended || context.status.isAlone()
@@ -254,7 +298,10 @@ public final class Decide {
         && view.admittedShare(now) >= 1;
   }
 
-  /** Counts a call that an adapter has rejected. The log follows only the circuit's own state. */
+  /**
+   * Counts a call that an adapter has rejected by itself. The log mentions it only if the circuit
+   * rejects calls too.
+   */
   public static void countOutsideRejection(Gate gate) {
     long now = Clock.read();
     gate.recorder.countRejection();

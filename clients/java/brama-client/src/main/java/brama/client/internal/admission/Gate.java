@@ -28,10 +28,40 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * One circuit in one process: its view, and whether that or the offline breaker decides.
+ * All that one process knows about one circuit: its view, and whether that or the offline breaker
+ * decides.
+ *
+ * <p>The rules of a circuit run in the cluster, but a call must not wait for a request to it. So
+ * the gate decides from memory. For example, its view says to admit all calls. Five calls fail and
+ * are reported, and the next view says to admit none for 60 s. If the process then loses the
+ * cluster, the offline breaker takes over. It begins open for the rest of those 60 s, and then
+ * probes by itself. {@link Decide} admits the calls, and {@link Recorder} counts their ends.
  *
  * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
  * never waits, runs no code of the program, and takes no lock of another gate.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+ *       and when to report them.
+ *   <li>revision: the position in the cluster's log. Of two views, the one with the higher revision
+ *       is newer.
+ *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
+ *       fleet. A call belongs to the generation that has admitted it.
+ *   <li>origin: the cluster and the generation of the view that has admitted a call.
+ *   <li>lane: the fast path on which the calls of a healthy circuit take no lock.
+ *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
+ *       half-open.
+ *   <li>permit: the cluster's permission for one probe.
+ *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
+ *       that can open the circuit.
+ *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
+ *       during a suspension.
+ *   <li>suspension: the cluster tells this client to reject its own calls, because they fail while
+ *       those of other clients succeed.
+ *   <li>mode: an operator's order to reject all calls of a circuit, or to admit all.
+ * </ul>
  */
 public final class Gate {
 
@@ -59,7 +89,9 @@ public final class Gate {
   /** Null for a client without a cluster. */
   public volatile @Nullable ViewSource feed;
 
-  /** Whether the program has had a handle. */
+  /**
+   * Whether the program has asked for this circuit, and so has had the chance to declare a policy.
+   */
   public volatile boolean declared;
 
   public volatile View view = new View(Json.EMPTY, Json.EMPTY, false, 0);
@@ -68,12 +100,16 @@ public final class Gate {
   /** The latest success was at this time or later. */
   volatile long succeededAt = -NEVER;
 
-  /** The time of the last failure of a call that {@link Ticket#isStray}. */
+  /**
+   * The time of the last failure that may have happened inside another call of this circuit, on
+   * another thread. See {@link Ticket#isStray}.
+   */
   volatile long strayFailedAt = -NEVER;
 
   /** Whether {@link #report} has come from a stream. */
   public boolean streamed;
 
+  /** Identifies the view, so that a node can leave out one that has not changed. */
   String tag = "";
 
   /** The revision of the last view with a quorum. */
@@ -161,6 +197,7 @@ public final class Gate {
     return era.origin;
   }
 
+  /** Returns the origin for a call that began at this time, and is reported only after its end. */
   public Origin originAt(long time) {
     Era current = era;
     return time >= current.since ? current.origin : current.before;
@@ -208,6 +245,7 @@ public final class Gate {
         local == null && !context.status.isAlone());
   }
 
+  /** Takes the view of a node with a quorum, unless the gate has a newer one. */
   public void onView(Json message, boolean fromStream, long now) {
     if (message.has("report") && (fromStream || !streamed)) {
       report = Reporting.of(message.object("report"));
@@ -243,6 +281,7 @@ public final class Gate {
     }
   }
 
+  /** Stores a view, and resets all that belongs to the previous generation or that a mode ends. */
   public void setView(Json message, long now) {
     View next = new View(message, registration.policy(), context.status.standalone, now);
     Origin origin = new Origin(next.generation, next.isMissing() ? "" : context.clusterId);
@@ -285,9 +324,10 @@ public final class Gate {
     recorder.runs.clear();
   }
 
+  /** Notes that the cluster has answered the last report. A hold that waits for it ends. */
   public void onReported() {
     if (probes.onReported()) {
-      permits.askAt = 0; // The slot of the probe is free.
+      permits.askAt = 0; // The cluster can permit another probe.
     }
     if (hold != null && hold.sent) {
       endHold();
@@ -303,6 +343,7 @@ public final class Gate {
     }
   }
 
+  /** Forgets the revisions of a cluster that was replaced, as by a restore. */
   public void onNewCluster() {
     tag = "";
     revision = 0;
@@ -313,6 +354,7 @@ public final class Gate {
     registration.onNewCluster();
   }
 
+  /** Makes sure that there is an offline breaker exactly while the view does not decide. */
   void chooseBreaker(long now) {
     heard.obey(now);
     boolean local =

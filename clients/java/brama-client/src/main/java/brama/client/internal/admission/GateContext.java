@@ -15,7 +15,13 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** What the gates of a client share. */
+/**
+ * What the gates of one client share: its settings, its log, and what it knows about the cluster.
+ *
+ * <p>A {@link Gate} admits or rejects the calls of one circuit. A client with 100 circuits has 100
+ * gates and one context. The client's background threads write the volatile fields, and the gates
+ * read them. A <i>standalone</i> client has no cluster, and decides alone.
+ */
 public final class GateContext {
   /** Learns the changes of state in a standalone client, under the lock of the gate. */
   public interface Subscriber {
@@ -34,13 +40,16 @@ public final class GateContext {
   public final RejectionLog rejections;
   public final Set<Subscriber> subscriptions = ConcurrentHashMap.newKeySet();
 
-  /** The ids of the current session and of the previous one. */
+  /**
+   * The ids under which this client sends reports: the current one and the previous one. The
+   * cluster names one of them when it suspends the client.
+   */
   public volatile List<String> sessions = List.of();
 
   /** The id in the last answer with a quorum; empty before the first. */
   public volatile String clusterId = "";
 
-  /** The time of the last answer without a quorum since a feed has become current. */
+  /** When a node last answered without a quorum. Current views of the circuits reset it. */
   public volatile long noQuorumAt = -Clock.NEVER;
 
   public GateContext(
@@ -54,10 +63,12 @@ public final class GateContext {
     rejections = new RejectionLog(log);
   }
 
+  /** Returns whether a node has lately answered without a quorum. */
   public boolean lacksQuorum(long now) {
     return now < noQuorumAt + NO_QUORUM_MEMORY + pace.extraTime;
   }
 
+  /** Returns the time between two regular reports. The node can ask for a longer one. */
   public long reportInterval() {
     return Math.max(settings.reportInterval, pace.report);
   }

@@ -7,8 +7,24 @@ import brama.client.internal.base.Json;
 import java.util.List;
 
 /**
- * What the nodes without a quorum have said about the mode of a circuit, if that is newer than its
- * view. Needs the gate's lock.
+ * Remembers the mode of a circuit that nodes without a quorum have told. Needs the lock of the
+ * circuit's {@link Gate}.
+ *
+ * <p>A <i>mode</i> is an operator's order to reject all calls of a circuit ({@code forced_open}),
+ * or to admit all. A client normally learns it from a <i>view</i>, the message in which a node says
+ * what to do with a circuit. The client ignores the views of a node without a quorum, because they
+ * can be out of date. But an old order is better than none, so the client remembers the mode of
+ * such a view: the <i>heard mode</i>.
+ *
+ * <p>For example, an operator forces a circuit open for an hour, and then two of the three nodes
+ * fail. A process that starts now gets no valid view, and would call the dependency. The third node
+ * still tells it the mode, so it rejects calls for the rest of the hour.
+ *
+ * <p>The client obeys a heard mode only if it finds no quorum: each node has answered without one
+ * or has failed, a call's wait for a view has run out, or the client is offline. Of two views, the
+ * one with the higher <i>revision</i> is newer. A newer view without a mode lifts the known mode.
+ *
+ * <p>See "Modes without a quorum" in docs/internals/protocol.md.
  */
 public final class HeardMode {
   private final Gate gate;
@@ -32,6 +48,7 @@ public final class HeardMode {
     this.gate = gate;
   }
 
+  /** Takes the view of a node without a quorum, if it is the newest of its cluster so far. */
   public void hear(Json view, String from, long now) {
     if (!cluster.isEmpty() && !cluster.equals(from)) {
       return;
@@ -58,6 +75,7 @@ public final class HeardMode {
     }
   }
 
+  /** Notes that a call's wait for a view has run out, so that the heard mode applies. */
   void onWaitInVain() {
     isDue = true;
   }
@@ -87,7 +105,7 @@ public final class HeardMode {
     }
   }
 
-  /** Follows a view with a quorum. That ends the heard mode, unless it is older. */
+  /** Notes that a view with a quorum has arrived. That ends the heard mode, unless it is older. */
   void onView() {
     if (message.integer("revision", 0) > gate.revision && cluster.equals(gate.context.clusterId)) {
       isPending = true;
@@ -105,6 +123,7 @@ public final class HeardMode {
     isFinal = false;
   }
 
+  /** Returns a view that decides as the given one does, and keeps the rules of the current one. */
   private Json withModeOf(Json other) {
     Json view = Json.of("generation", gate.view.generation);
     for (String field : List.of("slow_ms", "classes", "offline")) {

@@ -1,11 +1,27 @@
 package brama.client.internal.admission;
 
 /**
- * Calls wait for the report of a run of failures that can open the circuit: "Hold" in protocol.md.
+ * The wait of a circuit's calls for the cluster's answer to a report of failures.
+ *
+ * <p>A report takes milliseconds, in which a busy process could send many more calls to a dead
+ * dependency. So when its own failures are enough to open the circuit, the client reports them at
+ * once, and new calls wait for the cluster's answer. This wait is the <i>hold</i>.
+ *
+ * <p>For example, the policy opens the circuit after 5 failures in a row. The fifth failure of this
+ * process begins a hold. The answer comes 4 ms later. If the circuit has opened, the waiting calls
+ * are rejected, and otherwise they run. If no answer comes within the acquire timeout (1 s by
+ * default), a breaker in this process opens, and decides until the answer comes.
+ *
+ * <p>See "Hold" in docs/internals/protocol.md.
  */
 final class Hold {
+  /** When the hold is overdue, and the breaker in this process takes over. */
   final long until;
+
+  /** The text of the last failure. */
   final String reason;
+
+  /** Whether the report has left, so that its answer ends the hold. */
   boolean sent;
 
   Hold(long until, String reason) {

@@ -7,10 +7,23 @@ import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The fast path of healthy calls past the lock of a gate: a cached result of {@link Decide#decide}.
- * While it is open, a call reads one field to be admitted, and adds to a striped counter when it
- * succeeds. Each holder of the lock first takes these successes, so they keep their order with all
- * other outcomes.
+ * The fast path on which the calls of a healthy circuit take no lock.
+ *
+ * <p>Each circuit has one lock, that of its {@link Gate}. If 16 threads took it twice for each
+ * call, they would wait for each other. So the lane caches the result "admit" of {@link
+ * Decide#decide}. While it is open, a call reads one field to be admitted, and adds to a striped
+ * counter when it succeeds. Each holder of the lock first takes these successes, so they keep their
+ * order with all other outcomes. The gate closes the lane as soon as calls need a decision.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+ *       and when to report them.
+ *   <li>origin: the cluster and the generation of the view that has admitted a call.
+ *   <li>sampled call: one of a random share of calls that is reported at once. In a large fleet,
+ *       only these count for failures in a row.
+ * </ul>
  */
 public final class Lane {
   /**
@@ -31,6 +44,7 @@ public final class Lane {
           && (snapshot == null) == fails;
     }
 
+    /** Returns whether a success may skip the lock, given a random number from 0 to 1. */
     boolean takes(Origin admitted, double draw) {
       return draw >= share && origin.equals(admitted);
     }
@@ -54,6 +68,7 @@ public final class Lane {
     open = next;
   }
 
+  /** Counts a success. If the lane has changed meanwhile, the gate takes the count at once. */
   @SuppressWarnings("ReferenceEquality") // An equal lane can have been closed in between.
   void succeed(Open used) {
     successes.increment();

@@ -5,7 +5,22 @@ import static brama.client.internal.base.Clock.NEVER;
 import brama.client.State;
 import org.jspecify.annotations.Nullable;
 
-/** Decides while the cluster cannot: "Offline" in protocol.md. */
+/**
+ * The state of the breaker that decides without the cluster. {@link Decide} admits calls by it, and
+ * {@link Recorder} opens and closes it. Needs the lock of the circuit's {@link Gate}.
+ *
+ * <p>Calls need a guard also while the cluster cannot decide. So each circuit can fall back on a
+ * classic breaker in this process, the <i>offline breaker</i>. It also decides during a
+ * <i>suspension</i>, in which the cluster tells this client to reject its own calls because only
+ * they fail.
+ *
+ * <p>For example, with the built-in policy, 5 failures in a row open the breaker for 60 s. It is
+ * then half-open, and admits one call as a <i>probe</i> of the dependency. A success of the probe
+ * closes the breaker, and a failure opens it again. If the probe has not ended after 30 s, another
+ * call may probe.
+ *
+ * <p>See "Offline" in docs/internals/protocol.md.
+ */
 public final class OfflineBreaker {
   final RateWindow window = new RateWindow();
   public State state = State.CLOSED;
@@ -14,16 +29,22 @@ public final class OfflineBreaker {
   /** When the open period ends, or the probe is given up. */
   public long retryAt = NEVER;
 
-  /** The running probe, which has the only slot. */
+  /** The running probe. While it is set, no other call can be a probe. */
   @Nullable Ticket probe;
 
-  /** A token for the current state. Each change of the state replaces it. */
+  /** Identifies the current state, so that a probe from an earlier one cannot close the breaker. */
   Object period = new Object();
 
-  /** A token for the current outage. It is replaced when the breaker closes. */
+  /**
+   * Identifies the current outage, across failed probes. It is replaced when the breaker closes.
+   */
   Object outage = new Object();
 
-  /** Whether a view, a hold or a suspension has opened the breaker, which has not closed since. */
+  /**
+   * Whether something else than its own count has opened the breaker, such as the last known state
+   * of the shared circuit. {@link OwnBreaker} then says how long it stays open after a failed
+   * probe.
+   */
   boolean inherited;
 
   public void open(@Nullable String why, long until) {
@@ -41,6 +62,7 @@ public final class OfflineBreaker {
     enter(State.CLOSED, null, NEVER);
   }
 
+  /** Makes room for a probe once the open period, or the time of the last probe, has passed. */
   void advance(long now) {
     if (now >= retryAt && state == State.HALF_OPEN) {
       freeSlot();
@@ -49,6 +71,7 @@ public final class OfflineBreaker {
     }
   }
 
+  /** Lets another call be the probe. */
   void freeSlot() {
     probe = null;
     retryAt = NEVER;

@@ -13,8 +13,22 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /**
- * What a circuit has seen of its dependency while it was offline. The cluster can count it as a
- * probe. Needs the gate's lock.
+ * Tells the cluster of a recovery that the client has seen without it. Needs the lock of the
+ * circuit's {@link Gate}.
+ *
+ * <p>A client is <i>offline</i> while it cannot reach the cluster. A breaker in this process then
+ * decides, and tests the dependency with single calls, its <i>probes</i>. The cluster sees none of
+ * that. If the calls end before the cluster returns, nothing would tell it of a recovery, and the
+ * circuit would stay down. So the client remembers what it has seen, and reports that once, as an
+ * extra <i>item</i> (an entry of a report). The cluster can count that item as a successful probe.
+ *
+ * <p>For example, the last failure ends at 0 s, a successful probe begins at 5 s, and 16 more calls
+ * succeed. At 9 s the client is online again, and the node's <i>view</i> of the circuit says that
+ * it is still open. The item then has a failure age of 9 s, a probe age of 4 s, and 17 successes.
+ * It names the view's <i>generation</i>, the number of the circuit's current state. No item is sent
+ * if the circuit is closed, or if an operator has overruled it with a <i>mode</i>.
+ *
+ * <p>See "Report an offline probe" in docs/internals/protocol.md.
  */
 public final class OfflineCalls {
   private final Gate gate;
@@ -33,10 +47,10 @@ public final class OfflineCalls {
     this.gate = gate;
   }
 
-  /** Follows a success that was not slow, before the offline breaker learns of it. */
+  /** Notes a success that was not slow. It must run before that success closes the breaker. */
   void onSuccess(Ticket ticket, long now) {
     OfflineBreaker breaker = gate.breaker;
-    // An adapter's own breaker makes its probes as past calls.
+    // An adapter can have a breaker too, and reports its probes only after their end.
     if (breaker != null
         && (breaker.period.equals(ticket.period)
             || (ticket.hasStatedDuration() && breaker.state != State.CLOSED))
@@ -59,7 +73,10 @@ public final class OfflineCalls {
     }
   }
 
-  /** Follows each answer after which the cluster decides again. */
+  /**
+   * Notes that the cluster decides again. Makes the item due if the view still says open or
+   * half-open, and otherwise forgets the calls.
+   */
   public void onOnline() {
     View view = gate.view;
     if (isEmpty() || view.modeUntil != 0 || (view.admit != Admit.NONE && view.admit != Admit.ASK)) {

@@ -8,8 +8,36 @@ import java.util.ArrayList;
 import java.util.List;
 
 /**
- * The probes of this process, and the calls inside and beside them: "Probes" in protocol.md. Needs
- * the gate's lock.
+ * Tracks the probes of this process, and the calls inside and beside them. Needs the lock of the
+ * circuit's {@link Gate}.
+ *
+ * <p>A half-open circuit admits one call as a <i>probe</i> of its dependency, and rejects the
+ * others. A call that begins together with the probe, before that is 100 ms old, is its
+ * <i>sibling</i>. Some programs start several calls as a group, and cancel all of them at the first
+ * error. There, the rejection of a sibling cancels the probe, so the circuit would never close. The
+ * cure is that siblings wait for the probe's end, instead of being rejected.
+ *
+ * <p>For example, a group starts 3 calls. The first becomes the probe, and succeeds after 80 ms.
+ * The other two wait until the cluster has answered its report, and then pass the closed circuit.
+ * {@link Siblings} decides from cancelled probes whether siblings must wait.
+ *
+ * <p>A probe can also make a guarded call of the same circuit itself. That <i>inner call</i>
+ * passes, or each probe would fail.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>ticket: an admitted call, with what is needed to count its end.
+ *   <li>permit: the cluster's permission for one probe.
+ *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
+ *       probe's end.
+ *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
+ *       fleet. A call belongs to the generation that has admitted it.
+ *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
+ *       during a suspension.
+ * </ul>
+ *
+ * <p>See "Probes" in docs/internals/protocol.md.
  */
 public final class Probes {
   /** After this time, a probe affects only the siblings that wait for it. */
@@ -40,6 +68,8 @@ public final class Probes {
 
   private final Siblings rule = new Siblings();
   private long rejectedAt = -NEVER;
+
+  /** Whether all calls pass while a probe runs. See {@link #widen}. */
   private volatile boolean wide;
 
   Probes(Gate gate) {
@@ -129,7 +159,10 @@ public final class Probes {
     rule.onClosed();
   }
 
-  /** This thread throws a rejection, which can end the probes that it has acquired. */
+  /**
+   * Notes that this thread throws a rejection. If the thread has begun a probe and then cancels it,
+   * the rejection was that of an inner call.
+   */
   public void onThrown() {
     for (Probe probe : current) {
       probe.ticket.sawRejection |= Thread.currentThread().equals(probe.ticket.acquirer);
@@ -152,25 +185,27 @@ public final class Probes {
     current.removeIf(probe -> probe.ticket == ticket && !reported);
   }
 
+  /** Notes that a report leaves with the outcomes of the probes that have ended. */
   void onSent() {
     current.forEach(probe -> probe.sent = probe.ended);
   }
 
-  /** Returns whether the answer was that to the report of a probe. */
+  /** Forgets the probes whose report is answered, and returns whether there were any. */
   boolean onReported() {
     return current.removeIf(probe -> probe.sent);
   }
 
   /**
-   * Returns a token for the outage. Unlike a period, an outage outlasts the pauses of the offline
-   * breaker.
+   * Returns what identifies the outage: the generation, or the time until the offline breaker
+   * closes. Unlike a period, that outlasts the failed probes of the breaker.
    */
   private Object outage() {
     return gate.breaker == null ? gate.origin() : gate.breaker.outage;
   }
 
   /**
-   * Returns a token for the generation, or for the state of the offline breaker, which has none.
+   * Returns what identifies the half-open period: the generation, or the current state of the
+   * offline breaker.
    */
   Object period() {
     return gate.breaker == null ? gate.origin() : gate.breaker.period;

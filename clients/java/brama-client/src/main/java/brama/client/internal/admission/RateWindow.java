@@ -2,7 +2,17 @@ package brama.client.internal.admission;
 
 import brama.client.internal.admission.view.View;
 
-/** The failure rate of the recent calls of this process. */
+/**
+ * Counts the recent calls and failures of this process, for a failure rate.
+ *
+ * <p>A policy can open a circuit by a rate, such as "half of the calls of the last 10 s have
+ * failed, and there were at least 20 calls". The client checks that rule on its own calls for two
+ * purposes: to report at once when they reach the rate, and to decide alone while the cluster
+ * cannot.
+ *
+ * <p>The window has ten buckets, so its memory is constant. For 10 s, each bucket has the calls of
+ * one second, and the oldest bucket is dropped as a whole.
+ */
 final class RateWindow {
   private static final int STEPS = 10;
 
@@ -27,7 +37,10 @@ final class RateWindow {
     return allCalls >= rules.minCalls() && isHigh(rules);
   }
 
-  /** Returns whether successes alone can make the window reach the rate, or leave it there. */
+  /**
+   * Returns whether the failures are enough for the rate. With a rate of 0.5 and a minimum of 20
+   * calls, 10 failures are: further calls then meet the rule even if they succeed.
+   */
   boolean isHigh(View.Rules rules) {
     return allFailures > 0
         && (double) allFailures / (double) Math.max(allCalls, rules.minCalls()) >= rules.rate();

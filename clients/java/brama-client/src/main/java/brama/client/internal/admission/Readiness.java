@@ -15,15 +15,33 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Says when the process should try its next call: "Readiness" in protocol.md. Needs the gate's
- * lock.
+ * Says when the process should try its next call. Needs the lock of the circuit's {@link Gate}.
  *
- * <p>A consumer of a queue pauses while its calls would be rejected. It cannot wait for a closing,
- * because only a call shows that the dependency is back. So a time or a view ends each pause.
+ * <p>A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit
+ * to close: only a call shows that the dependency is back, and a fleet that waits makes none. So
+ * each pause ends after a time, or with a new <i>view</i> (a node's message about the circuit). The
+ * circuit is then <i>ready</i>.
  *
- * <p>An open circuit rejects all calls, so its pause is the rest of the open period. A stop and a
- * half-open circuit admit some calls, and the process cannot know which. They are ready until they
- * reject a call. That rejection begins a short pause, the <i>backoff</i>.
+ * <p>An open circuit rejects all calls, so its pause is the rest of the open period. A half-open
+ * circuit admits some calls, and so does an adaptive circuit that has <i>stopped</i> the fleet
+ * because its dependency is down. The process cannot know which calls will pass. So these circuits
+ * are ready until they reject a call. That rejection begins a short pause, the <i>backoff</i>: its
+ * time to retry, but at least 0.5 s and at most 5 s.
+ *
+ * <p>For example, a circuit that stays open for 40 s more is ready in 40 s. A stopped circuit is
+ * ready now. If it then rejects a call with a time to retry of 3 s, it is ready in 3 s.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>mode: an operator's order to reject all calls of a circuit, or to admit all.
+ *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
+ *       that can open the circuit.
+ *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
+ *       during a suspension.
+ * </ul>
+ *
+ * <p>See "Readiness" in docs/internals/protocol.md.
  */
 public final class Readiness {
   /** What an adapter needs, besides the snapshot, to show the pauses as states. */
@@ -36,7 +54,7 @@ public final class Readiness {
     TRYING
   }
 
-  /** The backoff lasts only while these stay the same. */
+  /** What the circuit was like at the rejection. The backoff ends when any of these changes. */
   private record Cause(Object period, Admit admit, Mode mode, boolean down) {}
 
   /** This is also the pause of an open view whose time has passed. */
@@ -107,7 +125,7 @@ public final class Readiness {
     return tries ? Stage.TRYING : Stage.READY;
   }
 
-  /** Follows a rejection that has told its caller to return at {@code retryAt}. */
+  /** Begins the backoff after a rejection, if the circuit is in a state that has one. */
   void onRejected(long retryAt, long now) {
     if (knownPause(now) == UNKNOWN) {
       cause = currentCause();
@@ -115,7 +133,10 @@ public final class Readiness {
     }
   }
 
-  /** Follows each change of the gate. Returns when the time alone can next change the stage. */
+  /**
+   * Wakes the waiters and tells the listeners after a change of the gate. Returns when the time
+   * alone can next change the stage.
+   */
   long publish(long now) {
     if (cause != null && (now >= backoffEnd || !cause.equals(currentCause()))) {
       cause = null;
@@ -138,7 +159,10 @@ public final class Readiness {
     return gate.view.admit == Admit.NONE && gate.view.retryAt > now ? gate.view.retryAt : NEVER;
   }
 
-  /** Makes the checks 2 to 7 of {@link Decide#decide}. */
+  /**
+   * Returns the pause that the state of the circuit implies, or {@link #UNKNOWN}. It makes the
+   * checks of {@link Decide#decide} in the same order, but admits and counts nothing.
+   */
   private long knownPause(long now) {
     if (wouldAwaitView(now)) {
       return 0;

@@ -22,7 +22,49 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/** Counts outcomes and asks for reports: "Report" in protocol.md. Needs the gate's lock. */
+/**
+ * Counts the end of each call, and decides when the cluster must learn of it. Needs the lock of the
+ * circuit's {@link Gate}.
+ *
+ * <p>One request for each call would overload the cluster, but a failure must reach it quickly. So
+ * most outcomes wait for the <i>regular report</i>, about once a second. An outcome that can change
+ * a decision causes an <i>early report</i> at once. The node says which outcomes these are. For
+ * example, 500 successes in a second cause one report, and a failure after them can cause another
+ * at once.
+ *
+ * <p>In a large fleet, stray failures would seem to come in a row if only they were reported early.
+ * There the node asks the client to <i>sample</i> a random share of its calls, such as 1 %, both
+ * successes and failures. Sampled calls are reported early, and only they count for failures in a
+ * row.
+ *
+ * <p>A timeout is not the dependency's fault if this process has used up the time. <i>Lost time</i>
+ * is the call's wait for admission, plus the <i>stalls</i> in which the process did not run. For
+ * example, a call that times out after 2 s counts as a failure after a stall of 300 ms, and is
+ * ignored after one of 1.2 s.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>ticket: an admitted call, with what is needed to count its end.
+ *   <li>item: the part of a report that has outcomes of one circuit and one generation.
+ *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
+ *       fleet. A call belongs to the generation that has admitted it.
+ *   <li>totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+ *       counts only there, and cannot change the state.
+ *   <li>origin: the cluster and the generation of the view that has admitted a call.
+ *   <li>lane: the fast path on which the calls of a healthy circuit take no lock.
+ *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
+ *       half-open.
+ *   <li>permit: the cluster's permission for one probe.
+ *   <li>run: the failures in a row of this process.
+ *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
+ *       that can open the circuit.
+ *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
+ *       during a suspension.
+ * </ul>
+ *
+ * <p>See "When to report" in docs/internals/protocol.md.
+ */
 public final class Recorder {
   private static final long LEAST_LOST_TIME = 10 * MILLI;
   private static final long ALARM_GAP = 100 * MILLI;
@@ -41,7 +83,10 @@ public final class Recorder {
   final Map<String, Run> runs = new HashMap<>();
   boolean reportNextSuccess;
 
-  /** When the calls of this process, which reach the rate, need their next report. */
+  /**
+   * When the next report is due because the calls of this process reach the policy's failure rate.
+   * Such reports are at least 100 ms apart.
+   */
   long alarmAt = NEVER;
 
   private final Gate gate;
@@ -65,7 +110,10 @@ public final class Recorder {
     return most;
   }
 
-  /** Returns the share of the successes that can cause a report or end a run. */
+  /**
+   * Returns the share of the successes that must take the lock instead of the lane, because they
+   * can cause a report or end a run.
+   */
   double lockedShare() {
     Reporting report = gate.report;
     RateWindow window = gate.breaker == null ? ownRate : gate.breaker.window;
@@ -95,6 +143,7 @@ public final class Recorder {
     dropIfClosed(1);
   }
 
+  /** Gives an unused permit back, by reporting it as ignored. */
   public void returnPermit(Origin origin, String permit) {
     if (!permit.isEmpty()) {
       record(new Calls(origin, permit, false, 1), Kind.IGNORED, null, Clock.read());
@@ -154,7 +203,7 @@ public final class Recorder {
       long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
       breaker.open(failure.reason(), until);
     } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
-      // A success counts even if the probe has lost its slot.
+      // A success counts even if another probe has replaced this one.
       breaker.close();
       runs.clear();
       gate.suspended = false;
@@ -214,6 +263,7 @@ public final class Recorder {
     return !gate.context.status.standalone && ticket.began < gate.context.stalls.resumedAt;
   }
 
+  /** Returns whether the policy ignores the failure, or it is a timeout that lost time explains. */
   private boolean ignores(Ticket ticket, Cause failure, long now) {
     if (gate.view.ignores(failure.errorClass())) {
       return true;
@@ -284,6 +334,10 @@ public final class Recorder {
     }
   }
 
+  /**
+   * Adds a failure to its run. At the policy's limit, that opens the offline breaker if it decides,
+   * and otherwise begins a hold. If the failures came in a fast burst, all count as sampled.
+   */
   private void extendRun(Item item, Cause failure, boolean sampled, long now) {
     View view = gate.view;
     OfflineBreaker breaker = gate.breaker;
@@ -315,6 +369,7 @@ public final class Recorder {
     }
   }
 
+  /** Adds outcomes to their item, and returns it. */
   private Item record(Calls calls, Kind kind, @Nullable Cause failure, long now) {
     GateContext context = gate.context;
     Reporting report = gate.report;
@@ -361,7 +416,8 @@ public final class Recorder {
   }
 
   /**
-   * Asks for a report, unless an equal request waits. So failures share no lock with other gates.
+   * Asks for an early report, unless an equal request waits. So a burst of failures takes the
+   * session's lock, which all circuits share, only once.
    */
   private void hurry(boolean canWait, boolean regular) {
     int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));

@@ -12,7 +12,37 @@ import java.util.Map;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/** When a circuit is registered: "Register" in protocol.md. Needs the gate's lock. */
+/**
+ * Creates a circuit in the cluster, with the policy that the program has declared. Needs the lock
+ * of the circuit's {@link Gate}.
+ *
+ * <p>The cluster counts the calls of a circuit only after a client has <i>registered</i> it, with
+ * the policy that the program declares. Until then the circuit is <i>missing</i>. The cluster
+ * removes idle circuits, so a later call can have to register the circuit again. A circuit that
+ * somebody has <i>unregistered</i> on purpose must stay gone. For that, the client sends {@code
+ * seen}: the <i>revision</i> (the position in the cluster's log) at which it last saw the circuit
+ * exist.
+ *
+ * <p>An existing circuit keeps its policy, unless the declared policy <i>follows the
+ * deployment</i>. Then the policy of the newest process wins. For example, a rollout changes {@code
+ * max_attempts} from 5 to 10. The first new process sets 10, and a process that started earlier
+ * cannot set 5 again.
+ *
+ * <p>If a declared policy does not apply, the node's answer has a <i>note</i> that says why. The
+ * client logs each kind of note once for a circuit.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+ *       and when to report them.
+ *   <li>handle: the object through which the program uses a circuit. Several handles can share one
+ *       gate.
+ *   <li>standalone: the client is set to work without any cluster, as in tests.
+ * </ul>
+ *
+ * <p>See "Register" in docs/internals/protocol.md.
+ */
 public final class Registration {
   /**
    * What the program has said about a circuit when it has made a handle.
@@ -45,7 +75,10 @@ public final class Registration {
   /** Whether the cluster has answered a registration of this policy with {@code follow}. */
   private volatile boolean hasFollowed;
 
-  /** The cluster takes only this policy from the client, and has no note for a later one. */
+  /**
+   * The first policy that this process has sent to follow the deployment. The cluster ignores a
+   * later one without a note, so the client itself warns of it.
+   */
   private @Nullable Json firstFollowed;
 
   /** The revision of the last view in which the circuit existed. */
@@ -126,7 +159,7 @@ public final class Registration {
     }
   }
 
-  /** Returns the entry of {@code circuits}. */
+  /** Returns the circuit's entry in a request, which can ask for its registration. */
   public Json wanted(boolean withTag, boolean registers) {
     Json wanted = Json.of("name", Json.of(gate.name), "seen", seen);
     wanted.put("tag", withTag && !gate.view.isMissing() ? gate.tag : null);
@@ -167,6 +200,7 @@ public final class Registration {
     }
   }
 
+  /** Notes that the cluster has answered a policy that follows the deployment. */
   public void onFollowed(Json sent) {
     hasFollowed = hasFollowed || sent.equals(policy());
     if (firstFollowed == null || noted.contains("refused")) {
@@ -178,7 +212,7 @@ public final class Registration {
 
   /** Returns whether the log needs a note of this kind. */
   public boolean takeNote(String kind) {
-    // Later registrations of a policy that follows lack `follow`, so `kept` says nothing.
+    // Only the first registration has `follow`, so the note `kept` for a later one says nothing.
     return !(follows && kind.equals("kept")) && noted.add(kind);
   }
 

@@ -10,8 +10,16 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The calls that can become slow. A thread mostly has one call at a time, so it gets a cell in a
- * cache line of its own, and only further calls need a map.
+ * The running calls of a circuit that can become slow.
+ *
+ * <p>A policy can count a call as <i>slow</i> if it runs for longer than a given time. A dependency
+ * that hangs ends no call, so the client cannot wait for the end. For example, with a time of 2 s,
+ * a call that hangs for a minute must count after 2 s. So the client looks through these calls ten
+ * times a second. Each call is a {@link Ticket}.
+ *
+ * <p>Adding and removing a call must be cheap with many threads. A thread mostly has one call at a
+ * time, so its hash chooses one of 32 cells, each in a cache line of its own. Only a call whose
+ * cell is taken goes into a concurrent set.
  */
 public final class RunningCalls {
   static final int NONE = -1;

@@ -3,7 +3,31 @@ package brama.client.internal.admission;
 import brama.client.Circuit;
 import org.jspecify.annotations.Nullable;
 
-/** The work of a call that shares its permit or its slot with the calls inside it. */
+/**
+ * Tells which guarded calls surround the code that runs on a thread.
+ *
+ * <p>Guarded calls can be nested, as when a guarded method uses a guarded HTTP client of the same
+ * circuit. If the circuit admits only one call at a time, the <i>inner call</i> would be rejected,
+ * and the outer call could never succeed. So the inner call shares the outer call's permit or slot.
+ * To find the outer call, its work runs in a <i>scope</i>. The scopes of a thread form a chain in a
+ * thread-local variable, which new threads inherit.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>gate: all that this process knows about one circuit. It admits or rejects that circuit's
+ *       calls.
+ *   <li>ticket: an admitted call, with what is needed to count its end.
+ *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
+ *       half-open.
+ *   <li>permit: the cluster's permission for one probe.
+ *   <li>slot: one of the running calls that the limit of an adaptive circuit allows.
+ *   <li>past call: a call that an adapter, such as that for Resilience4j, reports only after its
+ *       end.
+ *   <li>detached call: a call whose ticket was given up while its work goes on. It keeps its slot
+ *       until its end is reported as a past call.
+ * </ul>
+ */
 public final class Scope {
   /** The innermost scope around the code of a thread, and of the threads that it starts. */
   private static final ThreadLocal<@Nullable Scope> CURRENT = new InheritableThreadLocal<>();
@@ -55,7 +79,10 @@ public final class Scope {
         && scope.ticket.isRunning();
   }
 
-  /** An operator of Reactor detaches its call, and then subscribes to the work in this scope. */
+  /**
+   * Keeps the scope open although its ticket is given up. An operator of Reactor detaches its call,
+   * and only then subscribes to the work, on the same thread.
+   */
   static void onDetach(Ticket ticket) {
     Scope scope = find(ticket.gate);
     if (scope != null && scope.isOwn() && (scope.ticket.equals(ticket) || scope.detached > 0)) {
@@ -63,6 +90,7 @@ public final class Scope {
     }
   }
 
+  /** Notes that this thread reports the end of a call, which can be one that it has detached. */
   public static void onPastCall(Gate gate) {
     Scope scope = find(gate);
     if (scope != null && scope.isOwn() && scope.detached > 0) {

@@ -5,8 +5,31 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Learns from cancelled probes whether their siblings must wait: "Siblings" in protocol.md. Times
- * are in nanoseconds. One lock of the caller guards the rule and its probes.
+ * Learns from cancelled probes whether the calls beside a probe must wait.
+ *
+ * <p>A half-open circuit admits one call as a <i>probe</i> of its dependency, and rejects the
+ * others. A call that begins together with the probe, before that is 100 ms old, is its
+ * <i>sibling</i>. Some programs start several calls as a group, and cancel all of them at the first
+ * error. There, the rejection of a sibling cancels the probe, so the circuit would never close. The
+ * cure is that siblings wait for the probe's end, instead of being rejected.
+ *
+ * <p>Waiting delays calls, so the client first needs evidence. A busy process always rejects some
+ * sibling, so a cancelled probe alone shows little:
+ *
+ * <ul>
+ *   <li>A probe is cancelled within 250 ms after the rejection of a sibling. The client
+ *       <i>blames</i> that rejection, and the siblings of the next probes wait.
+ *   <li>A probe with a rejected sibling is cancelled later, say after 2 s. That counts as one
+ *       <i>late round</i>. Probes that run at the same time are one round.
+ *   <li>After 3 late rounds, the siblings of one probe wait, as a <i>trial</i>. If that probe
+ *       succeeds, the siblings of the next probes wait too.
+ * </ul>
+ *
+ * <p>A probe can hang, so a sibling that has waited too long is <i>overdue</i>. Up to 8 of those
+ * pass beside one probe, without the cluster's <i>permit</i> that a probe needs. Times are in
+ * nanoseconds. One lock of the caller guards this object and its probes.
+ *
+ * <p>See "Probes" in docs/internals/protocol.md.
  */
 public final class Siblings {
   /** A call that begins before a probe is this old is its sibling. */
@@ -29,7 +52,8 @@ public final class Siblings {
   /**
    * Returns the siblings of a probe that begins now.
    *
-   * @param outage is equal for as long as a blamed rejection makes siblings wait
+   * @param outage identifies the current outage. After a blamed rejection, siblings wait for as
+   *     long as later probes pass an equal value
    * @param hasWaited whether the probe has waited for another one. Its caller's time is then almost
    *     over, so an early cancellation shows nothing
    */

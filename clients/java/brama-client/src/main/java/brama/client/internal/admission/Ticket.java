@@ -19,7 +19,33 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicIntegerFieldUpdater;
 import org.jspecify.annotations.Nullable;
 
-/** An admitted call. */
+/**
+ * An admitted call, with what the circuit's {@link Gate} must remember to count its end.
+ *
+ * <p>The circuit can change while a call runs. For example, a call is admitted in generation 7,
+ * hangs through a whole outage, and fails in generation 10. Its ticket still says 7, so the failure
+ * cannot open the circuit again. The program ends the call through the methods of {@link Call}.
+ * Only the first end counts, and {@link #count} does that work.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
+ *       fleet. A call belongs to the generation that has admitted it.
+ *   <li>origin: the cluster and the generation of the view that has admitted a call.
+ *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
+ *       half-open.
+ *   <li>permit: the cluster's permission for one probe.
+ *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
+ *       probe's end.
+ *   <li>slot: one of the running calls that the limit of an adaptive circuit allows.
+ *   <li>inner call: a call that begins inside another call of the same circuit, its outer call.
+ *   <li>lane: the fast path on which the calls of a healthy circuit take no lock.
+ *   <li>past call: a call that an adapter, such as that for Resilience4j, reports only after its
+ *       end.
+ *   <li>stall: a time in which this process did not run, as in a long garbage collection.
+ * </ul>
+ */
 public final class Ticket implements Call {
   private static final int RUNNING = 0;
   private static final int SLOW = 1;
@@ -45,7 +71,10 @@ public final class Ticket implements Call {
    */
   boolean overdue;
 
+  /** How long the call has waited for its admission. */
   long waited;
+
+  /** The counter in which the call counts as running, or null. */
   Load.@Nullable Cohort cohort;
 
   /** The outer call whose slot this call shares. */
@@ -60,19 +89,25 @@ public final class Ticket implements Call {
   // Only probes use these fields.
   @Nullable Object period;
   public volatile @Nullable Thread acquirer;
+
+  /** Whether the thread that has begun this probe has thrown a rejection of the same circuit. */
   volatile boolean sawRejection;
+
   public boolean cancelled;
 
   /** The call's cell among the {@link RunningCalls}. An int would enlarge each ticket. */
   short cell = RunningCalls.NONE;
 
   private final Handle handle;
+
+  /** The duration that the program has stated with {@link #took}, or -1. */
   private long stated = -1;
+
   private volatile int phase;
 
   /**
-   * The failures of inner calls. Needs the gate's lock. The lane can read an old count, but then
-   * nothing is shed.
+   * The failures of inner calls. Needs the gate's lock. A call on the lane can read an old count,
+   * which is harmless, because the lane is open only while all calls pass.
    */
   private byte innerFailures;
 
@@ -93,8 +128,9 @@ public final class Ticket implements Call {
   }
 
   /**
-   * Returns whether inner calls share the slot: "Limit" in protocol.md. Sharing ends when they
-   * fail, because a call that lasts for hours must not turn the guard off.
+   * Returns whether inner calls share this call's slot. A call that lasts for hours must not exempt
+   * them for so long. So the sharing ends with the generation, after 3 failed inner calls, or after
+   * one while the circuit has stopped the fleet. A probe always shares.
    */
   boolean sharesSlot() {
     boolean works =
@@ -132,7 +168,7 @@ public final class Ticket implements Call {
     return FailureKind.of(error, gate.succeededAt > began);
   }
 
-  /** Returns whether the call was running, and not yet slow. */
+  /** Marks the call as slow. Returns false if it has ended, or was slow already. */
   boolean becomeSlow() {
     return PHASE.compareAndSet(this, RUNNING, SLOW);
   }

@@ -8,7 +8,18 @@ import java.util.ArrayList;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/** The field {@code facts} of a report item. The entry of the newest failure is the last. */
+/**
+ * Counts the failures of one report item by their facts, for the item's field {@code facts}.
+ *
+ * <p>An <i>item</i> is the part of a report that has outcomes of one circuit. The <i>facts</i> of a
+ * failure are what the client reads from the error, such as its status and the provider's code.
+ * From them, the cluster tells a wrong request from an outage. The <i>class</i> of a failure is the
+ * name for which a policy can have a rule.
+ *
+ * <p>Failures with the same class and like facts share one entry. For example, three declined cards
+ * give one entry with the class {@code CardError}, the status 402, and 3 failures. An item has at
+ * most 16 entries, and that of the newest failure is the last.
+ */
 public final class FactCounts {
   private static final int MAX_ENTRIES = 16;
 

@@ -14,7 +14,41 @@ import java.util.Deque;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 
-/** The outcomes of one circuit that wait for their report. Its size has a limit. */
+/**
+ * The outcomes of one circuit that wait for their report.
+ *
+ * <p>A client does not report each call. It adds outcomes up in <i>items</i>, the entries of a
+ * report. An item has counts, from which the cluster can still tell failures in a row. For example,
+ * the calls F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes,
+ * with 2 leading failures, 1 trailing failure, and at most 3 failures in a row.
+ *
+ * <p>A new item begins for another generation, for a probe, and for a failure whose class has
+ * another rule. At most 128 items wait. Further outcomes, and those that have waited too long,
+ * become <i>old</i>: they count only in the totals, so that they cannot open a circuit that has
+ * recovered.
+ *
+ * <p>Failures are reported earlier than successes, which would distort a rate. So the cluster
+ * computes rates only from the <i>period</i>: all calls since the last regular report. It travels
+ * in the field {@code sample} of one item, the <i>carrier</i>.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
+ *       fleet. A call belongs to the generation that has admitted it.
+ *   <li>totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
+ *       counts only there, and cannot change the state.
+ *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
+ *       half-open.
+ *   <li>permit: the cluster's permission for one probe.
+ *   <li>class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+ *       class.
+ *   <li>slow call: a call that runs for longer than the policy's time for slow calls.
+ *   <li>sampled call: one of a random share of calls that is reported at once. In a large fleet,
+ *       only these count for failures in a row.
+ *   <li>regular report: the report of all waiting outcomes, about once a second.
+ * </ul>
+ */
 public final class Outcomes {
   private static final int MAX_ITEMS = 128;
 

@@ -9,7 +9,24 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/** The summary, classes and order of a sequence of calls: "Items" in protocol.md. */
+/**
+ * Describes a sequence of calls for a report: their counts, their classes and their order.
+ *
+ * <p>A client does not report each call. It adds outcomes up in <i>items</i>, the entries of a
+ * report. An item has counts, from which the cluster can still tell failures in a row. For example,
+ * the calls F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes,
+ * with 2 leading failures, 1 trailing failure, and at most 3 failures in a row.
+ *
+ * <p>A <i>class</i> is a kind of failure, such as "503". The tally counts at most 16 of them. A
+ * call is <i>slow</i> if it runs for longer than the policy allows.
+ *
+ * <p>The <i>order</i> lists <i>runs</i> of equal outcomes, for a policy that looks at the last so
+ * many calls. A run is 4 times its length, plus 1 for failures or 2 for slow calls. So three
+ * successes and then two failures are {@code [12, 9]}. An order of more than 256 runs is left out.
+ * The field {@code sample} has the calls from which the cluster computes rates.
+ *
+ * <p>See "Items" in docs/internals/protocol.md.
+ */
 public final class Tally {
   /** The counts of a summary. */
   public enum Kind {

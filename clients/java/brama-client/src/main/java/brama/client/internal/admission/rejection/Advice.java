@@ -6,8 +6,20 @@ import static brama.client.internal.base.Clock.SECOND;
 import brama.client.internal.base.Clock;
 
 /**
- * The time to retry that grows while a probe runs: "Advice after the open period" in protocol.md.
- * Needs the gate's lock.
+ * Computes the time to retry for a call that is rejected after the circuit's open period. Needs the
+ * circuit's lock.
+ *
+ * <p>Jobs that obey the time to retry of a rejection all return when the circuit's open period
+ * ends. Only one of them can be the <i>probe</i>, the call that tests whether the dependency is
+ * back. If the others were told to retry at once, they would use up their attempts while the probe
+ * runs. So their time to retry, the <i>advice</i>, grows while rejected calls keep coming.
+ *
+ * <p>For example, the first such call is told to wait 0.5 s. A call that comes 1 s later is told
+ * 2.5 s, and one after 4 s is told 8.5 s. The growth ends at 20 s, and each time is multiplied by a
+ * random 1 to 1.5. The advice begins again at 0.5 s if no call has come by 1 s after the latest
+ * advised time.
+ *
+ * <p>See "Advice after the open period" in docs/internals/protocol.md.
  */
 public final class Advice {
   private static final long SHORTEST = SECOND / 2;
@@ -19,7 +31,7 @@ public final class Advice {
   private long since;
   private long advisedUntil = -NEVER;
 
-  /** Returns the advice for one more rejected call. */
+  /** Returns the time at which one more rejected call should retry. That delays no admission. */
   public long retryAt(long now) {
     if (now > advisedUntil + GRACE) {
       since = now;

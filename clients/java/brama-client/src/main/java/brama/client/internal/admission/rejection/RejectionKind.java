@@ -2,7 +2,14 @@ package brama.client.internal.admission.rejection;
 
 import brama.client.internal.admission.view.View;
 
-/** What has stopped a call: see docs/operate/rejected.md. */
+/**
+ * What has stopped a call. The log and the message of a rejection show it with its explanation.
+ * docs/operate/rejected.md says what an operator can do about each.
+ *
+ * <p>A <i>probe</i> is a call with which a half-open circuit tests its dependency. <i>Shedding</i>
+ * is how an adaptive circuit answers an overload or an outage: it rejects a part of the calls,
+ * without opening. A <i>view</i> is a node's last message about the circuit.
+ */
 public enum RejectionKind {
   OPEN("its calls have failed, or somebody has opened it"),
   HALF_OPEN("it admits only probes"),
@@ -19,6 +26,7 @@ public enum RejectionKind {
     this.explanation = explanation;
   }
 
+  /** Returns whether the circuit's state alone names this cause. */
   public boolean isState() {
     return this == OPEN || this == HALF_OPEN;
   }

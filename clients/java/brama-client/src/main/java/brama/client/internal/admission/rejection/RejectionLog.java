@@ -13,8 +13,16 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate. The
- * holder of a gate's lock can use it.
+ * Logs when this process starts and stops rejecting the calls of a circuit. A thread may use it
+ * while it holds the lock of a circuit.
+ *
+ * <p>An outage can reject thousands of calls a second, on hundreds of circuits. So the log has no
+ * line for a single rejection. It has one line when a circuit begins to reject calls, and one when
+ * it admits all again. A circuit gets one such pair in 10 s, and the client names circuits in at
+ * most 20 lines in a <i>period</i> of 10 s. Further changes are only counted.
+ *
+ * <p>For example, if 100 circuits open at once, the log names 20 of them. After the period, it says
+ * "80 more circuits reject calls".
  */
 public final class RejectionLog {
   /** The time between two pairs of lines of a circuit. */
@@ -53,7 +61,10 @@ public final class RejectionLog {
   private final ReentrantLock lock = new ReentrantLock();
   private final Set<Entry> waiting = new LinkedHashSet<>();
   private long periodUntil = -NEVER;
+
+  /** How many more lines may name a circuit in this period. */
   private int room;
+
   private int moreRejecting;
   private int moreAdmitting;
 
@@ -61,7 +72,10 @@ public final class RejectionLog {
     this.log = log;
   }
 
-  /** Takes a rejection, or with a null {@code cause} their end. Needs the lock of the gate. */
+  /**
+   * Takes a rejection. A null {@code cause} says that the circuit admits all calls again. Needs the
+   * circuit's lock.
+   */
   public void note(Entry entry, @Nullable RejectionKind cause, String explanation, long now) {
     if (cause == entry.cause && explanation.equals(entry.explanation)) {
       return;

@@ -16,7 +16,42 @@ import java.util.Map;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
-/** What a node says about a circuit, with times of this process in the place of durations. */
+/**
+ * The message of a node about one circuit, in the form by which calls are decided.
+ *
+ * <p>Clients do not run the rules of a policy. The cluster does, and sends each client the result
+ * for each circuit: the <i>view</i>. Its field {@code admit} says to admit all calls, to admit
+ * none, or to ask for a <i>permit</i>, with which one call may test the dependency. It is "missing"
+ * if the cluster does not have the circuit.
+ *
+ * <p>A node sends durations, because clocks differ. For example, the view of an open circuit says
+ * to admit none, and to retry after 60,000 ms. The client turns that into a time of its own clock,
+ * 60 s after the view has arrived.
+ *
+ * <p>Times are in nanoseconds.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
+ *       fleet. A call belongs to the generation that has admitted it.
+ *   <li>mode: an operator's order to reject all calls of a circuit, or to admit all.
+ *   <li>heard mode: an operator's order to reject or admit all calls, as told by a node without a
+ *       quorum.
+ *   <li>shedding: an adaptive circuit rejects a part of the calls, because its dependency is
+ *       overloaded or down.
+ *   <li>limit: how many calls this client may run at a time while the dependency is overloaded.
+ *   <li>ramp: after a closing, the share of admitted calls rises gradually to all.
+ *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
+ *       that can open the circuit.
+ *   <li>class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+ *       class.
+ *   <li>sampled call: one of a random share of calls that is reported at once. In a large fleet,
+ *       only these count for failures in a row.
+ *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
+ *       during a suspension.
+ * </ul>
+ */
 public final class View implements ClassRules {
   public enum Admit {
     ALL,
@@ -25,13 +60,25 @@ public final class View implements ClassRules {
     MISSING
   }
 
-  /** The rules of the offline breaker. */
+  /**
+   * The rules of the offline breaker. It opens after so many failures in a row, or at a failure
+   * rate within a window that has a minimum of calls. The last value is how long it stays open.
+   */
   public record Rules(long failures, double rate, long minCalls, long window, long open) {}
 
-  /** The rule of a class of failures. The node adds {@code implied} ones for wrong requests. */
+  /**
+   * The rule for a class of failures: they are ignored, or so many in a row begin a hold. A rule is
+   * {@code implied} if no user has set it. The node adds such rules for wrong requests, such as
+   * "404", so that these begin no hold.
+   */
   public record ClassRule(boolean ignored, long holdAfter, boolean implied) {}
 
-  /** The field {@code report}. {@code share} is negative if all calls count. */
+  /**
+   * The view's field {@code report}, which says when to report before the next regular report. The
+   * first four values name outcomes that are reported at once. {@code share} is the share of calls
+   * to sample, and is negative if all calls count. See "When to report" in
+   * docs/internals/protocol.md for the others.
+   */
   public record Reporting(
       boolean failures,
       boolean nextSuccess,
@@ -81,8 +128,12 @@ public final class View implements ClassRules {
   /** When the mode ends; 0 without a mode. */
   public final long modeUntil;
 
+  /** A call that runs for longer counts as slow; 0 if none does. */
   public final long slow;
+
+  /** So many failures in a row begin a hold. */
   public final long holdAfter;
+
   public final Map<String, ClassRule> classes = new HashMap<>();
   public final Rules offline;
   public final Json json;
@@ -96,7 +147,10 @@ public final class View implements ClassRules {
   private final long rampFrom;
   private final long rampTime;
 
-  /** For a missing circuit, {@code policy} goes over the defaults in {@code json}. */
+  /**
+   * Converts a message that has arrived now. If the cluster does not have the circuit, the rules
+   * come from the program's declared {@code policy}, over the defaults in {@code json}.
+   */
   public View(Json json, Json policy, boolean standalone, long now) {
     this.json = json;
     receivedAt = now;
@@ -157,7 +211,10 @@ public final class View implements ClassRules {
     return rule != null && !rule.implied();
   }
 
-  /** Returns the rule of the failure's class, else the implied rule of its answer, or "". */
+  /**
+   * Returns the key in {@link #classes} whose rule counts a failure, or "". That is the rule of its
+   * class, or else an implied rule for what the dependency has answered, such as "404".
+   */
   public String ruleFor(Cause failure) {
     String rule = ruleOf(failure.errorClass());
     Facts facts = failure.facts();

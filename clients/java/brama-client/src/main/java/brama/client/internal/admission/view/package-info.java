@@ -1,4 +1,11 @@
-/** What a node says about a circuit. It knows no gate. */
+/**
+ * The <i>view</i>: the message in which a node of the cluster tells a client what to do with a
+ * circuit.
+ *
+ * <p>Clients do not run the rules of a policy. They obey the {@link View}, which says whether to
+ * admit calls and when to report them. Each admitted call remembers its view as an {@link Origin}.
+ * This package has only these values, and makes no decision.
+ */
 @NullMarked
 package brama.client.internal.admission.view;
 
