@@ -1,7 +1,14 @@
-//! The time to retry of a call that is rejected after the open period.
+//! Computes the time to retry of a call that is rejected after a circuit's open period.
 //!
-//! Jobs that obey `retry_after` all return when that period ends, and only one is the probe. The
-//! time of the others grows while they keep returning. It delays no admission.
+//! A rejection tells its caller when to try again. So all jobs that an open circuit has rejected
+//! return when its open period ends. Only one of them can be the *probe*, the call that tests the
+//! dependency. If the others were told to return at once, they would use up their attempts while
+//! the probe runs.
+//!
+//! So they get a time that grows, the *advice*. It is 0.5 s plus twice the time since the first
+//! such rejection, and at most 20 s. A random factor from 1 to 1.5 then spreads the jobs. For
+//! example, the first job is told 0.5 to 0.75 s, and one that is rejected 2 s later is told 4.5 to
+//! 6.75 s. The advice delays no admission: a call that returns earlier is decided as usual.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -9,11 +16,15 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+/// The first advice, before the random factor.
 const SHORTEST: Duration = Duration::from_millis(500);
+/// The advice stops growing here, before the random factor.
 const LONGEST: Duration = Duration::from_secs(20);
-/// The growth begins again this long after the last advised time.
+/// The advice begins again at [`SHORTEST`] if no call is rejected for this long after the last
+/// advised time.
 const IDLE: Duration = Duration::from_secs(1);
 
+/// The advice of one circuit.
 #[derive(Debug)]
 pub(super) struct Advice {
     /// The time from the first rejection to the last advised retry.
@@ -30,7 +41,7 @@ impl Advice {
         }
     }
 
-    /// The time for a call that is rejected now.
+    /// Returns the time to retry for a call that is rejected now.
     pub(super) fn next(&mut self, now: Instant) -> Duration {
         self.span.take_if(|span| now > span.end + IDLE);
         let span = self.span.get_or_insert(now..now);
@@ -40,7 +51,7 @@ impl Advice {
         time
     }
 
-    /// The circuit has opened or closed.
+    /// Lets the advice begin again, because the circuit has opened or closed.
     pub(super) fn reset(&mut self) {
         self.span = None;
     }

@@ -1,13 +1,39 @@
-//! Decides whether a call is allowed, and limits how long it waits for that.
+//! Decides whether a call is admitted, and limits how long it waits for that decision.
+//!
+//! Most calls are decided from memory, by [`Gate::try_decide`]. A call that needs something from
+//! the cluster uses [`Gate::poll`], which does no I/O: it tells the caller to wait or to send a
+//! request. For example, a call with a time limit of 200 ms finds the circuit half-open. `poll`
+//! tells it to ask for a permit, and to give up after 50 ms.
+//!
+//! Terms:
+//!
+//! - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
+//!   report them.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
+//!   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - A *suspension* is the cluster's order that this client alone stops calling, because only its
+//!   calls fail.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - A *ramp* admits a rising share of the calls after the circuit has closed.
+//! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
+//!   them, or limits how many run at a time.
+//! - A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner*
+//!   call begins inside another call of the same circuit, and shares the slot of that outer call.
 //!
 //! | state of the circuit | decision |
 //! | --- | --- |
-//! | closed | allowed, unless a ramp, shedding or a suspension stops the call |
+//! | closed | admitted, unless a ramp, shedding or a suspension stops the call |
 //! | closed, inside an admitted call of the circuit | the same, but shedding does not stop it |
 //! | closed, but the failures of this client would open it | waits, see [`super::hold`] |
 //! | open | rejected |
 //! | half-open | the cluster grants or refuses a permit, see [`super::probes`] |
-//! | not closed, inside a probe of the circuit | allowed |
+//! | not closed, inside a probe of the circuit | admitted |
 //! | not registered | not found, unless this program can register the circuit again |
 //! | unknown: first use | waits for the view, then one of the others |
 //! | offline, or half-open without answers about permits | as [`OnUnreachable`] says |
@@ -37,32 +63,39 @@ use super::ticket::{HeldPermit, Ticket};
 use crate::types::call_error::{Rejection, RejectionCause};
 use crate::types::requests::Register;
 
+/// A sibling is overdue at the latest after this time.
 const MAX_SIBLING_WAIT: Duration = Duration::from_secs(30);
-/// The wait of a sibling without a time limit that is overdue and may not pass.
+/// The longest wait of an overdue sibling that may not pass, if the call has no time limit.
 const MAX_OVERDUE_WAIT: Duration = Duration::from_secs(120);
-/// So many attempts of a loop of retries share the slot of their outer call.
+/// After this many failures of its inner calls, an outer call no longer shares its slot. So the
+/// first attempts of a retry loop share it, but a long job does not escape the limit.
 const MAX_INNER_FAILURES: u8 = 3;
 
-/// An admitted call, or why it is not allowed.
+/// An admitted call, or why the call is rejected.
 pub type Verdict = Result<Ticket, Rejection>;
 
-/// Inside what a call begins, as its own context shows. Only calls of its circuit matter.
+/// Whether a call begins inside another call of the same circuit, and what it shares with that
+/// call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Inside {
     /// The call is inside no other call.
     Nothing,
-    /// A call that has not ended. It shares the slot of that call, so shedding does not apply.
+    /// The outer call has not ended. The inner call shares its slot, so shedding does not apply.
     Call,
-    /// A probe that has not ended. It also shares the permit.
+    /// The outer call is a probe that has not ended. The inner call also shares its permit.
     Probe,
 }
 
 /// What a call needs before it has a verdict.
 enum Need {
+    /// The first view of the circuit.
     View,
+    /// The registration of the circuit, which the cluster does not have.
     Registration,
-    /// The answer that ends a hold. At this time, the client decides without it.
+    /// The cluster's answer that ends a hold. From the given time on, the client decides without
+    /// it.
     Answer(Instant),
+    /// A permit of the cluster.
     Permit,
     /// The end of a probe of this client.
     Probe,
@@ -72,10 +105,12 @@ enum Need {
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     began: Instant,
-    /// When the acquire timeout began.
+    /// When the acquire timeout began. It begins again after a wait for a probe.
     since: Instant,
+    /// The time limit of the call, if the client knows it.
     limit: Option<Duration>,
     inside: Inside,
+    /// Whether the call may still send a registration. It sends at most one.
     may_register: bool,
     waits_for_probe: bool,
 }
@@ -131,7 +166,8 @@ impl Wait {
         Self { inside, ..self }
     }
 
-    /// When the call has waited for this part of its limit, or `latest` if that is earlier.
+    /// Returns when the call has waited for its time limit divided by `divisor`, or `latest` if
+    /// that is earlier.
     fn end(&self, divisor: u32, latest: Instant) -> Instant {
         let end = self
             .limit
@@ -139,13 +175,13 @@ impl Wait {
         end.map_or(latest, |end| end.min(latest))
     }
 
-    /// `None`: the whole time of the call has passed.
+    /// Returns until when an overdue sibling keeps waiting. `None`: its whole time has passed.
     fn overdue_until(&self, now: Instant) -> Option<Instant> {
         let end = self.began.checked_add(self.limit.unwrap_or(MAX_OVERDUE_WAIT));
         Some(end.unwrap_or(now + MAX_OVERDUE_WAIT)).filter(|end| now < *end)
     }
 
-    /// `None`: the call is overdue.
+    /// Returns until when a sibling waits for the probe. `None`: the sibling is overdue.
     fn until_probe_ends(&mut self, now: Instant) -> Option<Instant> {
         self.waits_for_probe = true;
         Some(self.end(4, self.began + MAX_SIBLING_WAIT)).filter(|end| now < *end)
@@ -241,7 +277,8 @@ impl Gate {
         })
     }
 
-    /// The fallback of a rejected call that began at this time begins, or has failed.
+    /// Notes that the fallback of a rejected call begins, or has failed. `began`: when that call
+    /// began.
     #[cfg(feature = "macros")]
     pub(crate) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
         self.probes.on_fallback(began, has_failed);
@@ -291,8 +328,9 @@ impl Gate {
         }
     }
 
-    /// Begins the request for a permit for which no call waits, if one is wanted. Returns its id
-    /// and its deadline. It ends with [`Gate::on_late_permit`] or
+    /// Begins a request for a permit for which no call waits, if a call has asked for one. The
+    /// client sends these while earlier requests get no answer. Returns the permit's id and the
+    /// request's deadline. The request ends with [`Gate::on_late_permit`] or
     /// [`Gate::on_no_answer`].
     pub fn request_in_background(&mut self, now: Instant) -> Option<(PermitId, Instant)> {
         (std::mem::take(&mut self.probes.is_wanted) && self.probes.begin_request(1, now)).then(|| {
@@ -322,6 +360,8 @@ impl Gate {
         }
     }
 
+    /// Handles the cluster's answer to a request for a permit. Any answer shows that the cluster
+    /// decides again, and a refusal begins a pause.
     fn end_request(&mut self, admission: &Admission, pause: Duration, now: Instant) {
         self.probes.end_request(false, now);
         self.probes.end_unanswered();
@@ -380,14 +420,15 @@ impl Gate {
         }
     }
 
-    /// Obeys a ramp, the share of a shedding, or its limit.
+    /// Applies a ramp, the share of a shedding, or its limit. `None`: the call passes.
     fn reject_by_load(&mut self, inside: Inside, now: Instant) -> Option<Rejection> {
         if inside != Inside::Nothing && self.view.shedding.is_some() {
             return None;
         }
         let draw = match &self.view.limit {
             Some(limit) if self.load.admits(limit, &mut self.random, now) => return None,
-            // This draw is above any share of a shedding.
+            // The limit has rejected the call. A draw of 1 is above every share, so
+            // `reject_by_ramp` builds the rejection.
             Some(_) => 1.0,
             None => self.random.random(),
         };
@@ -409,6 +450,7 @@ impl Gate {
         generation == self.generation && failures < if is_down { 1 } else { MAX_INNER_FAILURES }
     }
 
+    /// Decides without the cluster, as the program's [`OnUnreachable`] says.
     fn offline_decision(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.effects.decided_alone = true;
         match self.settings.on_unreachable {
@@ -423,7 +465,8 @@ impl Gate {
         }
     }
 
-    /// Creates the breaker for the first call, or for the first question about readiness.
+    /// Creates the offline breaker when a call or [`Gate::ready_in`] first needs it. During a hold,
+    /// the breaker begins open.
     pub(super) fn prepare_offline_breaker(&mut self, now: Instant) {
         let overdue_at = self.holds.current().map(|hold| hold.until.min(now));
         let hold = self.holds.current().map(|hold| (None, hold.reason.clone()));
@@ -436,6 +479,7 @@ impl Gate {
         }
     }
 
+    /// Lets the offline breaker decide, and gives a rejection the cause that the program sees.
     fn by_offline_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.prepare_offline_breaker(now);
         let Some(admission) = self.offline.breaker(now).and_then(|breaker| breaker.acquire()) else {
@@ -518,6 +562,7 @@ impl Gate {
         }
     }
 
+    /// Completes the ticket of an admitted call with its slot and the time that it has waited.
     fn after_wait(&mut self, verdict: Verdict, wait: &Wait, now: Instant) -> Verdict {
         let verdict = verdict.map(|call| self.give_slot(call, wait.inside, now));
         match self.settings.ignores_deadlines {

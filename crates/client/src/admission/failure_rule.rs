@@ -1,7 +1,12 @@
-//! Finds the rule of the policy that counts a failure: that of its class, or the general one.
+//! Finds the rule of the policy that counts a failure.
 //!
-//! The cluster applies one rule to all failures of a report item. So the client begins a new item
-//! when the next failure has another rule. The cluster then decides as if it had got the outcomes
+//! The *class* of a failure is a name such as `timeout` or `503`. A policy can give a class its own
+//! rule. For example, it opens the circuit after 3 timeouts in a row, ignores each 404, and opens
+//! after 5 other failures by its general rule.
+//!
+//! A client reports many outcomes together in one *item*, and the cluster applies one rule to all
+//! failures of an item. So the client begins a new item when the next failure has another rule: two
+//! timeouts and then a 503 become two items. The cluster then decides as if it had got the outcomes
 //! one by one.
 
 use brama_core::Name;
@@ -25,7 +30,8 @@ pub(super) enum FailureRule {
 }
 
 impl FailureRule {
-    /// `None`: there is no failure.
+    /// Returns the rule for the failure in `outcomes`, or `None` if there is no failure. `rules`
+    /// and `reporting` are what the cluster has told the client about the policy.
     pub(super) fn of(outcomes: &Outcomes, rules: &Rules, reporting: &v1::Reporting) -> Option<Self> {
         if outcomes.summary.failures == 0 {
             return None;
@@ -46,7 +52,8 @@ impl FailureRule {
     }
 }
 
-/// What the outcome of a call is to the rules.
+/// How the outcome of a call counts once its rule is known. A failure of an ignored class is
+/// `Ignored`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Success,

@@ -1,4 +1,33 @@
-//! The state of one circuit in one client, and what its owner reads of it.
+//! The *gate*: all that one client knows about one circuit. It admits or rejects that circuit's
+//! calls.
+//!
+//! A gate does no I/O and has no clock. Its *owner*, the client or a simulator, calls its methods,
+//! and then does what its [`Effects`] ask for. For example, the fifth failure in a row sets
+//! `Effects::report`, and the owner sends a report at once. This file has the gate's fields and
+//! simple questions about them. The neighbouring modules add the methods that decide and count.
+//!
+//! Terms:
+//!
+//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
+//!   report them.
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - A *ramp* admits a rising share of the calls after the circuit has closed.
+//! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
+//!   them, or limits how many run at a time.
+//! - A *regular* report goes to the cluster about once a second. An *early* one goes at once,
+//!   because an outcome can change a decision.
+//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+//!   only these count for the rule about consecutive failures.
+//! - The *fast path* admits and counts the calls of a healthy circuit without asking the gate, and
+//!   so without its lock.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -106,6 +135,7 @@ pub struct Effects {
 pub(super) enum Phase {
     /// The cluster has not sent the state yet.
     Unknown,
+    /// The cluster does not have the circuit.
     NotRegistered,
     Closed,
     Open,
@@ -127,6 +157,7 @@ pub struct Gate {
     pub(super) phase: Phase,
     /// The generation of new calls. 0: the cluster has not sent one yet.
     pub(super) generation: u64,
+    /// The newest view.
     pub(super) view: CachedView,
     /// Whether a stream of `brama.v1.Fleet` has sent a view of the circuit.
     pub(super) is_watched: bool,
@@ -137,8 +168,11 @@ pub struct Gate {
     pub(super) holds: Holds,
     pub(super) probes: Probes,
     pub(super) offline: Offline,
+    /// An operator's order, such as `forced_open`, from a node that is cut off from the majority.
     pub(super) heard_mode: HeardMode,
+    /// What the calls have shown while the offline breaker decided.
     pub(super) offline_calls: LastOfflineCalls,
+    /// A model that says when a breaker of this process alone would probe.
     pub(super) own: OwnBreaker,
     pub(crate) registration: Registration,
 
@@ -148,16 +182,24 @@ pub struct Gate {
     pub(super) has_failed: bool,
     /// Whether the next success can change a decision.
     pub(super) success_matters: bool,
+    /// Outcomes whose order does not matter, and that are only counted so far.
     pub(super) counted: Counted,
+    /// Outcomes that wait for their report, in their order.
     pub(super) pending: PendingOutcomes,
     pub(super) sampler: Sampler,
     /// The limit of the node for the share of sampled calls.
     pub(super) max_share: f64,
+    /// The failure rate of this client's own calls.
     pub(super) own_rate: OwnRate,
+    /// Counts and limits the running calls of an adaptive circuit.
     pub(super) load: LoadMeter,
+    /// Gives the calls that shedding rejects their times to retry.
     pub(super) backlog: Backlog,
+    /// Gives the calls that are rejected after the open period their times to retry.
     pub(super) advice: Advice,
+    /// The pause that [`Gate::ready_in`] states after a rejection.
     pub(super) backoff: Option<Backoff>,
+    /// The running calls that can become slow.
     pub(super) watched_calls: WatchedCalls,
 }
 
@@ -204,7 +246,7 @@ impl Gate {
         }
     }
 
-    /// The effects of all calls since the last one of this method.
+    /// Returns the effects that have gathered since this method was last called.
     pub fn take_effects(&mut self) -> Effects {
         std::mem::take(&mut self.effects)
     }
@@ -221,7 +263,8 @@ impl Gate {
         (ms > 0).then(|| Duration::from_millis(ms.into()))
     }
 
-    /// Names the circuit in a request for its view, with the tag of the cached one.
+    /// Names the circuit in a request for its view. By the tag of the cached view, the node can
+    /// leave out a view that has not changed.
     pub fn wanted(&self) -> v1::WantedCircuit {
         v1::WantedCircuit {
             name: Some((&self.name).into()),
@@ -231,9 +274,10 @@ impl Gate {
         }
     }
 
-    /// While all calls pass and nothing measures them: their generation, and whether a success can
-    /// change a decision. The owner may then admit calls [by itself](super::Ticket::untimed), and
-    /// [only count](Gate::add_successes) the successes that cannot.
+    /// Returns `Some` while all calls pass and nothing measures them. It has their generation, and
+    /// whether the next success can change a decision. The owner may then admit calls
+    /// [by itself](super::Ticket::untimed), and [only count](Gate::add_successes) the successes
+    /// that change none.
     pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
         let measures_calls = self.settings.drop_limit.is_some()
             || self.watched_calls.limit.is_some()
@@ -297,8 +341,8 @@ impl Gate {
         !matches!(self.phase, Phase::Unknown | Phase::Offline) && (!needs_stream || self.is_watched)
     }
 
-    /// Whether a snapshot at `revision` without the circuit means that it was removed, perhaps by
-    /// somebody who does not want this program to register it again.
+    /// Whether the circuit was removed, if a list of all circuits at `revision` lacks it. Somebody
+    /// may then have unregistered it, and this program must not simply register it again.
     pub(crate) fn is_missing_at(&self, revision: u64) -> bool {
         self.view.state.is_some() && revision >= self.view.revision && self.registration.get().is_some()
     }

@@ -1,8 +1,19 @@
-//! The mode that a client obeys when it finds no node with a quorum.
+//! Remembers the operator's order that a client obeys when it finds no working cluster.
 //!
-//! Such a node can be far behind, so its judgements are of no use. But a mode is an order, and
-//! holds until the next one. So the offline breaker gets the mode, or its absence, from the view
-//! with the highest revision that the client has seen.
+//! A *mode* is an operator's order for a circuit, such as `forced_open`. A node without a *quorum*
+//! is cut off from the majority of the cluster. It can be far behind, so the client does not obey
+//! its *views*, the messages that say whether to admit calls. But a mode holds until the next
+//! order, so an old one is better than none. A mode from such a node is a *heard* mode.
+//!
+//! For example, an operator forces a circuit open, and then two of three nodes fail. A process that
+//! starts now hears the mode from the third node, and rejects its calls.
+//!
+//! Each view has a *revision*, its position in the cluster's log. The client takes the mode, or its
+//! absence, from the view with the highest revision. It obeys a heard mode only if it finds no node
+//! with a quorum.
+//!
+//! The mode takes effect through the *offline breaker*, the circuit breaker in this process that
+//! decides while the cluster cannot.
 
 use std::time::Instant;
 
@@ -35,8 +46,9 @@ impl Gate {
         self.follow_mode(now);
     }
 
-    /// Each node has failed or has answered without a quorum. If the circuit has a mode, its calls
-    /// stop waiting. Other calls can still get a view, as after an election.
+    /// Handles the news that each node has failed or has answered without a quorum. If the circuit
+    /// has a mode, its calls stop waiting for a view. Otherwise they keep waiting, because an
+    /// election can still bring one.
     pub(crate) fn on_no_quorum(&mut self, now: Instant) {
         if self.phase == Phase::Unknown && self.newest_status().and_then(KnownStatus::mode_id).is_some() {
             self.go_offline(now);
@@ -54,6 +66,7 @@ impl Gate {
         }
     }
 
+    /// The status with the higher revision: the heard one, or that of the cached view.
     fn newest_status(&self) -> Option<&KnownStatus> {
         match self.heard_mode.revision > self.view.revision {
             true => self.heard_mode.status.as_ref(),

@@ -1,18 +1,33 @@
 //! Stops the calls of this client as soon as its own failures would open the circuit.
 //!
-//! The report of these failures takes a round trip. If calls fail at once, thousands of them could
-//! reach the dependency in that time. So new calls wait for the cluster's answer, which is called a
-//! hold. If the answer takes longer than the acquire timeout, the client decides as it does
-//! offline.
+//! Only the cluster opens a circuit, and the report of the failures takes a round trip. If calls
+//! fail at once, thousands of them could reach the dependency in that time. So new calls wait for
+//! the cluster's answer. This wait is a *hold*.
 //!
-//! The view says after how many failures a hold begins. Older clusters and the fake one ask for no
-//! holds, because tests that were written for them count calls.
+//! For example, the policy opens the circuit after five failures in a row. The fifth failure of
+//! this client begins a hold, and is reported at once. The answer comes 3 ms later and ends the
+//! hold, and the waiting calls obey the new state. If the answer takes longer than the acquire
+//! timeout (1 s by default), the client decides as it does without a cluster.
+//!
+//! The cluster says after how many failures a hold begins. Older clusters and the fake one ask for
+//! no holds, because tests that were written for them count calls.
+//!
+//! Terms:
+//!
+//! - A *run* is a sequence of consecutive failures of this client that one rule of the policy
+//!   counts.
+//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
+//!   a class, which ignores its failures or counts them separately.
+//!
+//! A *batch* is one request with reports. A client has one batch in flight at a time, so a hold
+//! ends only with the answer to the batch that has its failures.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use brama_core::Name;
 
+/// The runs of one circuit, and its hold if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
     /// The failures of this client since its last success that have begun no hold, by rule.
@@ -23,16 +38,21 @@ pub(super) struct Holds {
 /// The consecutive failures of this client that one rule counts.
 #[derive(Debug)]
 pub(super) struct OwnRun {
+    /// The name of the rule. `None`: the general rule of the policy.
     class: Option<Name>,
     failures: u32,
-    /// See [`super::recorder::sampler`].
+    /// The failures of the run that were not [sampled](super::recorder::sampler). In a large fleet,
+    /// the cluster counts only a random sample of calls for consecutive failures. It counts these
+    /// too if the whole run came in one burst.
     pub(super) unsampled: u64,
     pub(super) began: Instant,
 }
 
 #[derive(Debug)]
 pub(super) struct Hold {
+    /// From this time on, the client decides without the answer.
     pub(super) until: Instant,
+    /// The reason of the last failure.
     pub(super) reason: Arc<str>,
     /// Whether the failures are in the batch in flight.
     is_sent: bool,
@@ -66,6 +86,7 @@ impl Holds {
         (runs[index].failures >= limit).then(|| runs.swap_remove(index))
     }
 
+    /// Forgets all runs, as after a success.
     pub(super) fn end_runs(&mut self) {
         self.runs.clear();
     }
@@ -83,7 +104,7 @@ impl Holds {
         });
     }
 
-    /// All outcomes so far are in the batch in flight.
+    /// Notes that all outcomes so far are in the batch in flight.
     pub(super) fn on_sent(&mut self) {
         if let Some(hold) = &mut self.current {
             hold.is_sent = true;

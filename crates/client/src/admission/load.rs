@@ -1,8 +1,25 @@
 //! Counts and times the calls of an adaptive circuit, and obeys its limit of running calls.
 //!
-//! A call that is measured takes the lock and reads the clock. Only calls that end almost at once
-//! would notice that, and those form no queue. So they can return to the fast path until the next
-//! report, while all other calls are counted exactly.
+//! The cluster protects an overloaded dependency with a *limit* on the calls that each client runs
+//! at a time. Each running call takes one *slot*. To find the limit, the cluster needs each
+//! client's *load*: its running calls, the duration of its last success, and the timeout of its
+//! calls.
+//!
+//! A call must pass three checks of the limit:
+//!
+//! - `share` is the probability with which it passes.
+//! - `running` is the number of slots, and can be a fraction. With 2.4, the client has three slots
+//!   with a probability of 40 %, and otherwise two. It draws again only when a call ends, so asking
+//!   again gains nothing. There is always at least one slot.
+//! - `rate`, unless it is 0, is the calls a second. A token bucket enforces it.
+//!
+//! A call that never ends must not keep its slot. So calls are counted by *periods* of the limit's
+//! `max_call_ms`, and only the last two periods count. With 2 s, a call that hangs loses its slot
+//! after about 2 to 4 s.
+//!
+//! A call that is measured takes the circuit's lock and reads the clock. Only calls that end almost
+//! at once would notice that, and those form no queue. So after 256 such *quick* calls in a row,
+//! calls may go unmeasured until the next report. All other calls are counted exactly.
 
 use std::time::{Duration, Instant};
 
@@ -20,8 +37,8 @@ const QUICK_CALLS: u32 = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct LoadMeter {
-    /// The running calls of this period and of the one before, by its parity. Older calls have
-    /// given their slots back.
+    /// The running calls of this period and of the one before. The index is the period's number
+    /// modulo 2. Older calls have lost their slots.
     running: [u32; 2],
     period: u32,
     period_began_at: Option<Instant>,
@@ -29,11 +46,14 @@ pub(super) struct LoadMeter {
     began_at: Option<Instant>,
     /// The quick calls in a row since the last report, up to [`QUICK_CALLS`].
     quick: u32,
+    /// How long the last success took.
     success: Duration,
+    /// The last time limit of a call that the client has known.
     time_limit: Option<Duration>,
-    /// The guess for an unknown time limit. A success that takes longer refutes it.
+    /// How long the last call took that timed out. This is the guess for an unknown time limit,
+    /// until a success takes longer.
     timed_out_after: Duration,
-    /// Decides whether the fraction of the limit gives a slot.
+    /// A random number from 0 to 1 that rounds the limit to whole slots.
     draw: f64,
     /// The tokens, and when they were counted. `None`: no rate applies.
     bucket: Option<(f64, Instant)>,
@@ -71,6 +91,7 @@ impl LoadMeter {
         self.period
     }
 
+    /// Frees the slot of a call that began in `period`, unless the call has lost it already.
     pub(super) fn end(&mut self, period: u32, took: Duration, random: &mut impl Rng) {
         if self.needs_calls() {
             self.quick = if took < QUICK { self.quick + 1 } else { 0 };
@@ -118,6 +139,8 @@ impl LoadMeter {
         self.running[0] + self.running[1]
     }
 
+    /// Begins a new period if the current one has lasted for `max_call`. If no call has begun for
+    /// that long, the calls of both periods lose their slots.
     fn advance_periods(&mut self, max_call: Duration, now: Instant) {
         let is_over = |at| now.saturating_duration_since(at) >= max_call;
         // The periods do not advance while nobody calls.

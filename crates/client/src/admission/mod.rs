@@ -1,5 +1,28 @@
-//! What a client decides, as docs/internals/protocol.md describes it. This module has no I/O, task,
-//! lock, clock or source of randomness: each method gets the time, and each constructor a seed.
+//! Admits or rejects the calls of a circuit, and counts their outcomes for the cluster.
+//!
+//! The rules of a policy run in the cluster, but a call must not wait for a round trip. So the
+//! cluster sends each client a *view* of the circuit, which says whether to admit calls. The client
+//! decides from that, and reports outcomes in the background. For example, five calls fail, the
+//! client reports them, and the next view tells all clients to reject calls for 60 s.
+//! docs/internals/protocol.md specifies this for all clients.
+//!
+//! Terms:
+//!
+//! - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
+//!   generation.
+//! - A *batch* is the items of one request. A client has one batch in flight at a time.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//!
+//! This module has no I/O, task, lock, clock or source of randomness: each method gets the time,
+//! and each constructor a seed. The *owner* of a gate supplies all that, and does what the gate's
+//! *effects* ask for.
 //!
 //! It is public only for the simulator in `bench/outages`, and can change in any release.
 //!

@@ -1,15 +1,33 @@
-//! This client's own circuit breaker. It decides while the client is offline or
-//! [suspended](super::update).
+//! The circuit breaker in this process, which decides while the cluster cannot.
+//!
+//! A client that cannot reach the cluster is *offline*, and must still stop calls to a dead
+//! dependency. So it runs the *offline breaker*. That breaker also decides during a
+//! [suspension](super::update), in which the cluster stops this client alone because only its calls
+//! fail.
 //!
 //! The breaker is the cluster's state machine, [`Machine`], with a single circuit. So it has the
-//! same policy, the same rules and the same permits for probes. It begins in the last known state,
-//! and its time runs with that of the client.
-//!
-//! A mode that the client has seen lasts until its end. Underneath the mode, the breaker still
-//! counts outcomes and changes its state.
+//! same policy and the same rules. It begins in the last known state, which it reaches by replaying
+//! failures and openings. For example, the circuit had 2 of the 5 failures that open it. Then 3
+//! more open the breaker. The machine's time runs with the client's clock.
 //!
 //! If the cluster has not sent the circuit yet, the breaker uses the policy of the program. Options
 //! that the program does not set have the cluster's defaults.
+//!
+//! Terms:
+//!
+//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
+//!   report them.
+//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - A *ramp* admits a rising share of the calls after the circuit has closed.
+//!
+//! A mode that the client has seen lasts until its end. The breaker still counts outcomes then, and
+//! changes its *underlying* state, which calls obey again after the mode.
+//!
+//! An opening is *inherited* if a view, a hold or a suspension has caused it, and not the breaker's
+//! own count. The pause after its failed probe can be [shorter](super::own_breaker).
 
 pub(super) mod policy;
 
@@ -38,10 +56,10 @@ use super::view::{CachedView, FORCED_OPEN, KnownStatus, ModeId, Ramp, underlying
 /// Programs filter their logs by this released name.
 const LOG_TARGET: &str = "brama_client::logic::local_breaker";
 
-/// The only term: there are no other leaders.
+/// The Raft term of all commands. The machine needs one, and here it never changes.
 const TERM: u64 = 1;
-/// How many openings in a row are repeated at the start. With more, the next opening is hardly
-/// longer.
+/// The most openings in a row that a new breaker replays. A progressive open period grows with each
+/// one, but hardly beyond this number.
 const MAX_OPENINGS: u32 = 16;
 /// The limits for events are low, because the breaker does not use them.
 const LIMITS: Limits = Limits {
@@ -54,8 +72,8 @@ const LIMITS: Limits = Limits {
 /// The offline breaker, and why it decides.
 #[derive(Debug, Default)]
 pub(super) struct Offline {
-    /// Exists offline from the first call on, during an overdue hold, during a suspension, and
-    /// while requests for permits get no answer.
+    /// Exists from the first call that is decided offline, after a hold has got no answer in time,
+    /// during a suspension, and while the cluster answers no request for a probe.
     breaker: Option<Box<OfflineBreaker>>,
     /// Incremented for each breaker, so that an outcome is reported only to the one that admitted
     /// its call.
@@ -72,7 +90,7 @@ pub(super) struct OfflineBreaker {
     machine: Machine,
     name: CircuitName,
     random: SmallRng,
-    /// See [`Offline::breaker`].
+    /// The time at which the methods act. [`Offline::breaker`] sets it.
     now: Instant,
     started_at: Instant,
     /// The machine's time at `started_at`.
@@ -90,6 +108,7 @@ pub(super) struct OfflineBreaker {
     closed: Option<Closed>,
 }
 
+/// A copy of what a closed circuit needs to admit calls.
 #[derive(Debug)]
 struct Closed {
     generation: u64,
@@ -232,8 +251,8 @@ impl OfflineBreaker {
         }))
     }
 
-    /// Replaces its mode by that in `status`, and by those that return after it. Returns whether
-    /// that is another one.
+    /// Replaces the breaker's mode by that in `status`. A timed mode can cover earlier modes that
+    /// return after it, so these are set too. Returns whether the mode has changed.
     pub(super) fn follow_mode(&mut self, status: Option<&KnownStatus>) -> bool {
         let id = status.and_then(KnownStatus::mode_id);
         if std::mem::replace(&mut self.mode_id, id) == id {
@@ -274,7 +293,8 @@ impl OfflineBreaker {
         self.update_closed();
     }
 
-    /// Repeats the failures and openings that led to the state that the circuit has by its policy.
+    /// Brings the new machine into the circuit's underlying state, by replaying the failures and
+    /// openings that led to it.
     fn restore(&mut self, status: &KnownStatus, view: &CachedView) {
         let circuit = &status.circuit;
         let state = circuit.underlying_state();
@@ -433,6 +453,7 @@ impl OfflineBreaker {
         (ms > 0).then(|| Duration::from_millis(ms))
     }
 
+    /// Copies the machine's state into the fields that cache it.
     fn update_closed(&mut self) {
         let status = self.machine.status(&self.name);
         self.underlying = status
@@ -450,6 +471,7 @@ impl OfflineBreaker {
         });
     }
 
+    /// The machine's time at `self.now`.
     fn time(&self) -> ClusterTime {
         let passed = u64::try_from(self.now.saturating_duration_since(self.started_at).as_micros())
             .unwrap_or(u64::MAX);

@@ -1,7 +1,24 @@
-//! Tells the cluster what the calls have shown while the circuit was offline.
+//! Tells the cluster what the calls have shown while the client decided alone.
 //!
-//! Their outcomes have no permit, so they cannot close the circuit. If no further call came, it
-//! would stay down although this client has seen the recovery. The cluster judges the times.
+//! While a client cannot reach the cluster, it is *offline*, and a breaker in its process decides.
+//! That *offline breaker* tests the dependency with its own *probes*. These calls have no
+//! permission from the cluster, so their ordinary report cannot close the cluster's circuit. If no
+//! further call came, the circuit would stay down although this client has seen the recovery.
+//!
+//! So the client remembers when its last successful probe began, when its last failure ended, and
+//! how many calls have succeeded since. If the cluster returns and its circuit is still open or
+//! half-open, the client adds one extra entry, an *item*, to its next report. For example, the item
+//! says: a probe that began 4.2 s ago has succeeded, the last failure was 9.1 s ago, and 17 calls
+//! have succeeded. The cluster judges whether that closes the circuit.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
+//! - A *suspension* is the cluster's order that this client alone stops calling, because only its
+//!   calls fail.
 
 use std::time::Instant;
 
@@ -15,19 +32,21 @@ use super::outcomes::recorded::Outcomes;
 use super::schedule::Urgency;
 use super::ticket::{HeldPermit, Ticket};
 
+/// What the extra item will say.
 #[derive(Debug, Default)]
 pub(super) struct LastOfflineCalls {
     /// When the last successful probe of the offline breaker began.
     probe_began: Option<Instant>,
+    /// When the last failure ended.
     failure_ended: Option<Instant>,
     /// The successes from the first such probe on, or since a later failure.
     successes: u32,
-    /// Set while their item waits for a report: its generation.
+    /// The generation for the item, while the item waits for a report.
     due: Option<u64>,
 }
 
 impl Gate {
-    /// Remembers a call that ends now.
+    /// Remembers a call that ends now, if the circuit is offline without a suspension or a mode.
     pub(super) fn follow_offline_call(&mut self, call: Ticket, kind: Kind, now: Instant) {
         let is_offline = matches!(self.phase, Phase::Unknown | Phase::Offline) || self.probes.is_offline(now);
         let has_mode = self
@@ -37,7 +56,8 @@ impl Gate {
         let counts = is_offline && !self.offline.is_suspended && !has_mode;
         let last = &mut self.offline_calls;
         if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
-            // No probe is reported without the failures after it.
+            // A remembered probe must not hide a later failure, also if the circuit is online by
+            // now.
             if counts || last.probe_began.is_some() {
                 (last.failure_ended, last.successes) = (Some(now), 0);
             }
@@ -49,7 +69,8 @@ impl Gate {
         }
     }
 
-    /// The cluster decides again. It needs the calls only if it still rejects by its policy.
+    /// Handles the return of the cluster. The item becomes due if the circuit is open or half-open
+    /// without a mode. Otherwise the cluster does not need it, and the calls are forgotten.
     pub(super) fn end_offline_calls(&mut self) {
         let last = &mut self.offline_calls;
         if !matches!(self.phase, Phase::Open | Phase::HalfOpen) || self.view.has_mode {
@@ -64,6 +85,7 @@ impl Gate {
         self.offline_calls.due.is_some()
     }
 
+    /// Removes the item if it is due. It has ages instead of times, because clocks differ.
     pub(super) fn take_offline_item(&mut self, now: Instant) -> Option<ReportItem> {
         let generation = self.offline_calls.due?;
         let last = std::mem::take(&mut self.offline_calls);

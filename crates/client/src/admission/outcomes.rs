@@ -1,4 +1,27 @@
-//! Outcomes of one circuit that wait to be reported, in their order.
+//! The outcomes of one circuit that wait for their report, in their order.
+//!
+//! A client does not report each call. It sums calls up in *items*, the entries of a report. For
+//! example, 1,000 successes and then 2 timeouts are one item. A new item begins where the cluster
+//! must tell outcomes apart: for another generation, for a probe, and for a failure that another
+//! rule of the policy counts.
+//!
+//! While the cluster is unreachable, items pile up. Their failures must not open the circuit long
+//! after they happened. So old items become *stale*: they get generation 0, with which the cluster
+//! adds them only to its statistics, the *totals*.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
+//!   a class, which ignores its failures or counts them separately.
+//! - The *facts* of a failure are what the client has read from its error, such as a status or a
+//!   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
+//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+//!   only these count for the rule about consecutive failures.
 
 pub(crate) mod item_details;
 pub(super) mod pending_item;
@@ -21,8 +44,8 @@ use super::recorder::rate_sample::UnreportedCalls;
 /// probe is an item of its own. So this covers a hundred state changes without contact to the
 /// cluster.
 const MAX_ITEMS: usize = 128;
-/// With more items, failures with different rules share an item. The general rules judge them, but
-/// none is dropped.
+/// Once this many items wait, failures with different rules share an item. The general rules then
+/// judge them, but none is dropped.
 const MAX_SEPARATE: usize = 64;
 /// No circuit has this generation: the cluster adds its outcomes to the totals only.
 pub(super) const STALE_GENERATION: u64 = 0;
@@ -33,7 +56,10 @@ pub(super) struct PendingOutcomes {
     pub(super) items: VecDeque<PendingItem>,
     /// The rule for the last failure in the last item.
     last_rule: Option<FailureRule>,
+    /// The calls that the next regular report states for the rates. A slow call counts here when it
+    /// becomes slow.
     pub(super) unreported_calls: UnreportedCalls,
+    /// The same, but each call counts when it ends.
     pub(super) unreported_results: UnreportedCalls,
     /// Whether the view asks for the order of the calls.
     pub(super) keeps_order: bool,
@@ -42,9 +68,10 @@ pub(super) struct PendingOutcomes {
 }
 
 impl PendingOutcomes {
-    /// Makes calls count for consecutive failures that were appended as not sampled.
+    /// Marks calls as sampled after they were appended as not sampled.
     pub(super) fn mark_sampled(&mut self, generation: Option<u64>, calls: &Summary) {
-        // The item with the calls may be on its way already.
+        // The item with the calls may have been sent. So append nothing, which ensures a last item
+        // of this generation.
         let none = Outcomes {
             is_unsampled: true,
             ..Outcomes::default()
@@ -64,7 +91,8 @@ impl PendingOutcomes {
         rule: Option<FailureRule>,
         effects: &mut Effects,
     ) {
-        // A range has more statuses than an item can name, and its rule needs their names.
+        // A rule for a range such as `5xx` needs the name of each status, and an item has room for
+        // only a few names.
         let loses_rule = matches!(rule, Some(FailureRule::Class(_) | FailureRule::Ignored))
             && (self.items.back()).is_some_and(|last| !last.can_name(outcomes.class.as_ref()));
         let loses_facts = self
@@ -125,9 +153,9 @@ impl PendingOutcomes {
         }
     }
 
-    /// While offline: if a window is over, its outcomes become stale. The cluster would count
-    /// them at the time of the report, so the failures of a long outage would open the circuit
-    /// together.
+    /// Makes the waiting outcomes stale each time that the policy's window of recent calls has
+    /// passed offline. The cluster counts outcomes at the time of their report. So without this,
+    /// the scattered failures of ten minutes would open the circuit together.
     pub(super) fn end_window(&mut self, policy: &EffectivePolicy, now: Instant) {
         if policy.failure_count_threshold == 0 && !relevance::has_rate_rules(policy) {
             return;

@@ -1,8 +1,23 @@
-//! Knows when a breaker of this client alone would probe.
+//! Says when a circuit breaker of this client alone would probe.
 //!
-//! If the [offline breaker](super::offline_breaker) has inherited its opening, a whole open period
-//! after a failed probe can be far too long: a breaker of this client might be closed, or about to
-//! probe. So the client follows its calls since the last success, as if the rejected ones failed.
+//! The *offline breaker* decides in this process while the cluster cannot. It often begins open
+//! because the cluster had opened the circuit, perhaps for the failures of other clients. Such an
+//! opening is *inherited*. If its *probe*, the call that tests the dependency, then fails, a whole
+//! further open period can be far too long. A breaker that knew only this client's calls might
+//! still be closed, or about to probe.
+//!
+//! So the client keeps a model of that breaker, the *own breaker*. The model admits and rejects
+//! nothing. It follows the calls since the last success, as if the rejected ones had failed too.
+//! The offline breaker probes again when the model would, but pauses for at least 5 s and at most
+//! one open period.
+//!
+//! For example, five failures open a circuit for 60 s. The dependency dies at 0 s, the client calls
+//! once a second, and its first probe is at 55 s. If the client had five failures at 0 s, it probes
+//! again at 60, 120 and 180 s. If it had none, it probes at 60, 65, 70 and 75 s, and only then
+//! pauses for long.
+//!
+//! The methods get the breaker's `rules` from the cluster: how many failures open it, and for how
+//! long.
 
 use std::time::{Duration, Instant};
 
@@ -13,13 +28,17 @@ use super::view::after_ms;
 /// The pause after a failed probe, while a breaker of this client would admit calls.
 const SHORT_PAUSE: Duration = Duration::from_secs(5);
 
-/// The default is closed. Without rules, nothing counts.
+/// The model. The default is a closed breaker, and a success resets the model to it. While the
+/// cluster has sent no rules, nothing counts.
 #[derive(Debug, Default)]
 pub(super) struct OwnBreaker {
-    /// The calls that it would have admitted.
+    /// The calls since the last success that the model would have admitted.
     attempts: u32,
+    /// The calls since the last success that have really failed.
     failures: u32,
+    /// When the model admits its next call. `None`: it is closed, or its opening has no end.
     probe_at: Option<Instant>,
+    /// When `attempts` begins again, if only a failure rate opens the circuit.
     window_until: Option<Instant>,
 }
 
@@ -32,14 +51,16 @@ impl OwnBreaker {
         self.add(1, 0, rules, now);
     }
 
-    /// A hold or a suspension begins.
+    /// Counts as many failures as open the model. The client calls this when its own failures have
+    /// stopped its calls, in a [hold](super::hold) or a suspension.
     pub(super) fn open(&mut self, rules: Option<OfflineRules>, now: Instant) {
         let limit = rules.map_or(0, limit);
         self.add(limit, limit, rules, now);
     }
 
-    /// What remains of an open period that begins now. `period`: its length by the policy, which a
-    /// progressive strategy or jitter can make longer than that of the rules.
+    /// Returns the pause after a probe that has failed now. `period`: the open period by the
+    /// policy. A progressive strategy or jitter can make it longer than that of `rules`, and the
+    /// model's pause grows by as much.
     pub(super) fn pause(&self, period: Duration, rules: OfflineRules, now: Instant) -> Duration {
         let growth = period.saturating_sub(Duration::from_millis(rules.open_ms.unwrap_or(0)));
         let probe_at = self.probe_at.filter(|_| self.failures >= limit(rules));
@@ -53,7 +74,8 @@ impl OwnBreaker {
         if Some(now) < self.probe_at {
             return;
         }
-        // Rare calls never meet a rate.
+        // Only a failure rate opens this circuit. It needs enough calls within one window, so the
+        // count begins again with each window.
         if rules.failures == 0 && self.attempts < limit(rules) && Some(now) >= self.window_until {
             (self.attempts, self.window_until) = (0, after_ms(Some(rules.window_ms), now));
         }
@@ -64,6 +86,7 @@ impl OwnBreaker {
     }
 }
 
+/// The number of failed calls that opens the model.
 fn limit(rules: OfflineRules) -> u32 {
     match rules.failures {
         0 => rules.min_calls.max(1),

@@ -1,20 +1,29 @@
-//! The probes of this client, and its requests for their permits.
+//! Tracks the probes of this client, and its requests for their permits.
 //!
-//! Without a limit, each call of a busy process would send a request. So the client pauses after a
-//! refusal, and doubles the pause after each further one.
+//! A half-open circuit admits only a few calls of the whole fleet, the *probes*, which test the
+//! dependency. For each probe, a client must ask the cluster for a *permit*. If the permit comes
+//! after its caller has left, it is kept as a *spare* for the next call.
 //!
-//! A cluster can send views and still be too slow for permits. If the requests get no answer for
-//! `unreachable_after`, the circuit is offline. Its calls then cause requests for which none waits,
-//! because the circuit would otherwise stay half-open in the cluster.
+//! A busy process must not send a request for each call. So the client pauses after a refusal, and
+//! doubles the pause after each further one: 20 ms, 40 ms, and so on up to a second.
+//!
+//! A cluster can be reachable and still too slow for permits. If the requests get no answer for
+//! `unreachable_after` (3 s by default), the circuit is *offline*, and the client decides alone.
+//! Its calls then cause requests for which none waits, because the circuit would otherwise stay
+//! half-open in the cluster.
 //!
 //! Two kinds of programs could never close a circuit, because a rejection ends their probe. The
 //! client notices that once, and then treats the calls beside its probes differently until the
 //! circuit changes its state:
 //!
-//! - `try_join!` cancels the probe when its [sibling](super::siblings) is rejected. So these wait.
-//!   When they are overdue, [`MAX_OVERDUE`] of them pass, and the others wait for their whole time.
+//! - `try_join!` cancels the probe when a call that began with it, its [sibling](super::siblings),
+//!   is rejected. So siblings wait for the probe. One that has waited too long is *overdue*.
+//!   [`MAX_OVERDUE`] of those pass without a permit, and the others wait for their whole time
+//!   limit.
 //! - A probe fails when a call that it has moved to another task is rejected. The client cannot
 //!   recognize that call, so it admits all calls while its probe runs.
+//!
+//! A *batch* is one request with reports of outcomes. A client has one in flight at a time.
 
 use std::time::{Duration, Instant};
 
@@ -49,22 +58,27 @@ pub(super) struct Probes {
     asked_at: Option<Instant>,
     /// When the circuit goes offline, if a request has ended without an answer.
     offline_at: Option<Instant>,
-    /// Whether a call has wanted a request in the background.
+    /// Whether a call has asked for a request in the background, which has not begun yet.
     pub(super) is_wanted: bool,
+    /// The refusals in a row. Each doubles the pause.
     refusals: u32,
     paused_until: Option<Instant>,
     /// A permit whose call has left, with its generation and the time at which it is returned.
     spare: Option<(PermitId, u64, Instant)>,
+    /// The probes of this client that run now.
     running: u32,
     /// When the newest probe was admitted.
     admitted_at: Option<Instant>,
-    /// Set while the report of a probe has no answer: whether it is in the batch in flight.
+    /// `Some` while the outcome of a probe has no answer from the cluster. The value says whether
+    /// the outcome has been sent.
     report: Option<bool>,
     /// Whether the client has rejected a call beside its current probes.
     has_rejected: bool,
     siblings: Siblings,
     /// The overdue siblings that have passed beside the newest probe.
     passed: u8,
+    /// Whether a probe has failed by a rejection of its own circuit. All calls then pass while a
+    /// probe runs.
     shares_permit: bool,
 }
 
@@ -105,7 +119,8 @@ impl Probes {
         self.offline_at.is_some_and(|at| at <= now)
     }
 
-    /// The cluster has answered a request, or the circuit has left this half-open state.
+    /// Forgets the requests that got no answer. The cluster has answered one, or the circuit has
+    /// left this half-open state.
     pub(super) fn end_unanswered(&mut self) {
         (self.asked_at, self.offline_at, self.is_wanted) = (None, None, false);
     }
@@ -117,7 +132,8 @@ impl Probes {
         }
     }
 
-    /// The cluster has refused a permit. `free_in`: when it expects to have one again.
+    /// Begins the pause after a refused permit. `min`: the pause that the cluster asks for.
+    /// `free_in`: when it expects to have a permit again, which limits the pause.
     pub(super) fn pause(
         &mut self,
         free_in: Option<Duration>,
@@ -144,7 +160,7 @@ impl Probes {
             .map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
     }
 
-    /// A permit may be free again.
+    /// Ends the pause, because a permit may be free again.
     pub(super) fn end_pause(&mut self) {
         (self.refusals, self.paused_until) = (0, None);
     }
@@ -165,6 +181,7 @@ impl Probes {
         spare.map(|(permit, generation, _)| (permit, generation))
     }
 
+    /// Counts a probe that is admitted now.
     pub(super) fn begin(&mut self, now: Instant) {
         self.running += 1;
         (self.admitted_at, self.passed) = (Some(now), 0);
@@ -191,7 +208,7 @@ impl Probes {
         }
     }
 
-    /// The outcome of a probe of the cluster waits for its report.
+    /// Notes that the outcome of a probe with a permit waits for its report.
     pub(super) fn on_outcome(&mut self) {
         self.report = Some(false);
     }
@@ -222,7 +239,8 @@ impl Probes {
         self.siblings.wait() && self.report.is_some() && self.was_young_at(began)
     }
 
-    /// A call that began at this time gets no permit. Returns whether it waits for a probe.
+    /// Handles a call that gets no permit. `began`: when the call began. Returns true if it waits
+    /// for a probe, and false if it is rejected.
     pub(super) fn on_refused_call(&mut self, began: Instant, now: Instant) -> bool {
         self.has_rejected |= self.running > 0;
         if self.siblings.wait() {
@@ -250,6 +268,7 @@ impl Probes {
         }
     }
 
+    /// Whether a call that began at `time` is early enough to be a sibling of the newest probe.
     fn was_young_at(&self, time: Instant) -> bool {
         self.admitted_at.is_some_and(|at| time < at + SIBLING_AGE)
     }

@@ -1,10 +1,28 @@
 //! Says when this process should try its next call: "Readiness" in docs/internals/protocol.md.
 //!
-//! A consumer of a queue pauses while its calls would be rejected. It cannot wait for an event,
-//! because only a call shows that the dependency is back. So each answer here is a time that ends.
+//! A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit
+//! to close: only a call shows that the dependency is back, and a fleet that waits makes none. So
+//! each pause ends without a call, and the circuit is then *ready*.
 //!
-//! A stop and a half-open circuit admit some calls, and the client cannot know which. There, its
-//! own rejection begins a short backoff, which ends early with its cause.
+//! An open circuit rejects all calls, so its pause is the rest of the open period. If it opened
+//! 20 s ago for 60 s, the answer is 40 s.
+//!
+//! A half-open circuit admits a few calls. So does a *stop*, in which an adaptive circuit lets only
+//! a trickle of calls through. The process cannot know which calls pass. So such a circuit is ready
+//! until it rejects a call. That rejection begins a pause of 0.5 to 5 s, the *backoff*, which ends
+//! early if its cause ends. The backoff delays no admission.
+//!
+//! Terms:
+//!
+//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
+//!   report them.
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +31,8 @@ use brama_core::circuit::StateName;
 use super::gate::{Gate, OnUnreachable, Phase};
 use crate::types::call_error::Rejection;
 
+/// The shortest backoff. It is also the answer for a circuit that is still open after its open
+/// period.
 const SHORTEST: Duration = Duration::from_millis(500);
 /// The longest backoff, and the answer for a time without an end.
 const LONGEST: Duration = Duration::from_secs(5);
@@ -26,7 +46,7 @@ pub(super) struct Backoff {
     until: Instant,
 }
 
-/// What admits only some calls.
+/// What admits only some calls. A backoff applies only while its cause stays the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
     HalfOpen { generation: u64 },
@@ -40,6 +60,7 @@ enum Outlook {
     Ready,
     /// All calls are rejected for this time.
     Rejected(Duration),
+    /// Some calls pass, and the client cannot know whether the next one does.
     Unsure(Cause),
 }
 
@@ -65,7 +86,8 @@ impl Gate {
         }
     }
 
-    /// Ends the backoff if a new view has ended its cause. A stop can return in one generation.
+    /// Ends the backoff if a new view has ended its cause. Otherwise it would apply again to a
+    /// later stop of the same generation.
     pub(super) fn review_backoff(&mut self, now: Instant) {
         if let Some(backoff) = self.backoff
             && !matches!(self.outlook(now), Outlook::Unsure(cause) if cause == backoff.cause)
@@ -74,7 +96,8 @@ impl Gate {
         }
     }
 
-    /// The checks 2 to 7 of `decide`, in the same order.
+    /// Predicts the decision about the next call. It makes the checks 2 to 7 of `decide` in
+    /// `decide.rs`, in the same order.
     fn outlook(&mut self, now: Instant) -> Outlook {
         let generation = self.generation;
         match (self.phase, self.holds.current().map(|hold| hold.until)) {
@@ -100,7 +123,8 @@ impl Gate {
         }
     }
 
-    /// Whether the next call of a missing circuit would send no registration, and still be decided.
+    /// Whether the client decides alone about a circuit that the cluster does not have, because its
+    /// registration or its policy was refused.
     fn decides_missing_alone(&self, now: Instant) -> bool {
         match self.registration.get() {
             Some(_) => self.registration.was_refused(now),

@@ -1,8 +1,36 @@
 //! Records the outcomes of calls until they are reported, and says when that is urgent.
 //!
+//! A report for each call would overload the cluster, and a report each second would open a circuit
+//! late. So most outcomes wait for a *regular* report, about once a second. An outcome that can
+//! change a decision causes an *early* report. For example, 100 successes cause no request. The
+//! failure after them is reported at once, together with them. So is the next success, because it
+//! ends the consecutive failures.
+//!
 //! The cluster gets the outcomes of a circuit as one sequence. An outcome that cannot change a
-//! decision may stand anywhere between two others, so it is only [counted](Counted). An outcome
-//! belongs to the generation at which its call was admitted.
+//! decision may stand anywhere between two others, so it is only [counted](Counted). The recorder
+//! also begins holds, and passes outcomes to the offline breaker.
+//!
+//! Terms:
+//!
+//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
+//!   report them.
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
+//!   generation.
+//! - A *batch* is the items of one request. A client has one batch in flight at a time.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *run* is a sequence of consecutive failures of this client that one rule of the policy
+//!   counts.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+//!   only these count for the rule about consecutive failures.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
 
 pub(super) mod own_rate;
 pub(super) mod rate_sample;
@@ -31,7 +59,7 @@ pub(super) struct Counted {
     successes: u64,
     ignored: u64,
     pub(super) rejected: u64,
-    /// The number of the next success, for the sampler.
+    /// Numbers the counted successes. The sampler chooses by this number.
     number: u64,
     /// The calls since the last regular report, while the view has `every_calls`.
     calls: u32,
@@ -77,7 +105,8 @@ impl Gate {
         true
     }
 
-    /// The batch in flight is done, and the circuit has the views in its response.
+    /// Handles the answer to the batch in flight, which can end a hold. The views in that answer
+    /// must be applied first.
     pub fn on_batch_done(&mut self) {
         self.effects.wakes |= self.probes.on_answered();
         if self.holds.on_answered() {
@@ -171,7 +200,8 @@ impl Gate {
         }
     }
 
-    /// Only counts an outcome if its position in the order does not matter. Returns whether it did.
+    /// Merely counts an outcome whose position in the sequence does not matter: an ignored call, or
+    /// a success that ends no run. Returns whether the outcome was such a one.
     fn count(&mut self, call: Ticket, outcomes: &Outcomes, now: Instant) -> bool {
         let is_plain = call.permit == HeldPermit::None;
         if outcomes.summary.ignored > 0 && (is_plain || call.permit.counts_only_in_totals()) {
@@ -192,9 +222,9 @@ impl Gate {
         true
     }
 
-    /// The cluster can only decide about calls that it has. So the client sends a regular report at
-    /// the latest after the view's `every_calls` calls. This also keeps one report of one client
-    /// from filling a whole window of calls.
+    /// Counts a call for the view's `every_calls`. The cluster can only decide about calls that it
+    /// has, so the client sends a regular report at the latest after that many. This also keeps one
+    /// report of one client from filling the policy's whole window of recent calls.
     fn count_in_window(&mut self) {
         if self.reporting.every_calls > 0 {
             self.counted.calls = self.counted.calls.saturating_add(1);
@@ -256,7 +286,8 @@ impl Gate {
         };
         let kind = Kind::of(&outcomes.summary, rule.as_ref());
         let has_retry_after = rule == Some(FailureRule::RetryAfter);
-        // If the circuit is closed in the cluster, the client is suspended.
+        // If the cluster's circuit is closed, the breaker decides because of a suspension or of a
+        // hold without an answer.
         let decides_alone = self.phase != Phase::Closed;
         let is_closed = self
             .offline
@@ -280,6 +311,7 @@ impl Gate {
         let Some(breaker) = self.offline.breaker(now).filter(|_| is_same_breaker) else {
             return self.follow_run(call, kind);
         };
+        // A wrong request, such as a 404 of an adaptive circuit, must not open the breaker.
         let is_spared =
             permit.is_none() && !has_retry_after && self.view.rules.spares(outcomes.class.as_ref());
         let outcomes = if is_spared {
@@ -312,7 +344,8 @@ impl Gate {
 
     /// Updates whether the next success matters, and reports at once what can change a decision.
     fn follow_run(&mut self, call: Ticket, kind: Kind) {
-        // Calls from before a mode count for the circuit underneath.
+        // A mode can reject calls while the circuit is closed by its policy. Calls from before the
+        // mode still count for that state.
         let is_closed = self.phase == Phase::Closed || (self.phase == Phase::Open && self.view.has_mode);
         let is_counted = is_closed && self.view.counts_outcomes() && self.generation == call.generation;
         let reporting = self.reporting;
@@ -349,6 +382,7 @@ impl Gate {
         else {
             return;
         };
+        // Failures that come this fast are no stray ones, so they all count as sampled.
         let burst_ms = u128::from(self.reporting.burst_ms) * u128::from(limit);
         if run.unsampled > 0 && now.saturating_duration_since(run.began).as_millis() <= burst_ms {
             self.pending
@@ -369,10 +403,12 @@ impl Gate {
         self.has_failed = false;
     }
 
+    /// Asks the gate's owner for an early report.
     pub(super) fn announce(&mut self, urgency: Urgency) {
         self.effects.report = self.effects.report.max(Some(urgency));
     }
 
+    /// Appends outcomes that were only counted.
     fn append_unordered(&mut self, generation: Option<u64>, summary: Summary, now: Instant) {
         let outcomes = Outcomes {
             is_unsampled: self.reporting.share.is_some(),

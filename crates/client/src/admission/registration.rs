@@ -1,8 +1,27 @@
 //! Remembers how this program registers a circuit, and whether the cluster has answered.
 //!
-//! The program can start while the cluster is unreachable. So the client keeps a registration that
-//! has no answer yet, and sends it later. Until then, the offline breaker
-//! uses its policy.
+//! The cluster counts the calls of a circuit only after a client has *registered* it, with the
+//! policy that the program declares. A circuit that the cluster does not have is *missing*. That
+//! has two causes, which need opposite answers:
+//!
+//! - The circuit is new, or the cluster has removed it because it was idle. The next call registers
+//!   it. If the cluster refuses, for example because it is full, calls do not try again for 10 s.
+//! - Somebody has *unregistered* it. Then it must stay gone until the program registers it
+//!   explicitly.
+//!
+//! An existing circuit usually keeps its policy. If the program lets the policy *follow* the
+//! deployment, its first registration replaces the policy that earlier code has declared. The
+//! cluster answers with a *note* if a policy does not apply as declared, and the client logs each
+//! kind of note once.
+//!
+//! The program can start while the cluster is unreachable. For example, it registers `payments`
+//! with `max_attempts` 3, and the request times out. The client keeps that registration, and sends
+//! it later. Until then the client decides alone, with its *offline breaker*, which opens after
+//! those 3 failures.
+//!
+//! A registration by the program starts with [`Registration::begin`]. It ends with
+//! [`Registration::confirm`], [`Registration::refuse`] or [`Registration::abandon`]. The macro
+//! `#[circuit_breaker]` only *offers* a registration, which the client sends when it needs to.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,14 +42,14 @@ pub(crate) struct Registration {
     /// once.
     is_set: bool,
     declared: Declared,
-    /// Whether the cluster has answered what is `declared`. Only the first registration follows the
-    /// deployment, and the first one after the circuit was missing.
+    /// Whether the cluster has answered a registration with the `declared` policy. Only the first
+    /// registration follows the deployment, and the first one after the circuit was missing.
     is_declared: bool,
-    /// The kinds of the notes about the policy that the log has.
+    /// The kinds of notes that the client has logged.
     noted: Vec<String>,
     answer: Answer,
-    /// The client has created the circuit for a caller that does not know it: its own request got
-    /// no answer.
+    /// Whether the client has created the circuit after the program's own request got no answer.
+    /// The program has not learned that yet.
     created_unseen: bool,
     /// Whether this cluster has had the circuit. If it has not, nobody can have unregistered it.
     was_registered: bool,
@@ -47,9 +66,10 @@ enum Declared {
     /// The program has no policy for the circuit.
     #[default]
     Nothing,
-    /// The circuit keeps its own, and the node compares them.
+    /// The program has a policy. An existing circuit keeps its own, and the node notes a
+    /// difference.
     Policy,
-    /// The policy follows the deployment.
+    /// The program's policy replaces the one that earlier code has declared.
     Following,
 }
 
@@ -66,7 +86,7 @@ enum Answer {
 }
 
 impl Registration {
-    /// The program does not want the circuit to exist.
+    /// Drops the registration, because the circuit was unregistered and must stay gone.
     pub(crate) fn forget(&mut self) {
         *self = Self {
             is_set: self.is_set,
@@ -81,7 +101,8 @@ impl Registration {
         self.must_declare()
     }
 
-    /// Whether the circuit exists without a registration of this process. Then no call sends one.
+    /// Whether the client must send a registration only to declare its policy. The circuit exists
+    /// already, so no call would send one.
     fn must_declare(&self) -> bool {
         let is_due = self.declared != Declared::Nothing && !self.is_declared;
         is_due && self.was_registered && self.answer == Answer::Known
@@ -90,7 +111,8 @@ impl Registration {
     /// Another cluster answers, or this one has removed the circuit because it was idle.
     pub(super) fn on_removed(&mut self) {
         self.was_registered = false;
-        // The process that restores the circuit can be older than this one.
+        // Follow the deployment again: an older process may register the circuit first, with its
+        // old policy.
         self.is_declared &= self.declared != Declared::Following;
     }
 
@@ -223,7 +245,8 @@ impl Registration {
 
     /// Returns whether the log needs a note of this kind.
     pub(crate) fn take_note(&mut self, kind: &str) -> bool {
-        // Later registrations of a policy that follows do not say so, so `kept` means nothing.
+        // The note `kept` says that the circuit has kept another policy. Only the first
+        // registration asks to follow, so later ones can get this note without a reason.
         let is_void = kind == "kept" && self.declared == Declared::Following;
         let is_new = !is_void && !self.noted.iter().any(|noted| noted == kind);
         if is_new {

@@ -1,8 +1,13 @@
-//! Decides when a client begins to send a batch of outcomes. It has one batch in flight at a time.
+//! Decides when a client sends its next *batch*, a request with the outcomes of calls.
 //!
-//! An outcome that can change a decision begins an *early* report. The others wait for a *regular*
-//! one, for at most the report interval. A view can shorten that interval for its circuit, and the
-//! node of a large fleet makes it longer.
+//! A request for each call would overload the cluster. So most outcomes wait for a *regular*
+//! report, by default every 0.75 to 1 s. An outcome that can change a decision, such as a failure,
+//! begins an *early* report. Those are limited too: if calls fail all the time, 8 early reports go
+//! at once, and then one every 15 ms. A client has one batch in flight at a time.
+//!
+//! The cluster can change the regular interval in two ways. The *view* of a circuit, which is the
+//! cluster's message about it, can ask for a *short* interval for that circuit. And the *pace*,
+//! which a node states to all its clients, makes the interval longer in a large fleet.
 
 use std::time::{Duration, Instant};
 
@@ -42,10 +47,14 @@ pub struct ReportSchedule {
     /// The interval that the program has chosen.
     own_interval: Duration,
     random: SmallRng,
+    /// When the next regular report of all circuits is due. `None`: the time is not chosen yet.
     all_at: Option<Instant>,
+    /// Whether there was a regular report. The first one comes after any part of the interval.
     has_reported: bool,
+    /// When the next report of the circuits with a short interval is due.
     short_at: Option<Instant>,
-    /// When the next early report would begin without a burst.
+    /// When the next early report would begin if all were [`EARLY_INTERVAL`] apart. A burst may run
+    /// ahead of this time.
     early_at: Option<Instant>,
 }
 

@@ -1,8 +1,29 @@
-//! Makes views from messages that have none: the snapshots, events and replies of older nodes, and
-//! the status in the response to a request such as `Register`.
+//! Makes views from messages of the cluster that have none.
+//!
+//! The client decides only by *views*: messages that say whether to admit a circuit's calls, and
+//! when to report them. But older nodes send no views, and the response to a request such as
+//! `Register` has none either. They send these instead:
+//!
+//! - A *status* is the full description of a circuit. A *snapshot* has the statuses of many.
+//! - An *event* is one change, such as an opening.
+//! - A *reply* is the answer to one entry of a report, an *item*. It has the circuit's new state.
 //!
 //! Events and replies change the cached status. [`brama_proto::view`] then makes its view, as on a
-//! node with a small fleet.
+//! node with a small fleet. For example, the event `CircuitOpened` with an expiry in 60 s gives a
+//! view that rejects all calls for 60 s.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *revision* is a position in the cluster's log of events. The view with the higher one is
+//!   newer.
+//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
+//! - A *ramp* admits a rising share of the calls after the circuit has closed.
+//!
+//! During a mode, the policy still changes the *underlying* state, which calls obey again after the
+//! mode. *Shadow* events describe those changes.
 
 use std::sync::Arc;
 
@@ -24,7 +45,8 @@ impl Gate {
     /// The view after an event. `None`: the event changes nothing. `time`: the cluster time now.
     pub(crate) fn view_after_event(&self, event: &Event, time: ClusterTime) -> Option<View> {
         let cached = &self.view;
-        // The reply to a later report may have arrived earlier. It does not have the mode.
+        // The reply to a later report may have brought a newer generation already. A change of the
+        // mode still applies, because replies have no mode.
         let is_known =
             event.generation < cached.generation && event.subkind != Some(EventSubkind::ModeChanged);
         // A permit of another caller is no reason to ask for one earlier.
@@ -63,7 +85,9 @@ impl Gate {
             return None;
         };
         let cached = &self.view;
-        // Other clients may have reported failures before this one. Streams of views say so.
+        // The reply can show that the circuit has consecutive failures, perhaps of other clients.
+        // The next success must then be reported at once. A view from a node, which has a tag, says
+        // that by itself.
         let begins_run = cached.tag.is_empty()
             && self.phase == Phase::Closed
             && self.generation == generation
@@ -118,7 +142,7 @@ pub(crate) fn view_of(status: CircuitStatus, time: ClusterTime) -> View {
     View::new(message, Some(status), time)
 }
 
-/// See [`super::hold`].
+/// Changes a view so that this client's own failures make no call wait. See [`super::hold`].
 pub(crate) fn remove_holds(view: &mut v1::CircuitView) {
     view.hold_after = 0;
     view.classes.values_mut().for_each(|class| class.hold_after = 0);
@@ -135,7 +159,8 @@ pub(crate) fn missing(revision: u64, unregistered: bool) -> View {
     View::new(message, None, ClusterTime::ZERO)
 }
 
-/// A transition of which only the new state is known.
+/// Changes `status` to a new state of which a reply has told. The open period and the ramp are
+/// estimated from the policy.
 fn enter(status: &mut CircuitStatus, state: StateName, reason: Option<&Arc<str>>, now: ClusterTime) {
     (status.state, status.mode, status.changed_at, status.expires_at) = (state, None, now, None);
     if state == StateName::Open {
@@ -148,7 +173,7 @@ fn enter(status: &mut CircuitStatus, state: StateName, reason: Option<&Arc<str>>
     status.ramp_ends_at = (state == StateName::Closed && ramp_ms > 0).then(|| now.plus_ms(ramp_ms));
 }
 
-/// `state`: the one that calls obey after the event.
+/// Changes `status` as the event says. `state`: the one that calls obey after the event.
 fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
     use {EventKind as K, EventSubkind as S};
     // The state that the circuit has by its policy. Calls obey it again when a mode ends.
@@ -220,8 +245,8 @@ fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
     }
 }
 
-/// Whether the policy, or the modes that return after a timed one, may be others after this event.
-/// The event does not have them.
+/// Whether the event may have changed something that it does not state: the policy, or the modes
+/// that return after a timed one.
 pub(crate) fn changes_policy(event: &Event) -> bool {
     use EventSubkind as S;
     let is_about_calls = matches!(

@@ -1,4 +1,28 @@
-//! A circuit with a clock that the test moves, and tests of what it reports.
+//! The fixture for all tests of admission, and tests of what a circuit reports.
+//!
+//! [`Test`] is one circuit in one client, with a clock that the test moves. The test plays both the
+//! program and the cluster. For example, `closed(1, 1)` makes a closed circuit,
+//! `call(Outcome::Failure)` runs a failing call, and `take_items` returns what the client would
+//! report. The two numbers of `closed` and `status` are the generation and the revision.
+//!
+//! Terms:
+//!
+//! - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
+//!   report them.
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *revision* is a position in the cluster's log of events. The view with the higher one is
+//!   newer.
+//! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
+//!   generation.
+//! - A *regular* report goes to the cluster about once a second. An *early* one goes at once,
+//!   because an outcome can change a decision.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +41,9 @@ use super::*;
 use crate::outcome::ending::CallOutcome;
 use crate::types::call_error::Rejection;
 
+/// The cluster's time in all statuses and views.
 pub(crate) const TIME: ClusterTime = ClusterTime::from_micros(1_000_000);
+/// The id by which the cluster knows the tested client.
 pub(super) const SESSION: u128 = 7;
 
 /// Any time will do.
@@ -28,7 +54,7 @@ pub(super) fn start() -> Instant {
 pub(super) struct Test {
     pub(super) gate: Gate,
     pub(super) now: Instant,
-    /// What the next calls learn when they end.
+    /// For how long the process has stood still during the calls that end next.
     pub(super) stalled: Stalled,
 }
 
@@ -46,7 +72,7 @@ impl Test {
         }
     }
 
-    /// Lets time pass, with the deadlines in it.
+    /// Lets time pass, and fires the gate's timers that become due in it.
     pub(super) fn pass(&mut self, ms: u64) {
         let end = self.now + Duration::from_millis(ms);
         while let Some(at) = self.gate.deadline().filter(|at| *at <= end) {
@@ -83,6 +109,7 @@ impl Test {
         self.adapt(Some(status_views::missing(revision, false)));
     }
 
+    /// Decides about a new call. `None`: the call would have to wait.
     pub(super) fn decide(&mut self) -> Option<Verdict> {
         self.gate.try_decide(Inside::Nothing, self.now)
     }
@@ -142,6 +169,7 @@ impl Test {
         );
     }
 
+    /// Runs a whole call, which must be admitted.
     #[track_caller]
     pub(super) fn call(&mut self, outcome: Outcome) {
         let call = self.admit();
@@ -171,11 +199,13 @@ impl Test {
         (self.gate.phase, self.gate.generation)
     }
 
+    /// Whether all calls pass, and nothing measures them.
     pub(super) fn is_fast(&self) -> bool {
         self.gate.fast_path().is_some()
     }
 }
 
+/// A status with the built-in policy. An open circuit stays open for 5 s.
 pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> CircuitStatus {
     let now = TIME;
     CircuitStatus {

@@ -1,9 +1,31 @@
-//! An admitted call, and how its time decides what it counts as.
+//! The *ticket* of an admitted call, and how the call's end is counted.
 //!
-//! - A call that passes the policy's `slow_call_duration` is slow at that moment, even if it never
-//!   ends. When it ends, its result counts for the failure rules as it would without the limit.
-//! - A timeout is not the dependency's fault if the call has lost its time by a wait for this
-//!   client, or by stalls of the process. Stalls do not make a call slow either.
+//! The gate, which decides about one circuit's calls, gives a ticket with each admission. It gets
+//! the ticket back in [`Gate::end`]. The time between the two can change what the call counts as:
+//!
+//! - A call that passes the policy's `slow_call_duration` is *slow* at that moment, even if it
+//!   never ends. When it ends, its result counts for the failure rules as it would without the
+//!   limit.
+//! - A timeout is not the dependency's fault if the call has *lost its time*: by a wait for its
+//!   admission, or by *stalls*, in which the process did not run. For example, a call times out
+//!   after 2 s. It is a failure after a stall of 0.3 s, and is ignored after one of 1.2 s. Stalls
+//!   do not make a call slow either.
+//! - A stall of 3 s or more is a *pause*, which may have broken the call's connection. A failure
+//!   then counts only in the circuit's statistics, the *totals*.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
+//!   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+//! - A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner*
+//!   call begins inside another call of the same circuit, and shares the slot of that outer call.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -38,7 +60,8 @@ pub struct Ticket {
 /// The slot of a call among the running calls.
 #[derive(Clone, Copy, Debug)]
 enum Slot {
-    /// The call counts as running, in this period.
+    /// The call counts as running. The number is the period under which the [load](super::load)
+    /// counts it.
     Own(u32),
     /// The call shares the slot of the call inside which it has begun.
     Shared,
@@ -56,8 +79,8 @@ pub(super) enum HeldPermit {
     /// The outcome changes no state: the call is inside a probe, or has run through a pause of
     /// the process.
     TotalsOnly,
-    /// The call has passed beside a probe, and counts like a call inside it. The rejection of a
-    /// call inside this one would cancel the probe.
+    /// The call is an overdue sibling that has passed. It counts only in the totals. Calls inside
+    /// it pass too, because their rejection would cancel the probe.
     OverdueSibling,
     /// The offline breaker admitted the call.
     OfflineBreaker {
@@ -139,8 +162,8 @@ impl Ticket {
         }
     }
 
-    /// What the calls inside this one are inside of. A shared slot is not passed on, so that it
-    /// ends with the call that owns it.
+    /// What a call that begins inside this one shares with it. A shared slot is not passed on, so
+    /// that it ends with the call that owns it.
     pub(crate) fn shares(&self) -> Inside {
         match self.slot {
             _ if self.is_probe() || self.permit == HeldPermit::OverdueSibling => Inside::Probe,
@@ -178,6 +201,7 @@ impl Gate {
         self.load.on_time_limit(limit);
     }
 
+    /// Makes the ticket of an admitted call, and watches the call if it can become slow.
     pub(super) fn admit(&mut self, generation: u64, permit: HeldPermit, now: Instant) -> Ticket {
         let mut call = Ticket::new(generation, permit, Some(now));
         if call.is_probe() {
@@ -193,7 +217,8 @@ impl Gate {
         call
     }
 
-    /// The last step of each admission.
+    /// Gives a call its own slot or a shared one, if the circuit counts its running calls. This is
+    /// the last step of each admission.
     pub(super) fn give_slot(&mut self, call: Ticket, inside: Inside, now: Instant) -> Ticket {
         let is_measured = self.reporting.load && !call.permit.counts_only_in_totals();
         let slot = is_measured.then(|| match inside {
@@ -203,8 +228,8 @@ impl Gate {
         Ticket { slot, ..call }
     }
 
-    /// Counts the calls that have become slow, and returns a spare permit whose time is over.
-    /// `stalled`: for how long the process has stalled in the given time before now.
+    /// Counts the calls that have become slow, and gives back a permit that no call has taken in
+    /// time. `stalled`: for how long the process has stalled in the given time before now.
     pub fn on_deadline(&mut self, stalled: impl Fn(Duration) -> Duration, now: Instant) {
         if self.probes.spare_until().is_some_and(|until| until <= now) {
             self.return_spare_permit(now);
@@ -224,7 +249,8 @@ impl Gate {
         }
     }
 
-    /// Ends the measured time of a call that goes on. Returns the ticket for its end.
+    /// Ends the measured time of a call that goes on, such as a stream after its first response.
+    /// The call frees its slot, and can no longer become slow. Returns the ticket for its end.
     pub(crate) fn stop_timing(
         &mut self,
         mut call: Ticket,
@@ -337,7 +363,8 @@ impl Gate {
         CallOutcome::Ignored
     }
 
-    /// Returns whether the call counts as slow.
+    /// Stops watching a call, and returns whether it is slow. It is counted as slow here if the
+    /// timer has not done that yet.
     fn end_watch(&mut self, call: Ticket, stalled: impl Fn() -> Stalled, now: Instant) -> bool {
         let Some(number) = call.number else { return false };
         if self.watched_calls.calls.remove(&number).is_none() {

@@ -1,7 +1,33 @@
 //! Applies the views that the cluster sends, and changes over to the offline breaker and back.
 //!
-//! The offline breaker decides while the client is offline, and during a suspension. A suspension
-//! stops this client alone, because the cluster has found that only its calls fail.
+//! A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+//! them. Views come over a stream and in the responses to reports, and from different nodes. So
+//! they can arrive out of order. Each has a *revision*, its position in the cluster's log. For
+//! example, a response says "open" at revision 15, and a slower stream then says "closed" at
+//! revision 14. The circuit stays open.
+//!
+//! The *offline breaker* is a circuit breaker in this process. It decides while the client cannot
+//! reach the cluster, and during a *suspension*. A suspension stops this client alone, because the
+//! cluster has found that only its calls fail. It opens the offline breaker for a stated time. It
+//! ends when a probe of that breaker succeeds, or with another generation or a mode.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
+//!   them, or limits how many run at a time.
+//! - A *session* is the random id under which a client reports. The cluster tells clients apart by
+//!   it.
+//! - The *own breaker* is a model that says when a breaker of this process alone would probe.
+//!
+//! The *pace* is what a node asks of all its clients, so that a large fleet does not overload it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -52,7 +78,8 @@ impl Gate {
             self.registration.on_missing(view.unregistered);
         }
 
-        // The stream has the last word on how to report, and a node on the rules.
+        // While a stream watches the circuit, only its views say how to report. And the rules in a
+        // node's view are better than those that the client has derived from a status.
         self.is_watched |= source == Source::Stream;
         let follows_stream = self.is_watched && cached.state.is_some();
         if is_older {
@@ -64,7 +91,7 @@ impl Gate {
         } else if source == Source::Adapter && follows_stream && new.has_rules_of(cached) {
             new.rules = cached.rules.clone();
         }
-        // Only the views of nodes have this part of a shedding.
+        // Only a node's view says what the rejections of a shedding state, so keep that part.
         if source == Source::Adapter && new.shedding.is_some() && new.generation == cached.generation {
             new.shedding_rejection.clone_from(&cached.shedding_rejection);
         }
@@ -93,16 +120,17 @@ impl Gate {
         }
     }
 
-    /// Limits the share of sampled calls, as the `max_share` of the node's pace says.
+    /// Limits the share of calls that are sampled for a report at once, as the `max_share` of the
+    /// node's pace says.
     pub fn set_max_share(&mut self, max_share: f64) {
         self.max_share = max_share;
         self.sampler
             .set_share(self.reporting.share.unwrap_or(0.0).min(max_share));
     }
 
-    /// Follows a streamed view that says `ask`. A whole fleet learns at once that a circuit is
-    /// half-open, and only one of its clients gets the permit. So the clients of a crowded node ask
-    /// at random times. `spread`: that of the node's pace.
+    /// Delays the first request for a permit, after a stream has said that the circuit is
+    /// half-open. A whole fleet learns that at once, and only one client gets the permit. So the
+    /// clients of a crowded node ask at random times. `spread`: that of the node's pace.
     pub fn spread_permit_requests(&mut self, spread: Duration, now: Instant) {
         if spread >= Duration::from_millis(100) {
             self.probes
@@ -132,13 +160,13 @@ impl Gate {
         }
     }
 
-    /// The cluster has no streams of views any more.
+    /// Notes that no stream keeps the view up to date any more.
     pub(crate) fn end_watching(&mut self) {
         self.is_watched = false;
     }
 
-    /// Another cluster answers at the same addresses: whatever it sends next is newer. Until then
-    /// the cached state decides.
+    /// Handles a replaced cluster, as after a restore. Its revisions have nothing to do with the
+    /// known ones, so its next view counts as newer. Until then the cached state decides.
     pub(crate) fn accept_any_revision(&mut self) {
         self.registration.on_removed();
         self.defaults = None;
@@ -237,13 +265,16 @@ impl Gate {
         self.obeyed_state = Some(StateName::Open);
     }
 
+    /// Stops deciding by the cached view, and wakes the waiting calls.
     fn leave_view(&mut self, phase: Phase, now: Instant) {
         self.collect(now);
         (self.phase, self.success_matters, self.effects.wakes) = (phase, false, true);
         self.follow_mode(now);
     }
 
-    /// Lets the cached view decide. The counted outcomes are collected.
+    /// Lets the cached view decide, and ends the holds, suspensions and pauses that it makes
+    /// obsolete. The caller must `collect` first, so that counted outcomes keep their old
+    /// generation.
     fn obey_view(&mut self, now: Instant) {
         self.view.end_ramp(now);
         self.pending.end_offline();

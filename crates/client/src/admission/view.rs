@@ -1,4 +1,32 @@
 //! The view of a circuit: what the cluster tells a client to do.
+//!
+//! The rules of a policy run in the cluster. A client gets only their result, the *view*. Its field
+//! `admit` says what to do with a call: `all` admits it, `none` rejects it, `ask` needs the
+//! cluster's permit, and `missing` means that the circuit is not registered. The view also says
+//! when to report outcomes, and how to decide if the cluster becomes unreachable.
+//!
+//! A view has durations, because the clocks of machines differ. For example, it says `none` with a
+//! `retry_after_ms` of 40,000. The client turns that into a time of its own clock, 40 s after the
+//! view's arrival.
+//!
+//! [`View`] is the message as it arrives, and [`CachedView`] is the form from which calls are
+//! decided. The Rust client also gets the circuit's full *status* with each view.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *revision* is a position in the cluster's log of events. The view with the higher one is
+//!   newer.
+//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
+//! - A *ramp* admits a rising share of the calls after the circuit has closed.
+//! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
+//!   them, or limits how many run at a time.
+//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
+//!   a class, which ignores its failures or counts them separately.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +90,8 @@ pub(super) struct CachedView {
     pub(super) generation: u64,
     /// The view includes all events up to this revision.
     pub(super) revision: u64,
-    /// Empty if no node has made the view.
+    /// Identifies the view's content, so that a node need not send it again. Empty if the client
+    /// has made the view itself.
     pub(super) tag: String,
     /// Why the circuit is not closed.
     pub(super) reason: Option<Arc<str>>,
@@ -71,10 +100,11 @@ pub(super) struct CachedView {
     pub(super) retry_at: Option<Instant>,
     /// The ramp, and the time at which its view arrived.
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
-    /// Why the cluster sheds calls. `ramp` then has the share.
+    /// Why the cluster sheds calls. `ramp` then has the admitted share, because nodes state it in
+    /// that form too.
     pub(super) shedding: Option<Arc<str>>,
     pub(super) shedding_rejection: Option<SheddingRejection>,
-    /// The limit replaces the share of the shedding.
+    /// The limit on running calls. It replaces the share of the shedding.
     pub(super) limit: Option<v1::RunningLimit>,
     /// Whether an operator decides about the calls.
     pub(super) has_mode: bool,
@@ -85,8 +115,10 @@ pub(super) struct CachedView {
 /// What the rejections of a shedding say. See [`v1::ViewRejection`].
 #[derive(Clone, Debug)]
 pub(super) struct SheddingRejection {
+    /// Whether the fleet is stopped, so that only a trickle of calls passes.
     pub(super) is_down: bool,
     pub(super) retry_after: Duration,
+    /// The time between the retries of two rejected calls. See [`super::backlog`].
     pub(super) spacing: Duration,
     pub(super) max_backlog: Duration,
     last_failure: Option<Arc<str>>,
@@ -95,12 +127,14 @@ pub(super) struct SheddingRejection {
 /// The parts of a view that follow from the policy and the mode.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rules {
+    /// After this many failures in a row of this client, its calls wait for the cluster's answer.
     /// See [`super::hold`]. 0: never.
     pub(super) hold_after: u32,
     /// A call that takes longer is slow.
     pub(super) slow_limit: Option<Duration>,
     pub(super) classes: BTreeMap<String, v1::ViewClass>,
-    /// See [`super::recorder::own_rate`].
+    /// The thresholds and the open period for a breaker in this process.
+    /// [`super::recorder::own_rate`] and [`super::own_breaker`] use them.
     pub(super) offline: Option<v1::OfflineRules>,
 }
 
@@ -189,7 +223,8 @@ impl Rules {
         class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
     }
 
-    /// Whether failures of this class are wrong requests that no rule of the user counts.
+    /// Whether failures of this class must not open the offline breaker. They are wrong requests,
+    /// such as a 404 of an adaptive circuit, and no rule of the user counts them.
     pub(super) fn spares(&self, class: Option<&Name>) -> bool {
         self.class(class).is_some_and(|rule| rule.implied)
             && self.offline.is_none_or(|rules| rules.rate == 0.0)
@@ -270,8 +305,8 @@ impl CachedView {
         self.has_mode == other.has_mode && self.policy() == other.policy()
     }
 
-    /// Whether the outcomes of calls can change the circuit. With a mode, calls also pass while it
-    /// is open underneath. Only the status says that.
+    /// Whether the outcomes of calls can change the circuit. They cannot if a mode lets calls pass
+    /// while the circuit is open by its policy. Only the status shows that case.
     pub(super) fn counts_outcomes(&self) -> bool {
         let status = self.status.as_ref().filter(|_| self.has_mode);
         status.is_none_or(|status| status.circuit.underlying_state() != StateName::Open)
@@ -319,7 +354,8 @@ impl CachedView {
         self.ramp = self.ramp.filter(|_| self.running_ramp(now).is_some());
     }
 
-    /// See [`Ramp::reject`]. Without a ramp, nothing is rejected.
+    /// Returns the rejection if a ramp or a shedding does not admit the call. `draw`: as for
+    /// [`Ramp::reject`].
     pub(super) fn reject_by_ramp(&self, draw: f64, now: Instant) -> Option<Rejection> {
         let (ramp, now) = self.running_ramp(now)?;
         let mut rejection = Rejection::from(ramp.reject(draw, now, self.generation)?);

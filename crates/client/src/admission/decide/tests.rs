@@ -1,3 +1,26 @@
+//! Tests of the decision about a call, above all while a circuit is half-open.
+//!
+//! Each test drives one circuit with a clock that it moves: `pass(100)` lets 100 ms go by. The test
+//! plays the cluster. `closed(1, 1)` is a closed circuit, and `status(state, 3, 3)` is a new state
+//! from the cluster. Their numbers are the generation, which rises with each change of the state,
+//! and the revision, which orders the cluster's messages.
+//!
+//! Terms:
+//!
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
+//!   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - *Advice* is the time to retry of a call that is rejected after the open period. It grows while
+//!   callers keep returning.
+//!
+//! A *late round* is a probe that is cancelled more than 250 ms after the rejection of a sibling.
+//! `siblings.rs` has the rules.
+
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 
@@ -12,6 +35,7 @@ fn half_open() -> Test {
     circuit
 }
 
+/// Begins a call that must ask for a permit. Returns its wait and the permit's id.
 #[track_caller]
 fn request(circuit: &mut Test) -> (Wait, PermitId) {
     let mut wait = circuit.wait();
@@ -29,7 +53,7 @@ fn verdict(next: Next) -> Verdict {
     }
 }
 
-/// A probe, of the cluster or of the offline breaker.
+/// Admits a probe, of the cluster or of the offline breaker.
 fn probe(circuit: &mut Test) -> Ticket {
     if circuit.gate.phase == Phase::Offline {
         return circuit.admit();
@@ -38,7 +62,7 @@ fn probe(circuit: &mut Test) -> Ticket {
     verdict(circuit.answer(&mut wait, Some(permit))).unwrap()
 }
 
-/// Another call begins. A request of its own is refused.
+/// Decides about a call beside the probe. If the call asks for a permit, the cluster refuses.
 fn other_call(circuit: &mut Test, wait: &mut Wait) -> Next {
     match circuit.poll(wait) {
         Next::Acquire { .. } => circuit.answer(wait, None),
@@ -46,6 +70,7 @@ fn other_call(circuit: &mut Test, wait: &mut Wait) -> Next {
     }
 }
 
+/// Reports the waiting outcomes, and lets each pause after a refused permit end.
 fn report(circuit: &mut Test) {
     circuit.take_items();
     circuit.gate.on_batch_done();

@@ -1,3 +1,12 @@
+//! Tests of the limit on the running calls of an adaptive circuit, and of the load that it reports.
+//!
+//! Under a *limit*, each running call takes one *slot*: with a limit of 3 and one running call, two
+//! more pass. An *inner* call begins inside another call of the circuit, and shares its slot. The
+//! *load* is what a report tells the cluster: the running calls, the duration of the last success,
+//! and the timeout. Calls on the *fast path* are not measured.
+//!
+//! Each test drives one circuit with a clock that it moves: `pass(10)` lets 10 ms go by.
+
 use brama_core::circuit::StateName;
 use brama_core::report::Outcome;
 use brama_core::status::shedding::{self, Shedding, SheddingCause};
@@ -13,7 +22,8 @@ fn adaptive() -> Test {
     circuit
 }
 
-/// `limit`: the running calls, and the calls a second. A call has its slot for a second.
+/// Sends the circuit a limit: the running calls, and the calls a second (0 for any number). Its
+/// `max_call_ms` is one second, after which a call can lose its slot.
 fn set_limit(circuit: &mut Test, limit: Option<(f64, f64)>) {
     let mut status = status(StateName::Closed, 1, 1);
     status.policy.adaptive = true;
@@ -33,11 +43,12 @@ fn set_limit(circuit: &mut Test, limit: Option<(f64, f64)>) {
     circuit.on_status(&status);
 }
 
-/// The calls that pass of a hundred. They do not end.
+/// Tries a hundred calls, and returns those that are admitted. They keep running.
 fn fill(circuit: &mut Test) -> Vec<Ticket> {
     (0..100).filter_map(|_| circuit.decide()?.ok()).collect()
 }
 
+/// Takes a report, and returns the load in it.
 fn reported(circuit: &mut Test) -> Load {
     circuit.take_items().remove(0).details.unwrap().load.unwrap()
 }

@@ -1,10 +1,22 @@
-//! The policy of the [offline breaker](super).
+//! Adapts a circuit's policy for the [offline breaker](super).
+//!
+//! That breaker decides in this process while the cluster cannot. It runs the cluster's own state
+//! machine, but a policy for a fleet does not fit one process as it is:
+//!
+//! - A policy can demand failures from several clients, its *reporters*. With a `min_reporters` of
+//!   2, one process could never open the circuit. So the value becomes 1.
+//! - An adaptive circuit relies on the cluster's judgement. Alone, it gets a short, fixed open
+//!   period.
+//! - The cluster fills unset options from its defaults, which a new machine does not have.
+//!
+//! A [`Policy`] has only the options that somebody has set. An [`EffectivePolicy`] has a value for
+//! each option.
 
 use brama_core::FeatureLevel;
 use brama_core::limits::MAX_EXPIRY_MS;
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, Policy, built_in};
 
-/// The policy of the program, for one process: there are no other reporters.
+/// Returns the policy with `min_reporters` 1, because there are no other clients.
 pub(in crate::admission) fn for_one_reporter(policy: &Policy) -> Policy {
     Policy {
         min_reporters: Some(1),
@@ -12,9 +24,10 @@ pub(in crate::admission) fn for_one_reporter(policy: &Policy) -> Policy {
     }
 }
 
-/// A policy with every option set, because the machine has no defaults to inherit.
+/// Returns a policy that sets every option, so that it needs no defaults.
 pub(in crate::admission) fn without_inheritance(policy: &EffectivePolicy) -> Policy {
-    // At feature level 1, a cluster accepts an `initial_expiry` above `max_expiry`.
+    // Older clusters (feature level 1) accept an `initial_expiry` above `max_expiry`. The machine
+    // here does not.
     let max = policy.max_expiry_ms.unwrap_or(u64::MAX);
     let own = Policy {
         initial_expiry_ms: policy.initial_expiry_ms.map(|initial| initial.min(max)),
@@ -23,14 +36,15 @@ pub(in crate::admission) fn without_inheritance(policy: &EffectivePolicy) -> Pol
     for_one_reporter(&with_own_pause(own, policy))
 }
 
-/// The policy of the program, with the open period that a node would send for it.
+/// Returns the policy that the program has declared. If it is adaptive, also through the cluster's
+/// `defaults`, it gets the open period that a node would send.
 pub(in crate::admission) fn as_declared(own: &Policy, defaults: Option<&EffectivePolicy>) -> Policy {
     let defaults = defaults.map(as_defaults).unwrap_or_default();
     let effective = EffectivePolicy::resolve_values(FeatureLevel::NEWEST, &[own, &defaults]);
     with_own_pause(own.clone(), &effective)
 }
 
-/// An adaptive circuit has short, fixed open periods in a client that decides alone.
+/// Gives `own` a short, fixed open period if the circuit is adaptive.
 fn with_own_pause(mut own: Policy, effective: &EffectivePolicy) -> Policy {
     if effective.adaptive {
         own.expiry = effective.own_pause_ms().map(Expiry::Ms);
@@ -39,8 +53,10 @@ fn with_own_pause(mut own: Policy, effective: &EffectivePolicy) -> Policy {
     own
 }
 
-/// The cluster's defaults, without the range of the progressive strategy if it follows from
-/// `expiry`: the circuit may have another one.
+/// Turns the cluster's default policy into the defaults of the machine.
+///
+/// The first and the longest open period of the progressive strategy are left unset if they only
+/// follow from `expiry`. They then follow from the circuit's own `expiry`, which can differ.
 pub(in crate::admission) fn as_defaults(policy: &EffectivePolicy) -> Policy {
     let expiry_ms = match policy.expiry {
         Expiry::Ms(ms) => Some(ms),

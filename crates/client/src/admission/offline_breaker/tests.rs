@@ -1,8 +1,17 @@
+//! Tests of the offline breaker, the circuit breaker in this process that decides while the cluster
+//! cannot.
+//!
+//! Most tests build a breaker from the last status that the cluster has sent. `acquire` asks for
+//! the admission of a call, and `report` counts its outcome. A test lets time pass by adding to
+//! `breaker.now`. A call that gets a *permit* is a *probe*: it tests the dependency while the
+//! breaker is half-open. "Degraded mode" is the time in which the breaker decides.
+
 use brama_core::report::Outcome;
 
 use super::*;
 use crate::admission::tests::{start, status, view};
 
+/// The last status from the cluster, with this state and policy.
 fn known(state: StateName, policy: EffectivePolicy) -> CircuitStatus {
     CircuitStatus {
         policy,
@@ -10,6 +19,7 @@ fn known(state: StateName, policy: EffectivePolicy) -> CircuitStatus {
     }
 }
 
+/// A policy that opens the circuit for 40 ms after three failures in a row.
 fn quick() -> EffectivePolicy {
     EffectivePolicy {
         max_attempts: 3,

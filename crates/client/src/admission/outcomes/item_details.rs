@@ -1,4 +1,15 @@
-//! Joins what two report items say beyond their outcomes.
+//! Joins the details of two report items, so that one item can replace both.
+//!
+//! An *item* is one entry of a report to the cluster. Its *summary* counts successes and failures,
+//! and two summaries can always be added. Its *details* say more, such as the *classes* of the
+//! failures (`timeout`, `503`) and the *order* of the calls. Items are joined only if the cluster
+//! then decides as it would for both. For example, two items with one timeout each become one with
+//! two timeouts. A timeout and a 503 stay apart, because the policy can have different rules for
+//! them.
+//!
+//! The order is a list of *runs*, which are calls in a row with the same outcome. A run is encoded
+//! as 4 times its length, plus 1 for failures. So one failure and two successes are `[5, 8]`. An
+//! item leaves the order out if its summary determines it.
 
 use brama_core::Name;
 use brama_core::command::ReportItem;
@@ -15,9 +26,9 @@ enum Failures<'a> {
     Different,
 }
 
-/// The details of both items, for one item with the outcomes of both. `None`: the cluster would
-/// decide in another way, because the failures can have different rules, or the order of the calls
-/// would be lost.
+/// Returns the details for one item with the outcomes of both. `Some(None)`: that item needs no
+/// details. `None`: the items must stay apart, because the cluster would otherwise decide
+/// differently.
 pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<Box<ReportDetails>>> {
     let stays_apart = |item: &ReportItem| {
         let details = item.details.as_ref();
@@ -71,8 +82,9 @@ fn failures(item: &ReportItem) -> Failures<'_> {
     }
 }
 
-/// The order of two consecutive summaries, each with its own. Empty: the joined summary determines
-/// it, it is not known, or it has too many runs.
+/// Returns the order of the calls of two consecutive summaries. Each comes with its stated order,
+/// which can be empty. The result is empty if the joined summary determines the order, if the order
+/// is not known, or if it has too many runs.
 pub(crate) fn joined_order(earlier: (Order, &Summary), later: (Order, &Summary)) -> Order {
     if earlier.1.then(later.1).sample().is_run() {
         return Order::default();

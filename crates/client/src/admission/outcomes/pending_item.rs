@@ -1,4 +1,29 @@
-//! A report item to which further outcomes can be added.
+//! A report item that is still being filled.
+//!
+//! An *item* is one entry of a report to the cluster, and sums up many calls of one circuit. For
+//! example, it says: 40 successes, then 3 failures of the class `timeout`, and the last reason was
+//! "no answer". [`PendingItem::add`] appends outcomes, and [`PendingItem::into_item`] makes the
+//! message.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
+//!   a class, which ignores its failures or counts them separately.
+//! - The *facts* of a failure are what the client has read from its error, such as a status or a
+//!   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
+//! - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
+//!   it never ends.
+//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+//!   only these count for the rule about consecutive failures.
+//!
+//! A *stale* item is too old to change the state, and counts only in the circuit's statistics, the
+//! *totals*. An item's `sample` is not about sampled calls: it has the calls that count for
+//! [failure rates](crate::admission::recorder::rate_sample).
 
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
@@ -14,15 +39,17 @@ use crate::outcome::secrets::Reason;
 #[derive(Debug, Default)]
 pub(in crate::admission) struct PendingItem {
     pub(in crate::admission) generation: Option<u64>,
+    /// Set if the item has the outcome of a probe.
     pub(in crate::admission) permit: Option<PermitId>,
-    /// Each call once: a slow call when it exceeds the limit.
+    /// Counts each call once. A slow call counts here as slow, and its end does not.
     pub(in crate::admission) calls: CallResults,
-    /// Each call when it ends. Without slow calls, this equals `calls` and is not sent.
+    /// Counts each call by how it ends. Without slow calls, this equals `calls` and is not sent.
     pub(in crate::admission) results: CallResults,
     /// The sampled calls. `None`: all results count for consecutive failures.
     pub(in crate::admission) sampled: Option<Summary>,
     reason: Option<Reason>,
     retry_after_ms: Option<u64>,
+    /// The failures, grouped by class and facts. The group of the newest failure comes last.
     facts: Vec<Group<Facts>>,
 }
 
@@ -70,8 +97,8 @@ impl PendingItem {
         self.retry_after_ms = self.retry_after_ms.max(outcomes.retry_after_ms);
     }
 
-    /// Appends an item. Both count in the totals only, so their order is dropped. Classes and facts
-    /// stay as far as they fit, because they say whether a failure was a wrong request.
+    /// Appends a stale item to this stale one. The totals need no order, so it is dropped. Classes
+    /// and facts stay as far as they fit, because they say whether a failure was a wrong request.
     pub(in crate::admission) fn add_stale(&mut self, later: Self) {
         for (own, later) in [(&mut self.calls, later.calls), (&mut self.results, later.results)] {
             *own = CallResults {
@@ -110,6 +137,7 @@ impl PendingItem {
         }
     }
 
+    /// Whether the item lists this class.
     fn names(&self, class: Option<&Name>) -> bool {
         self.results.classes.iter().any(|(known, _)| Some(known) == class)
     }
@@ -134,7 +162,8 @@ impl PendingItem {
         self.facts.len() >= MAX_FACTS && outcomes.facts.as_deref().is_some_and(is_new)
     }
 
-    /// The index of the failures whose facts differ at most in the lengths of their times.
+    /// The index of the group with this class and these facts. Durations and times to retry may
+    /// differ in their lengths.
     fn group_of(&self, class: Option<&Name>, facts: &Facts) -> Option<usize> {
         let flags = |facts: &Facts| {
             (

@@ -1,4 +1,19 @@
-//! The outcome of a call, as the client records it.
+//! The outcome of a call, in the form in which the client records it for its next report.
+//!
+//! A value usually stands for one call. For example, a failure has the reason "HTTP 503", the class
+//! `503`, and a time to retry of 2 s. A value can also stand for many calls that need no details,
+//! such as 1,000 successes.
+//!
+//! Terms:
+//!
+//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
+//!   a class, which ignores its failures or counts them separately.
+//! - The *facts* of a failure are what the client has read from its error, such as a status or a
+//!   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
+//! - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
+//!   it never ends.
+//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+//!   only these count for the rule about consecutive failures.
 
 use std::time::Duration;
 
@@ -11,16 +26,19 @@ use crate::outcome::secrets::{Reason, fitting_reason};
 /// Outcomes of calls, with what the last failed call says.
 #[derive(Clone, Debug, Default)]
 pub struct Outcomes {
+    /// The numbers of successes, failures and other outcomes.
     pub(crate) summary: Summary,
+    /// The text that describes the failure. The whole fleet can read it.
     pub(crate) reason: Option<Reason>,
     pub(crate) class: Option<Name>,
     pub(crate) facts: Option<Box<Facts>>,
+    /// The time to retry that the dependency has stated, as in `Retry-After`.
     pub(crate) retry_after_ms: Option<u64>,
     /// The failure has no class, but its text may be that of a timeout.
     pub(crate) may_be_timeout: bool,
     /// This is the result of a call that was counted as slow before.
     pub(crate) ends_slow_call: bool,
-    /// The calls do not count for consecutive failures, see
+    /// The client samples calls, and has not sampled these. See
     /// [`crate::admission::recorder::sampler`].
     pub(crate) is_unsampled: bool,
 }
@@ -41,7 +59,7 @@ impl From<Outcome> for Outcomes {
 }
 
 impl Outcomes {
-    /// A failed call whose reason has no secrets. An empty reason says nothing.
+    /// A failed call. `reason` must be free of secrets already. An empty one is left out.
     pub fn failure(reason: &str, class: Option<Name>, retry_after: Option<Duration>) -> Self {
         Self {
             reason: (!reason.is_empty()).then(|| Reason::Public(fitting_reason(reason))),

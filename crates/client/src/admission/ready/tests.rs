@@ -1,3 +1,25 @@
+//! Tests of `ready_in`, which tells a consumer of a queue how long to pause before its next call.
+//!
+//! An open circuit answers with the rest of its open period, which is 5 s in these tests. A
+//! half-open circuit admits some calls, and so does a *stop*, in which an adaptive circuit lets
+//! only a trickle through. They answer 0 until they reject a call, which begins a *backoff* of 0.5
+//! to 5 s.
+//!
+//! Each test drives one circuit with a clock that it moves: `pass(1000)` lets a second go by. The
+//! numbers in `closed(1, 1)` and `status(state, 2, 2)` are the generation, which rises with each
+//! change of the state, and the revision, which orders the cluster's messages.
+//!
+//! Terms:
+//!
+//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
+//!   report them.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+//!   enough to open the circuit.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+//!   cannot, and during a suspension, in which the cluster stops this client alone.
+
 use brama_core::report::Outcome;
 use brama_proto::v1;
 
@@ -9,7 +31,8 @@ fn ready_ms(circuit: &mut Test) -> u128 {
     circuit.gate.ready_in(circuit.now).as_millis()
 }
 
-/// Sends a view that admits one running call.
+/// Sends a view that admits one running call. With `down` it is a stop, and otherwise the limit of
+/// an overload.
 fn limit(circuit: &mut Test, down: bool, retry_after_ms: u64) {
     let mut view = view(&status(StateName::Closed, 1, 1));
     view.message.report.get_or_insert_default().load = true;

@@ -1,8 +1,18 @@
-//! Sends a report at once when this client's own calls reach the failure rate that opens the
+//! Asks for a report at once when this client's own calls reach the failure rate that opens the
 //! circuit.
 //!
-//! Only regular reports count for rates. If the client waited for the next one, a dead dependency
-//! would get a whole interval of calls more than it would with a breaker in the process.
+//! A client sends *regular* reports about once a second, and *early* ones for urgent outcomes. The
+//! cluster computes rates only from regular reports, because early ones favour failures. If the
+//! client waited for the next regular report, a dead dependency would get a whole interval of calls
+//! more than it would with a breaker in the process.
+//!
+//! So the client computes its own rate over a sliding window, and brings the regular report
+//! forward. For example, the policy opens at 50 % of at least 20 calls in 10 s. When 10 of this
+//! client's 20 calls have failed, the report goes at once. While the rate stays that high, calls
+//! cause at most one such report every 100 ms.
+//!
+//! The *generation* of a circuit rises with each change of its state. Only calls of the current one
+//! count.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -12,12 +22,13 @@ use brama_proto::v1;
 
 /// The shortest time between the reports that the rate causes.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The parts of the window.
+/// The window slides in this many steps.
 const BUCKETS: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(in crate::admission) struct OwnRate {
-    /// `None`: no rate opens the circuit.
+    /// The rate, the least number of calls and the window. The cluster sends them among the rules
+    /// for a client that is offline. `None`: no rate opens the circuit.
     rules: Option<v1::OfflineRules>,
     generation: u64,
     /// Oldest first.
@@ -27,6 +38,7 @@ pub(in crate::admission) struct OwnRate {
     pub(in crate::admission) is_due: bool,
 }
 
+/// The calls of one step of the window.
 #[derive(Debug)]
 struct Bucket {
     began: Instant,
@@ -47,6 +59,7 @@ impl OwnRate {
         }
     }
 
+    /// Counts calls that have ended, if they belong to the current generation.
     pub(in crate::admission) fn add(&mut self, generation: Option<u64>, summary: &Summary, now: Instant) {
         let Some(rules) = self.rules.filter(|_| generation == Some(self.generation)) else {
             return;

@@ -1,9 +1,34 @@
 //! Reports the calls for rates in such a way that the timing of reports does not distort a rate.
 //!
-//! The client reports failures at once, and successes later. A rate over all that has arrived would
-//! therefore be too high. So if the view asks for rates, the items of an early report have an empty
-//! sample, and add nothing to the rates. The next regular report has a sample with all calls since
-//! the previous regular one.
+//! A client reports failures at once, in *early* reports. Successes can wait for the *regular*
+//! report, about once a second. A rate over all that has arrived in the cluster would therefore be
+//! too high.
+//!
+//! So each entry of a report, an *item*, can have a field `sample`, and rates then count only that.
+//! The items of an early report have an empty sample. The next regular report has a sample with all
+//! calls since the previous regular one. For example (S is a success, F a failure):
+//!
+//! | report | its calls | its sample |
+//! | --- | --- | --- |
+//! | early | S S F | empty |
+//! | early | S F | empty |
+//! | regular | S S | 7 calls, of which 2 have failed |
+//!
+//! This sample is complete. It has nothing to do with the calls that `sampler.rs` chooses at
+//! random.
+//!
+//! Terms:
+//!
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   state.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+//!   cluster's permission for one probe.
+//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
+//!   a class, which ignores its failures or counts them separately.
+//!
+//! An item counts a slow call twice: in `calls` when it becomes slow, and in `results` when it
+//! ends. Each of the two has its own sample.
 
 use std::collections::VecDeque;
 
@@ -30,7 +55,7 @@ pub enum ReportKind {
 pub(in crate::admission) struct UnreportedCalls {
     generation: Option<u64>,
     calls: Summary,
-    /// See [`joined_order`].
+    /// The sequence of their outcomes, for a window of the last N calls. See [`joined_order`].
     order: Order,
 }
 
@@ -51,8 +76,9 @@ impl PendingOutcomes {
         };
         self.unreported_calls
             .add_samples(items, |item| &mut item.calls, report);
-        // A number of failures needs no samples. They would move its failures within a window of
-        // calls, only because the policy also has a limit for slow calls. Views do not say this.
+        // A rule for a number of failures needs no samples of the results. They would move its
+        // failures within a window of calls, only because the policy also has a limit for slow
+        // calls. The view's fields do not show this case, so the client reads the policy.
         let only_counts = view
             .policy()
             .is_some_and(|policy| policy.failure_rate_threshold == 0.0 && policy.failure_count_threshold > 0);
@@ -73,7 +99,9 @@ struct SampledReport<'a> {
 }
 
 impl UnreportedCalls {
-    /// `counted`: the calls of an item that get the samples.
+    /// Moves the calls of the items into `self`, and leaves empty samples. In a regular report, the
+    /// last item then gets all of them as its sample. `counted` selects the `calls` or the
+    /// `results` of an item.
     fn add_samples(
         &mut self,
         items: &mut VecDeque<PendingItem>,
@@ -88,8 +116,8 @@ impl UnreportedCalls {
                 ..Self::default()
             };
         }
-        // The outcomes of other items count when they arrive: those of probes for no rate, those of
-        // an unknown generation because they cannot be late.
+        // Two kinds of items get no sample. Probes count for no rate. Outcomes without a generation
+        // count when they arrive, because the cluster takes them for current ones.
         for item in items
             .iter_mut()
             .filter(|item| item.permit.is_none() && item.generation.is_some())

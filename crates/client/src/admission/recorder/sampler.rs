@@ -1,24 +1,30 @@
 //! Samples the calls that count for consecutive failures in a large fleet.
 //!
 //! A large fleet cannot report every call at once. If it reported only its failures at once, stray
-//! ones would look consecutive. So the client samples a random share of its calls, and reports
-//! sampled successes as fast as sampled failures.
+//! ones would look consecutive. For example, a fleet makes 10,000 calls a second, and 1 % of them
+//! fail. These failures would arrive ahead of the successes between them, and five in a row open
+//! the circuit.
+//!
+//! So the client *samples* a random *share* of its calls, and reports sampled successes as fast as
+//! sampled failures. Only these count for consecutive failures. The cluster chooses the share. With
+//! 0.01, it gets about 100 calls a second at once, of which one has failed.
 
 use rand::Rng;
 
-/// 2^32 divided by the golden ratio. Its multiples are spread evenly.
+/// 2^32 divided by the golden ratio. Its multiples modulo 2^32 are spread evenly, so they can stand
+/// in for random numbers.
 const STEP: u32 = 0x9e37_79b9;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sampler {
     /// The share of sampled calls, times 2^32.
     pub(crate) threshold: u32,
-    /// Replicas that make the same calls sample different ones.
+    /// A random offset, so that replicas that make the same calls sample different ones.
     pub(crate) phase: u32,
 }
 
 impl Sampler {
-    /// Samples no call.
+    /// Returns a sampler that samples no call until it has a share.
     pub(in crate::admission) fn new(phase: u32) -> Self {
         Self { threshold: 0, phase }
     }
@@ -33,7 +39,8 @@ impl Sampler {
         (number as u32).wrapping_mul(STEP).wrapping_add(self.phase) < self.threshold
     }
 
-    /// Samples a call with `factor` times the share.
+    /// Whether a call is sampled, with the probability `factor` times the share. The cluster can
+    /// ask for a higher factor for failures.
     pub(in crate::admission) fn samples(self, factor: f64, random: &mut impl Rng) -> bool {
         f64::from(random.random::<u32>()) < f64::from(self.threshold) * factor
     }

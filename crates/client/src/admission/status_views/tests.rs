@@ -1,3 +1,13 @@
+//! Tests of modes, for a client that learns of them from events and replies instead of views.
+//!
+//! A *mode* is an operator's order, such as `forced_open`, and calls obey it. The policy still
+//! changes the state *underneath*, which applies again after the mode. A *shadow* event describes
+//! such a change. A *reply* is the cluster's answer to a report, and can overtake an event.
+//!
+//! The numbers in `closed(4, 10)` and in the events are the generation, which rises with each
+//! change of the state, and the revision, which orders the events. `take_urgent` says whether the
+//! client wants to report at once. `is_fast` says whether all calls pass without any check.
+
 use std::time::Duration;
 
 use brama_core::event::{EventDetails, ModeChange};
@@ -51,6 +61,7 @@ fn event(kind: EventKind, state: StateName, generation: u64, revision: u64) -> E
     }
 }
 
+/// What decides about calls, their generation, and the reason that a rejection would give.
 fn shown(circuit: &Test) -> (Phase, u64, Option<Arc<str>>) {
     let gate = &circuit.gate;
     (gate.phase, gate.generation, gate.view.reason.clone())

@@ -1,3 +1,13 @@
+//! Tests of how the duration of a call changes what it counts as.
+//!
+//! A call is *slow* from the moment at which it passes the policy's limit, even if it never ends. A
+//! *stall* is a time in which the process did not run. It makes no call slow, and a long one
+//! *excuses* a timeout, which is then ignored. A call that the program drops is ignored too, unless
+//! it has run for the `drop_limit`.
+//!
+//! Each test drives one circuit with a clock that it moves: `pass(400)` lets 400 ms go by, and
+//! fires the timers. `is_fast` says whether calls pass without being timed.
+
 use brama_core::circuit::StateName;
 
 use super::*;
@@ -17,7 +27,7 @@ fn set_limit(circuit: &mut Test, ms: u64, revision: u64) {
     circuit.on_status(&status);
 }
 
-/// The successes, failures and slow calls that were counted since the last call.
+/// The successes, failures and slow calls that were counted since this function last ran.
 fn counted(circuit: &mut Test) -> (u64, u64, u64) {
     let summaries = circuit.take_items().into_iter().map(|item| item.summary);
     let sum = summaries.reduce(|sum, next| sum.then(&next)).unwrap_or_default();

@@ -1,3 +1,14 @@
+//! Tests of ramps and suspensions, which reject calls although the circuit is closed.
+//!
+//! A *ramp* admits a rising share of the calls after a closing. A *suspension* stops one client,
+//! because only its calls fail. The cluster names that client by its *session*, which is `SESSION`
+//! here. The client pauses, and then admits one call as a *probe*, whose success ends the
+//! suspension.
+//!
+//! Each test drives one circuit with a clock that it moves: `pass(40)` lets 40 ms go by. The
+//! numbers in `status(state, 1, 2)` are the generation, which rises with each change of the state,
+//! and the revision, which orders the cluster's messages. `is_fast` says whether all calls pass.
+
 use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
 use brama_core::policy::Expiry;
 use brama_core::report::Outcome;

@@ -1,4 +1,16 @@
-//! Sends the requests for permits.
+//! Asks the cluster for permits.
+//!
+//! A half-open circuit admits only a few calls of the whole fleet, the *probes*, which test the
+//! dependency. For each probe, a client must get a *permit* from the cluster. Usually the call
+//! sends the request itself, with [`send_acquire`], and waits for the answer.
+//!
+//! A cluster can be reachable and still too slow for that. After 3 s without an answer, by default,
+//! the circuit is *offline*: the client decides about its calls alone. It must keep asking, or the
+//! circuit would stay half-open in the cluster. [`ask_in_background`] sends those requests, and no
+//! call waits for them.
+//!
+//! The [`Gate`] of a circuit has its state in this process. It says when to ask, and gets the
+//! answers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,10 +31,13 @@ use crate::transport::fleet;
 use crate::transport::pool::Pool;
 use crate::transport::retry::{self, RequestError};
 
-/// The answer to a request, with the shortest pause after a refusal.
+/// The cluster's answer to a request for a permit. The duration is the shortest pause before the
+/// next request, if the permit was refused.
 pub(crate) type Answer = Result<(Admission, Duration), RequestError>;
 
-/// Asks for the circuits that are offline because their requests get no answer. It never ends.
+/// Runs for ever, and sends the requests for which no call waits. Each time that it is woken, it
+/// sends one for each circuit that wants a permit. The gate keeps a granted permit for the next
+/// call.
 pub(in crate::session) async fn ask_in_background(
     pool: Arc<Pool>,
     registry: Arc<Registry>,
@@ -47,6 +62,8 @@ pub(in crate::session) async fn ask_in_background(
     }
 }
 
+/// Says whether the cluster may have granted the permit of a failed request. The gate then gives
+/// that permit back.
 pub(crate) fn why_unanswered(failed: &RequestError) -> NoAnswer {
     match failed.may_be_applied {
         true => NoAnswer::MayBeApplied,
@@ -54,8 +71,11 @@ pub(crate) fn why_unanswered(failed: &RequestError) -> NoAnswer {
     }
 }
 
-/// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
-/// `cached`: set if the client decides about the call.
+/// Asks for one permit, and retries until `deadline`. That is safe, because the same permit id gets
+/// the same permit.
+///
+/// `cached`: the circuit, if this client keeps its state. The request then also names the client,
+/// and asks for the circuit's newest state.
 pub(crate) async fn send_acquire(
     pool: &Pool,
     registry: &Registry,
