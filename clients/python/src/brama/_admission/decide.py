@@ -1,6 +1,35 @@
-"""Decides about one call: "Decide" and "Waits" in docs/internals/protocol.md.
+"""Admits or rejects one call, or says how long it must wait for that decision.
 
-`decide` takes the lock of the client. The other functions need it held.
+The client decides from memory, by the circuit's view. Some calls must wait first: for the first
+view, for the end of a hold, or for a permit. A wait takes at most a second by default, and only a
+part of the call's deadline. For example, a call with a deadline in 200 ms waits for at most 20 ms
+for a view, and 50 ms for a permit. Only a sibling can wait longer. After each wait, the checks
+begin again.
+
+Terms:
+
+- The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+  them.
+- A *ticket* is the record of an admission, with which the end of the call is counted.
+- A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+  cluster's permission for one probe.
+- A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
+  *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+- A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+  enough to open the circuit.
+- The *offline breaker* is a circuit breaker in this process. It decides while the cluster cannot,
+  and during a suspension, in which the cluster stops this client alone.
+- A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node without a
+  quorum, which is a node that is cut off from the majority.
+- A *ramp* admits a rising share of the calls after the circuit has closed.
+- *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
+  them, or limits how many run at a time.
+- A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner* call
+  begins inside another call of the same circuit, and shares the slot of that outer call.
+
+`decide` takes the lock of the client. The other functions need it held. See "Decide" and "Waits" in
+docs/internals/protocol.md.
 """
 
 from math import inf
@@ -12,7 +41,9 @@ from .offline_breaker import OfflineBreaker
 from .probes import Probes
 from .ticket import OVERDUE, UNCOUNTED, Caller, Running, Ticket
 
+# The seconds to retry of a rejection that has no better time.
 _RETRY_SOON = 0.1
+# If a probe of the offline breaker takes this long, another call may probe.
 _OFFLINE_PROBE_SECONDS = 30
 
 
@@ -67,7 +98,11 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
 
 
 def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
-    """The time until which a call waits for a view, before it asks again."""
+    """Returns until when a call waits for a view, or minus infinity if it does not wait.
+
+    A circuit that the cluster does not have is registered here. If the wait ends without a view, a
+    heard mode takes effect.
+    """
     shared, state, registration = gate.shared, gate.state, gate.registration
     if now >= state.offline_at:
         return -inf
@@ -85,6 +120,7 @@ def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
 
 
 def _decide_probe(gate: Gate, call: Running, caller: Caller, now: float) -> Ticket | float:
+    """Decides about a call of a half-open circuit, which needs a permit of the cluster."""
     shared, state, until = gate.shared, gate.state, caller.permit_until
     probes, pause = state.probes, gate.permits.ask_at - now
     if grant := gate.permits.take():
@@ -102,6 +138,7 @@ def _decide_probe(gate: Gate, call: Running, caller: Caller, now: float) -> Tick
 def _decide_offline(
     gate: Gate, breaker: OfflineBreaker, call: Running, caller: Caller, now: float
 ) -> Ticket | float:
+    """Decides by the offline breaker, or as the setting `on_unreachable` says."""
     shared, state = gate.shared, gate.state
     if max(state.unanswered_at, gate.permits.ask_at) <= now < state.offline_at:
         shared.work_queue.acquire(gate.key)  # The call does not wait for the answer.
@@ -130,7 +167,11 @@ def _without_probe_slot(
     wait: float,
     now: float,
 ) -> Ticket | float:
-    """Decides about a call that cannot be a probe now."""
+    """Decides about a call of a half-open circuit that cannot be a probe now.
+
+    A sibling waits until `until` at most, or passes when it is overdue. Other calls are rejected,
+    with a time to retry of at least `wait`.
+    """
     if probes.admits_all():
         return UNCOUNTED
     if now < until and probes.delays(caller):
@@ -155,7 +196,11 @@ def _shed(gate: Gate, now: float) -> Rejected:
 
 
 def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
-    """`cause` is that of a rejection by the view, unless it is the state."""
+    """Counts a rejection, and returns its exception.
+
+    `wait` is the seconds to retry. `cause` is empty if the state is the cause. While the offline
+    breaker decides for a client with a cluster, the cause becomes "offline" or "suspended".
+    """
     gate.recorder.count_rejection(now)
     gate.readiness.on_rejection(wait, gate.watched, now)
     if cause not in ("forced", "ramp", "shedding"):

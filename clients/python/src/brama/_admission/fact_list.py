@@ -1,4 +1,16 @@
-"""The entries of facts in one item of a report: "Facts" in docs/internals/protocol.md."""
+"""Groups the failures of one report item by their facts.
+
+The *facts* of a failure are what the client has read from its error, such as the status, the
+provider's code or the SQLSTATE. By them, the cluster tells a wrong request, such as a declined
+card, from an outage. The *class* of a failure is the name by which the policy's rules know it, such
+as `timeout` or `CardError`.
+
+An *item* is one entry of a report, and can sum up thousands of failures. So failures with the same
+class and facts share one entry. For example, three declined cards give one entry with the class
+`CardError`, the status 402 and the count 3. An item has at most 16 entries.
+
+See "Facts" in docs/internals/protocol.md.
+"""
 
 from typing import NamedTuple
 
@@ -8,17 +20,20 @@ from .._outcome.verdict import MAX_FACTS_BYTES, NO_FACTS, TIMED_OUT, Facts, Fail
 
 _MAX_ENTRIES = 16
 _MAX_NUMBER = 1_000_000_000
-# With no more than these facts, the cluster decides by the class of a failure.
+# These facts tell the cluster no more than the class does, so they get no entry.
 _SILENT = (NO_FACTS, Facts(network=True))
 
 
 class _Entry(NamedTuple):
+    """Failures with the same class and facts. `duration` is the seconds that the last one ran."""
+
     error_class: str
     facts: Facts
     failures: int
     duration: float
 
     def repeats_the_class(self) -> bool:
+        """Whether the facts say only what the class says, as the status 503 of the class `503`."""
         if self.error_class == str(self.facts.status):
             return self.facts == Facts(self.facts.status)
         return self.facts == (TIMED_OUT if self.error_class == TIMEOUT else Facts(codes=(self.error_class,)))
@@ -63,6 +78,11 @@ class FactList:
         self._entries[key] = _Entry(error_class, facts, count, duration)
 
     def to_json(self, with_load: bool) -> list[Json]:
+        """Returns the entries for a report.
+
+        `with_load` says that the circuit is adaptive. The cluster then wants the durations, and so
+        also the entries that only repeat their class.
+        """
         entries = self._entries.values()
         return [entry.to_json(with_load) for entry in entries if with_load or not entry.repeats_the_class()]
 

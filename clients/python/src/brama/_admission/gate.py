@@ -1,4 +1,35 @@
-"""All that one process knows about one circuit.
+"""The gate: all that one process knows about one circuit.
+
+`Gate` joins the parts of this package. Calls tell it how they have ended. The client's background
+threads, called the session here, tell it what the nodes say. For example, `on_view` gets the news
+that the circuit is open. It replaces the view, closes the fast path, and wakes the waiting calls,
+which `decide` then rejects.
+
+While a circuit is healthy, calls take a *fast path*: they use the ticket in `fast` without asking
+`decide`. An outcome that changes no decision is counted *quietly*, with little work. A *streak*
+does the same for the calls after a failure.
+
+Terms:
+
+- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+  them.
+- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
+  the generation that has admitted it, and only calls of the current one can change the state.
+- A *ticket* is the record of an admission, with which the end of the call is counted.
+- A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+  cluster's permission for one probe.
+- A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make the
+  program cancel the probe, so it may wait for the probe instead.
+- A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+  enough to open the circuit.
+- The *offline breaker* is a circuit breaker in this process. It decides while the cluster cannot,
+  and during a suspension, in which the cluster stops this client alone.
+- A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node without a
+  quorum, which is a node that is cut off from the majority.
+- A *sampled* call is one of a random share that the client reports at once. In a large fleet, only
+  these count for the rule about consecutive failures.
+- `Sync` is the request with which a client reports, registers circuits, asks for permits and reads
+  views.
 
 `is_probing`, `end`, `fail_quietly` and `succeed` take the lock of the client. `delays_siblings`
 needs no lock. The other methods need it held.
@@ -38,10 +69,12 @@ class Gate:
         self.load = self.recorder.load
         self.permits = Permits(shared, self.key, self.recorder)
         self.timers = Timers(shared, self.key, self.recorder)
-        # Whether a feed keeps the view current, or the client is standalone and needs none.
+        # Whether the session keeps the view current, or the client has no cluster and needs no
+        # view.
         self.watched = shared.standalone
         # The ticket of all calls while `decide` would admit each one. `refresh` keeps it current.
         self.fast: Ticket | None = None
+        # The functions that wake the calls which wait for a decision.
         self.waiters: set[Callable[[], None]] = set()
         self.rejections = Rejections(str(self))
         self.backlog = Backlog()
@@ -60,6 +93,7 @@ class Gate:
     # The end of a call
 
     def succeed(self, call: Running) -> None:
+        """Counts the success of a call, quietly if it can."""
         shared = self.shared
         draw = shared.random()
         with shared.lock:
@@ -76,7 +110,10 @@ class Gate:
         self.end(call, "successes", None, draw)
 
     def fail_quietly(self, ticket: Ticket, began: float, failure: Failure, draw: float) -> bool:
-        """Counts the failure of a call that is not timed, if it changes nothing."""
+        """Adds a failure to the streak if it changes no decision. Returns whether it did.
+
+        The call must have no timer, that is, no limit after which it is slow or fails.
+        """
         shared, stalls = self.shared, self.shared.stalls
         if shared.pid != os.getpid():
             return False
@@ -93,11 +130,11 @@ class Gate:
             )
 
     def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:
-        """Counts the end of a call, unless it has counted.
+        """Counts the end of a call, unless the call has been counted already.
 
-        `draw` is random, and decides whether the call is sampled. A call has one draw on all its
-        paths. The fast paths decline a sampled call, so a second draw would sample it with the
-        probability share * share.
+        `draw` is a random number from 0 to 1, and decides whether the call is sampled. The quiet
+        paths decline a sampled call, and pass their draw on to this method. With a second draw, a
+        share of 0.1 would sample only 0.01 of the calls.
         """
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
@@ -164,6 +201,7 @@ class Gate:
             self.shared.rejection_log.note(self.rejections, None, now)
 
     def changed(self) -> None:
+        """Updates the fast path, and wakes all that wait for a change of the circuit."""
         self.refresh(self.shared.now())
         for wake in tuple(self.waiters):
             wake()
@@ -179,20 +217,23 @@ class Gate:
         return wanted
 
     def on_reported(self, permit: str = "") -> None:
+        """Handles the answer to a report. `permit` is set if the report had that probe."""
         if permit:
             self.state.probes.on_answer(permit, now := self.shared.now())
             if self.state.probes.siblings_wait:
-                self.permits.ask_at = now  # The slot of that probe is free.
+                self.permits.ask_at = now  # That probe has ended, so a permit may be free.
             self.changed()
         if self.state.hold and self.state.hold.sent:
             self.state.end_hold()
             self.changed()
 
     def on_refused(self) -> None:
+        """Handles the cluster's refusal to register the circuit."""
         self.registration.on_refused(self.shared.now())
         self.changed()
 
     def on_view(self, message: Json, streamed: bool) -> None:
+        """Applies a view, unless a newer one is known. `streamed`: a stream has sent it."""
         shared, state, now = self.shared, self.state, self.shared.now()
         self.recorder.settle(now)
         view = View(message, now)
@@ -222,7 +263,7 @@ class Gate:
         self.changed()
 
     def on_heard_view(self, message: Json) -> None:
-        """Takes a view without a quorum."""
+        """Takes a view from a node without a quorum. Only its mode is used."""
         now = self.shared.now()
         self.state.note_heard(View(message, now), now)
         self.changed()
@@ -232,6 +273,10 @@ class Gate:
             self.shared.work_queue.hurry(self.key)
 
     def on_permit(self, grant: Ticket | None, pause: float = 0) -> None:
+        """Handles the answer to a request for a permit.
+
+        `grant` is None for a refusal. The client does not ask again for `pause` seconds.
+        """
         now = self.shared.now()
         self.permits.ask_at, self.state.unanswered_at = now + pause, inf
         self._on_online()
@@ -250,6 +295,7 @@ class Gate:
         self.changed()
 
     def set_offline_at(self, at: float) -> None:
+        """Sets the time from which the client decides alone. It is infinite while a node works."""
         if at != self.state.offline_at:
             self.state.offline_at = at
             self.state.streamed &= at == inf
@@ -262,6 +308,7 @@ class Gate:
         self.changed()
 
     def on_new_cluster(self) -> None:
+        """Forgets what holds only in the old cluster, after a restore has replaced it."""
         self.recorder.settle(self.shared.now())
         self.recorder.outcomes.expire(inf)
         self.recorder.offline_calls.clear()

@@ -1,4 +1,24 @@
-"""Counts and limits the running calls of one circuit: "Limit" in docs/internals/protocol.md."""
+"""Counts and limits the running calls of an adaptive circuit.
+
+The cluster protects an overloaded dependency with a *limit* on the calls that each client runs at a
+time. Each running call takes one *slot*. To find the limit, the cluster needs each client's *load*:
+its running calls, the duration of its last success, and the timeout of its calls.
+
+A call must pass three checks of the limit:
+
+- `share` is the probability with which it passes.
+- `running` is the number of slots, and can be a fraction. With 2.4, the client has three slots with
+  a probability of 40 %, and otherwise two. It draws again only when a call ends, so asking again
+  gains nothing. There is always at least one slot.
+- `rate`, unless it is 0, is the calls a second. A token bucket enforces it.
+
+A call that never ends must not keep its slot. So calls are counted in *cohorts*, one for each
+interval of the limit's `max_call_ms`, and only the last two cohorts count. With 2 s, a call that
+hangs loses its slot after 2 to 4 s. A call inside another call of the same circuit shares that
+call's slot, and is in no such cohort.
+
+See "Limit" in docs/internals/protocol.md.
+"""
 
 from collections import deque
 
@@ -17,7 +37,7 @@ SHARED_SLOT = Cohort()
 
 
 class Load:
-    """All methods but `begin` and `end` need the lock of the client."""
+    """One circuit's running calls. All methods but `begin` and `end` need the client's lock."""
 
     def __init__(self, shared: Shared) -> None:
         # Seconds: the last success, the last known time limit, and the last call that timed out.
@@ -32,6 +52,7 @@ class Load:
         self._rounding: float | None = None
 
     def follow(self, limit: Json | None, now: float) -> None:
+        """Takes over the limit that the cluster has sent. None means that there is no limit."""
         self._advance(now)
         self._limit = limit or {}
         self._cohort_seconds = seconds(self._limit, "max_call_ms") or _DEFAULT_COHORT_SECONDS
@@ -39,7 +60,7 @@ class Load:
         self._cohort_began = max(self._cohort_began, now - self._cohort_seconds)
 
     def admits(self, now: float) -> bool:
-        """Takes a token if the call passes."""
+        """Whether a call passes the three checks. If so, it has taken a token of the bucket."""
         if (rounding := self._rounding) is None:
             rounding = self._rounding = self._shared.random()
         is_full = self._advance(now) >= max(1, int(self._limit.get("running", 0) + rounding))
@@ -49,10 +70,12 @@ class Load:
         return True
 
     def begin(self) -> Cohort:
+        """Counts a call as running. Returns its cohort, which `end` needs."""
         (cohort := self._young).append(None)
         return cohort
 
     def end(self, cohort: Cohort, began: float, kind: Kind, failure: Failure | None = None) -> None:
+        """Frees the slot of a call, and remembers the duration of a success or a timeout."""
         if cohort:  # Two threads can end one call at once.
             cohort.pop()
         if cohort is not SHARED_SLOT:
@@ -65,6 +88,7 @@ class Load:
             self.timed_out = self._shared.now() - began
 
     def state(self, share: float, now: float) -> Json:
+        """The load for a report. `share` is the share of successes that the client samples."""
         return {
             "running": self._advance(now),
             "success_us": min(int(self.success * 1e6) + bool(self.success), _LARGEST),

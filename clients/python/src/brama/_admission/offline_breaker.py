@@ -1,4 +1,20 @@
-"""The breaker that decides while the cluster cannot: "Offline" in docs/internals/protocol.md."""
+"""The circuit breaker in this process, which decides while the cluster cannot.
+
+A client that cannot reach the cluster is *offline*, and must still stop calls to a dead dependency.
+So it runs an ordinary circuit breaker, the *offline breaker*. That breaker also decides during a
+*suspension*, in which the cluster stops this client alone because only its calls fail.
+
+For example, with the built-in policy five failures in a row open it. After 60 s it is half-open,
+and admits one call as a *probe*. A success closes it, and a failure opens it again. If the probe
+has not ended after 30 s, another call may probe.
+
+The breaker can also be opened from outside: by a suspension, by a circuit that was open when the
+cluster was lost, or by failures whose report gets no answer. Such an opening is *inherited*, and
+the pause after its failed probe can be shorter.
+
+This module has only the breaker's state. `decide.py` admits calls by it, and `recorder.py` opens
+and closes it. See "Offline" in docs/internals/protocol.md.
+"""
 
 from collections.abc import Callable
 
@@ -8,7 +24,7 @@ from .view import OfflineRules
 
 
 class Window:
-    """Counts the recent calls of this process. It moves in steps of a tenth."""
+    """The recent calls of this process, for a failure rate. It slides in ten steps."""
 
     def __init__(self) -> None:
         self.calls = self.failures = 0
@@ -26,10 +42,14 @@ class Window:
         self.failures += failures
 
     def reaches(self, rules: OfflineRules) -> bool:
+        """Whether the window has enough calls and enough failures to open a circuit."""
         return self.calls >= max(rules.min_calls, 1) and self.failures / self.calls >= rules.rate > 0
 
     def lacks_only_calls(self, rules: OfflineRules) -> bool:
-        """Whether the rate is reached with `min_calls`, even if the next calls succeed."""
+        """Whether further calls reach the rate even if they succeed.
+
+        For example, the rule is 50 % of at least 20 calls, and 10 of 12 calls have failed.
+        """
         return self.calls < rules.min_calls and self.failures / rules.min_calls >= rules.rate > 0
 
 
@@ -37,10 +57,12 @@ class OfflineBreaker:
     def __init__(self, on_change: Callable[[str, str, str | None], None], late_rounds: LateRounds) -> None:
         self.state = "closed"
         self.reason: str | None = None
+        # While open: when the breaker becomes half-open. While half-open: when another call may
+        # probe although the running probe has not ended.
         self.retry_at = 0.0
-        # The probe that has the only slot.
+        # The ticket of the running probe. The breaker admits one at a time.
         self.probe: object = None
-        # Whether a view, a hold or a suspension has opened it, and it has not closed since.
+        # Whether the opening is inherited. That lasts until the breaker closes.
         self.inherited = False
         self.window, self.probes = Window(), Probes(late_rounds)
         self._on_change, self._late_rounds = on_change, late_rounds
@@ -54,12 +76,14 @@ class OfflineBreaker:
         self.inherited &= state != "closed"
 
     def inherit(self, reason: str | None, retry_at: float) -> None:
+        """Opens the breaker until `retry_at`, as an inherited opening."""
         self.enter("open", reason, retry_at)
         self.inherited = True
 
     def state_at(self, now: float) -> str:
+        """Applies the end of an open period or of a probe's time, and returns the state."""
         if now >= self.retry_at:
-            self.probe = None  # This only frees the slot. A success of that probe still counts.
+            self.probe = None  # Another call may probe. A success of this probe still counts.
             if self.state == "open":
                 self.enter("half_open", self.reason)
         return self.state

@@ -1,6 +1,18 @@
-"""What a circuit has seen offline: "Report an offline probe" in docs/internals/protocol.md.
+"""Tells the cluster what the calls have shown while the client decided alone.
 
-All methods need the lock of the client.
+While a client cannot reach the cluster, it is *offline*, and a breaker in its process decides. That
+*offline breaker* tests the dependency with its own *probes*. These calls have no permission from
+the cluster, so their ordinary report cannot close the cluster's circuit. If no further call came,
+the circuit would stay down although this client has seen the recovery.
+
+So the client remembers when its last successful probe began, when its last failure ended, and how
+many calls have succeeded since. If the cluster returns and its circuit is still open or half-open,
+the client adds one extra entry, an *item*, to its next report. For example, the item says: a probe
+that began 4.2 s ago has succeeded, the last failure was 9.1 s ago, and 17 calls have succeeded. The
+cluster judges whether that closes the circuit.
+
+The item names the circuit's *generation*, a number that rises with each change of its state. All
+methods need the lock of the client. See "Report an offline probe" in docs/internals/protocol.md.
 """
 
 from collections import Counter
@@ -36,7 +48,11 @@ class OfflineCalls:
         self.probed_at = self.failed_at = self.generation = None
 
     def on_online(self, view: View) -> bool:
-        """Returns whether an item is due."""
+        """Handles the return of the cluster. Returns whether an item is due.
+
+        It is due only if the view says open ("none") or half-open ("ask"), and no operator has
+        forced that with a mode. Otherwise the calls are forgotten.
+        """
         if not self.has_news() or view.admit not in ("none", "ask") or view.mode_until:
             self.clear()
         elif not self.generation:
@@ -44,6 +60,7 @@ class OfflineCalls:
         return bool(self.generation)
 
     def take(self, now: float) -> Json | None:
+        """Removes the item if it is due. It has ages instead of times, because clocks differ."""
         if not self.generation:
             return None
         times = {"probe_age_ms": self.probed_at, "failure_age_ms": self.failed_at}

@@ -1,4 +1,44 @@
-"""The outcomes of one circuit that wait for their report: "Items" in docs/internals/protocol.md."""
+"""The outcomes of one circuit that wait for their report to the cluster.
+
+A client does not report each call. It sums calls up in *items*, the entries of a report. For
+example, the calls F F S F F F S F (F is a failure, S a success) give 6 failures and 2 successes.
+The item also says that 2 failures lead, that 1 trails, and that the longest run has 3. So the
+cluster can count consecutive failures across items.
+
+A new item begins for another generation, for a probe, and for a failure that another rule of the
+policy counts. At most 128 items wait. Outcomes that are too old to change the state, or that find
+no room, go to the item `old`, which has generation 0.
+
+Some policies need more than the sums:
+
+- The *order* lists the runs of equal outcomes. Each is 4 times its length, plus 1 for failures or 2
+  for slow calls. So three successes and two failures are `[12, 9]`.
+- A slow call counts in `summary` when it becomes slow, and in `results` when it ends.
+- Failures are reported earlier than successes, which would distort a failure rate. So rates use
+  only an item's `sample`. A regular report fills it with all calls of the *period* since the last
+  regular report, and an early report leaves it empty.
+
+Terms:
+
+- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
+  the generation that has admitted it, and only calls of the current one can change the state.
+- The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
+  only there, and changes no state.
+- A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+  cluster's permission for one probe.
+- A *regular* report goes to the cluster about once a second. An *early* one goes at once, because
+  an outcome can change a decision.
+- The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
+  class, which ignores its failures or counts them separately.
+- The *facts* of a failure are what the client has read from its error, such as a status or a code.
+  By them, the cluster tells a wrong request, such as a 404, from an outage.
+- A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if it
+  never ends.
+- A *sampled* call is one of a random share that the client reports at once. In a large fleet, only
+  these count for the rule about consecutive failures.
+
+See "Items" in docs/internals/protocol.md.
+"""
 
 import re
 from collections import Counter
@@ -48,7 +88,10 @@ class Tally:
             self._extend_order(code, count)
 
     def extend(self, calls: bytes, error_class: str, with_order: bool) -> None:
-        """Adds calls, of which each is `SUCCEEDED` or `FAILED`. Their order can be given up."""
+        """Adds many calls at once. Each byte of `calls` is `SUCCEEDED` or `FAILED`.
+
+        All failures have `error_class`. Without `with_order`, the tally gives up its order.
+        """
         counts, size, failures = self.counts, len(calls), calls.count(FAILED)
         runs = calls.split(b"\0")
         if not counts["failures"]:
@@ -102,11 +145,14 @@ class Tally:
 
 
 class Item:
+    """One entry of a report. `began` is the time of its first outcome."""
+
     def __init__(self, generation: int | None = 0, began: float = inf, permit: str = "") -> None:
         self.generation, self.began, self.permit = generation, began, permit
         self.summary, self.results, self.sampled = Tally(), Tally(), Tally()
         self.facts = FactList()
         self.has_slow = False
+        # Whether the item takes no further outcome. A probe has an item of its own.
         self.complete = bool(permit)
         self.failure: Failure | None = None
         # The class whose rule counts the failures, or "" for the rule of the circuit.
@@ -139,6 +185,8 @@ class Item:
 
 
 class Outcomes:
+    """The items of one circuit, in their order."""
+
     def __init__(self) -> None:
         self.items: list[Item] = []
         # The calls of the current generation since the last regular report.
@@ -152,7 +200,7 @@ class Outcomes:
     def item_for(
         self, generation: int | None, permit: str, failure: Failure | None, rule: str, now: float
     ) -> Item:
-        """The item that takes the next outcome. At the limit, it counts in the totals only."""
+        """The item that takes the next outcome. If too many items wait, that is `old`."""
         is_crowded = len(self.items) >= MAX_ITEMS // 2
         if self.items and not permit:
             last = self.items[-1]
@@ -167,7 +215,10 @@ class Outcomes:
         return self.items[-1]
 
     def expire(self, before: float) -> None:
-        """Gives old outcomes generation 0. Probes stay: the node knows if their permits last."""
+        """Moves the items that began before this time to `old`.
+
+        The items of probes stay, because only the node knows whether their permits still count.
+        """
         if self.period.began < before:
             self.period = Item()
         for item in [item for item in self.items if item.began < before and not item.permit]:

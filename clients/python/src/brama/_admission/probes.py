@@ -1,6 +1,30 @@
-"""The probes of this process in one half-open period: "Probes" in docs/internals/protocol.md.
+"""Tracks the probes of this process in one half-open period, and the calls beside them.
 
-All methods but `delays_siblings` need the lock of the client.
+A half-open circuit admits one call to test the dependency, the *probe*. Suppose that a program
+starts three calls of the circuit together, and cancels all when one fails. The first becomes the
+probe, the other two are rejected, and so the program cancels the probe. That repeats with each
+probe, and the circuit never closes.
+
+A call that begins before a probe is 100 ms old is its *sibling*. The cure is that siblings wait for
+the probe instead of being rejected. But a busy process always rejects some sibling, and other
+programs want their rejections at once. So siblings wait only after evidence:
+
+- A probe is cancelled within 250 ms of the rejection of a sibling. The client *blames* that
+  rejection, and siblings wait from then on. A rejection that a fallback has answered is not blamed,
+  because its caller has seen no error.
+- A probe is cancelled after such a rejection, but without blame. That is a *late round*. Probes
+  that run at the same time are one round. After three rounds, the siblings of one probe wait as a
+  *trial*. If that probe succeeds, siblings keep waiting.
+
+A sibling that has waited too long is *overdue*. Eight of those pass beside each probe, because
+their rejection would still cancel it.
+
+A probe can also fail because it calls its own circuit from another thread, where the client cannot
+recognize that inner call and rejects it. After that, all calls pass while a probe runs.
+
+A probe of the cluster has a *permit*, the cluster's permission. A probe of the breaker that decides
+without the cluster has none. All methods but `delays_siblings` need the lock of the client. See
+"Probes" in docs/internals/protocol.md.
 """
 
 from dataclasses import dataclass
@@ -19,9 +43,12 @@ _MAX_OVERDUE = 8
 
 @dataclass(slots=True)
 class _Probe:
+    # Calls that begin before this time are siblings.
     siblings_until: float
     thread: int
+    # The number under which a late cancellation counts in `LateRounds`.
     round: int
+    # Whether a sibling was rejected.
     lost_a_sibling: bool
     # The time of the last rejection of a sibling whose caller has got an exception.
     raised_at: float
@@ -33,18 +60,20 @@ class Probes:
     def __init__(self, late_rounds: LateRounds, siblings_wait: bool = False) -> None:
         # A probe stays here until it has ended, or with a permit until its report is answered.
         self.by_ticket: dict[Ticket, _Probe] = {}
+        # When the cluster last answered the report of a probe.
         self.answered_at = -inf
-        # The rejection of a sibling has cancelled a probe, as in a `TaskGroup`.
+        # Whether the siblings of all probes wait, after a blamed rejection or a successful trial.
         self.siblings_wait = siblings_wait
         self._late_rounds = late_rounds
         # The one probe whose siblings wait because of late rounds.
         self._trial: Ticket | None = None
         # The times of the last rejection, and of the last one whose caller has got an exception.
         self._rejected_at = self._raised_at = -inf
-        # A probe has made a call where its context does not reach, as in a pool of threads.
+        # Whether a probe has failed by the rejection of an inner call that was not recognized.
         self._hides_calls = False
 
     def begin(self, ticket: Ticket, call: Running, caller: Caller, now: float) -> Ticket:
+        """Remembers an admitted call if it is a probe. Returns its ticket."""
         if ticket.probe:
             if self._late_rounds.are_enough():
                 self._late_rounds.reset()
@@ -60,6 +89,7 @@ class Probes:
         return ticket
 
     def admits_all(self) -> bool:
+        """Whether all calls pass now, because any of them can be an inner call of the probe."""
         return self._hides_calls and self.is_probing()
 
     def is_probing(self) -> bool:
@@ -89,6 +119,7 @@ class Probes:
         ]
 
     def on_rejection(self, call: Running, now: float) -> None:
+        """Notes a rejected call. One that has waited for a probe is no evidence."""
         if call.waited_for_probe:
             return
         call.probes = self
@@ -106,6 +137,7 @@ class Probes:
                 probe.raised_at = max(probe.raised_at, call.rejected_at)
 
     def on_end(self, call: Running, now: float) -> None:
+        """Draws the conclusion from the end of a probe: blame, a late round, or a new count."""
         if not (probe := self.by_ticket.get(call.ticket)):
             return
         probe.ended = True
@@ -122,6 +154,7 @@ class Probes:
             del self.by_ticket[call.ticket]
 
     def on_answer(self, permit: str, now: float) -> None:
+        """Forgets the probe with this permit, because the cluster has answered its report."""
         self.by_ticket = {
             ticket: probe for ticket, probe in self.by_ticket.items() if ticket.permit != permit
         }

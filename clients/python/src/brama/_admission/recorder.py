@@ -1,8 +1,40 @@
 """Counts the calls of one circuit, and says when to report them.
 
-See "When to report" in docs/internals/protocol.md.
+A report for each call would overload the cluster, and a report each second would open a circuit
+late. So most outcomes wait for a *regular* report, about once a second. An outcome that can change
+a decision causes an *early* report. For example, 100 successes cause no request. The failure after
+them is reported at once, together with them. So is the next success, because it ends the
+consecutive failures.
 
-All methods need the lock of the client.
+The recorder also acts on this client's own failures: it begins a hold, and opens and closes the
+offline breaker.
+
+Most calls change no decision, so there are two *fast paths* for them. A *quiet* success only
+increments a counter. After a failure, a *streak* stores one byte for each call. `settle` moves both
+into items. They work only while the circuit is *steady*, which means that it admits all calls.
+
+Terms:
+
+- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+  them.
+- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
+  the generation that has admitted it, and only calls of the current one can change the state.
+- A *ticket* is the record of an admission, with which the end of the call is counted.
+- An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
+  generation.
+- A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+  cluster's permission for one probe.
+- A *run* is a sequence of consecutive failures of this client that one rule of the policy counts.
+- A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+  enough to open the circuit.
+- A *sampled* call is one of a random share that the client reports at once. In a large fleet, only
+  these count for the rule about consecutive failures.
+- The *offline breaker* is a circuit breaker in this process. It decides while the cluster cannot,
+  and during a suspension, in which the cluster stops this client alone.
+- The *own breaker* is a model that says when a breaker of this process alone would probe.
+- A *stall* is a time in which the process did not run, as in a long garbage collection.
+
+All methods need the lock of the client. See "When to report" in docs/internals/protocol.md.
 """
 
 from math import inf
@@ -20,6 +52,7 @@ from .state import Hold, Run, State
 from .streak import Streak
 from .ticket import UNCOUNTED, Running, Ticket
 
+# The least seconds between two reports that this client's own failure rate causes.
 _RATE_REPORT_GAP = 0.1
 _MAX_STREAK = 4096
 
@@ -31,22 +64,28 @@ class Recorder:
         self.offline_calls = OfflineCalls()
         self.report_next_success = False
         self._shared, self._key, self._state, self._registration = shared, key, state, registration
+        # When a probe of the offline breaker last succeeded. Earlier failures are out of date.
         self._recovered_at = -inf
         # This grows with each success, so that a call can tell whether another one has succeeded.
         self.success_mark = 0
-        # The calls of the current generation. If they reach the rate, a report is owed.
+        # The recent calls of the current generation. If they reach the failure rate that opens the
+        # circuit, the client owes the cluster a regular report.
         self._window = Window()
         self._rate_report_at = -inf
         self._owes_rate_report = False
-        # The fast path; see `allow_quiet`.
+        # The ticket whose successes are quiet, or None. `allow_quiet` sets it.
         self._quiet: Ticket | None = None
         self._successes = 0
+        # How many successes may be quiet before a report is due, and the share of sampled ones.
         self._room = self._share = 0.0
         # The fast path after a failure; see `begin_streak`.
         self.streak: Streak | None = None
 
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
-        """Counts a success if it changes nothing. It is sampled if `draw` is below the share."""
+        """Counts a success on a fast path, and returns whether it did.
+
+        `draw` is random, from 0 to 1. Below the share, the call is sampled and takes no fast path.
+        """
         self.success_mark += 1
         if ticket is self._quiet and draw >= self._share and self._successes < self._room:
             self._successes += 1
@@ -58,6 +97,7 @@ class Recorder:
         return not (self._successes or self.streak) and self.outcomes.is_empty()
 
     def allow_quiet(self, steady: bool) -> None:
+        """Ends the streak, and decides whether the next successes can be quiet."""
         self._end_streak()
         state, rules = self._state, self._state.view.offline
         matters = state.runs or self.report_next_success or (state.breaker and rules.rate)
@@ -70,7 +110,7 @@ class Recorder:
         self._room = room - 1 if room > 0 else inf
 
     def begin_streak(self, call: Running, failure: Failure) -> None:
-        """Opens the fast path of a steady circuit, after `count_end` has counted a failure."""
+        """Tries to begin a streak, after `count_end` has counted a failure of a steady circuit."""
         state, view, report = self._state, self._state.view, self._state.report
         # That failure has asked for a report, unless the node only wants the next success.
         waits = self.report_next_success and not report.failures
@@ -140,6 +180,11 @@ class Recorder:
         self._record(ticket, "ignored", now)
 
     def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
+        """Counts the end of a call.
+
+        A failure is ignored if the policy ignores its class. So is a timeout for which this process
+        is to blame, by a wait or a stall.
+        """
         state, stalls = self._state, self._shared.stalls
         if call.began < stalls.resumed_at:  # The process was paused during the call.
             if call.ticket.probe:
@@ -165,7 +210,10 @@ class Recorder:
             self._count_result(call, failure, draw, now)
 
     def class_of(self, failure: Failure) -> str:
-        """A rule for the error's type comes first, unless its status or `timeout` is ignored."""
+        """Returns the class of a failure, the name by which the policy's rules know it.
+
+        A rule for the error's type wins over the status or `timeout`, unless that is ignored.
+        """
         view = self._state.view
         for name in () if view.rule_of(failure.error_class) in view.ignored else failure.types:
             if name in view.class_limits or name in self._registration.classes:
@@ -180,6 +228,7 @@ class Recorder:
         return self._rate_report_at if self._owes_rate_report else inf
 
     def _count_result(self, call: Running, failure: Failure | None, draw: float, now: float) -> None:
+        """Counts a success or a failure, and asks for an early report if the view wants one."""
         state, work_queue, ticket = self._state, self._shared.work_queue, call.ticket
         report = state.report
         kind: Kind = "failures" if failure else "successes"
@@ -224,6 +273,7 @@ class Recorder:
         return self._share * (report.failure_factor if failure else 1)
 
     def _count_for_rate(self, breaker: OfflineBreaker | None, failure: Failure | None, now: float) -> None:
+        """Counts a call for the failure rate, which can open the breaker or cause a report."""
         rules = self._state.view.offline
         self._window.add(1, bool(failure), rules, now)
         if breaker and breaker.state == "closed":
@@ -243,6 +293,7 @@ class Recorder:
         return view.class_limits.get(rule, view.offline.failures if self._state.breaker else view.hold_after)
 
     def _extend_run(self, item: Item, failure: Failure, sampled: bool, now: float) -> None:
+        """Adds a failure to its run. A full run opens the offline breaker, or begins a hold."""
         state, settings = self._state, self._shared.settings
         view, breaker = state.view, state.breaker
         rule = item.rule = self._rule(failure)
@@ -257,6 +308,7 @@ class Recorder:
                 breaker.enter("open", failure.reason, now + view.offline.open)
         elif not (state.hold or view.only_mode):
             if now - run.began <= limit * state.report.burst:
+                # Failures that come this fast are no stray ones, so they all count as sampled.
                 item.sampled.add("failures", run.unsampled)
             self._shared.work_queue.hurry(self._key)
             if settings.on_unreachable == "allow":
@@ -284,6 +336,7 @@ class Recorder:
         count: int = 1,
         was_slow: bool = False,
     ) -> Item:
+        """Adds an outcome to the item to which it belongs, and returns that item."""
         shared, outcomes, view = self._shared, self.outcomes, self._state.view
         generation = ticket.generation if ticket.cluster in ("", shared.cluster) else 0
         # Otherwise late calls between current ones would use up the items.

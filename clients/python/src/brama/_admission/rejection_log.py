@@ -1,4 +1,16 @@
-"""Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate."""
+"""Logs when this process starts and stops rejecting the calls of a circuit.
+
+In an outage, a process can reject thousands of calls a second, so a line for each would flood the
+log. A circuit gets one line when its rejections begin, and one when they end. It gets at most one
+such pair in 10 s.
+
+All circuits of a client together get 20 lines in a *period* of 10 s. A circuit that gets a line is
+*named*, and the others are only *counted*. For example, if 50 circuits open at once, the log names
+20, and later says "30 more circuits reject calls".
+
+A log handler is code of the program, and must not run under the client's lock. So `note` and
+`check` only queue lines, and `write` logs them later.
+"""
 
 import logging
 from collections import Counter, deque
@@ -9,8 +21,9 @@ from typing import Protocol
 
 from .._base.log import log
 
-# The seconds between two pairs of lines of a circuit, and the lines of a client in that time.
+# The seconds of a period, and the lines that name circuits in it.
 _PERIOD, _MAX_LINES = 10, 20
+# The least seconds until a change that must wait for its line is checked again.
 _CHECK_GAP = 1
 
 
@@ -30,6 +43,7 @@ class Rejections:
     # Whether the log says that calls are rejected, and whether it names the circuit or counts it.
     logged: bool = False
     named: bool = False
+    # Until this time, new rejections of the circuit get no line.
     quiet_until: float = -inf
 
 
@@ -42,18 +56,21 @@ class RejectionLog:
         self._wake = wake
         self._lines: deque[tuple[int, str, tuple[object, ...]]] = deque()
         self._writer = writer
+        # The circuits whose change is not in the log yet, as an ordered set.
         self._waiting: dict[Rejections, None] = {}
         self._room, self._period_until = 0, -inf
         # The changes that had no room for a line, by whether calls are rejected.
         self._counts = Counter[bool]()
 
     def note(self, rejections: Rejections, cause: tuple[str, str] | None, now: float) -> None:
+        """Notes the cause of a rejection, or with None that the circuit admits all calls again."""
         changes = (cause is None) != (rejections.cause is None)
         rejections.cause = cause
         if changes:
             self._update(rejections, now)
 
     def check(self, now: float) -> None:
+        """Queues the lines that had to wait. Call it at `due_at`."""
         self._begin_period(now)
         self.due_at = self._period_until if self._counts else inf
         waiting, self._waiting = self._waiting, {}
@@ -71,6 +88,7 @@ class RejectionLog:
                 self._writer.release()
 
     def _update(self, rejections: Rejections, now: float) -> None:
+        """Brings the log up to date for one circuit: by a line, by a count, or later."""
         self._begin_period(now)
         if (rejects := rejections.cause is not None) == rejections.logged:
             return

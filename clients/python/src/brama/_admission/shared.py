@@ -1,4 +1,25 @@
-"""What the circuits and the threads of a client share in one process."""
+"""What all circuits and threads of one client share in one process.
+
+A client can have thousands of circuits, but has one lock, one clock and one list of nodes. `Shared`
+gives each circuit these, and what the nodes have said about the client as a whole. For example, a
+node of a large fleet asks for reports only every 5 s, and `pace` then lengthens the interval of all
+circuits.
+
+This package must not import the code for threads and sockets. So `Listener` and `KnownNodes`
+declare the little that it needs from there.
+
+Terms:
+
+- A *standalone* client has no cluster at all.
+- A *session* is the random id under which a client reports. The cluster tells clients apart by it.
+- A *sampled* call is one of a random share that the client reports at once. In a large fleet, only
+  these count for the rule about consecutive failures.
+- A *stall* is a time in which the process did not run, as in a long garbage collection.
+- The *offline breaker* is a circuit breaker in this process. It decides while the cluster cannot,
+  and during a suspension, in which the cluster stops this client alone.
+
+A stall of 3 s or more is a *pause*, after which the client distrusts what it knows.
+"""
 
 import os
 from collections import deque
@@ -18,7 +39,7 @@ from .work_queue import WorkQueue
 
 
 class Listener(Protocol):
-    """A subscription."""
+    """A subscription of the program to changes of circuits."""
 
     def _offer(self, name: Json, previous: str, state: str, reason: str | None) -> None: ...
 
@@ -59,16 +80,21 @@ class Shared:
         self.random: Callable[[], float] = Random().random
         self.stalls = Stalls()
         self.nodes, self.work_queue, self.rejection_log = nodes, work_queue, rejection_log
+        # Warns of results that count as a success, although their work has failed or goes on.
         self.unseen = Unseen(settings.warn_unseen)
         self.listeners: set[Listener] = set()
         # The previous session and the current one.
         self.sessions = deque([os.urandom(16).hex()], maxlen=2)
-        # From the nodes: the cluster's id, the least seconds between reports, the largest share.
+        # From the nodes: the cluster's id, the least seconds between regular reports, and the
+        # largest share of calls that may be sampled.
         self.cluster, self.pace, self.max_share = "", 0.0, 1.0
-        # The seconds that each timeout gets in addition. They are 0 unless the node is crowded.
+        # The seconds that timeouts toward the cluster get in addition. They are 0 unless the node
+        # has very many clients.
         self.extra_time = 0.0
+        # The number of outcomes that the client has given up without a report.
         self.dropped = 0
-        # `NodeSearch.on_wait`, once threads run.
+        # Tells the background threads that a call waits for the cluster, so that they try further
+        # nodes. Returns when to call it again. It is `NodeSearch.on_wait` once those threads run.
         self.on_wait: Callable[[float, float], float] = lambda _seconds, _now: inf
         self._on_pause = on_pause
 
@@ -82,7 +108,7 @@ class Shared:
         return self.now()
 
     def announce(self, name: Json, previous: str, state: str, reason: str | None) -> None:
-        """Without a cluster, the transitions of the offline breakers are the events."""
+        """Tells subscribers of a change of an offline breaker, if no cluster sends events."""
         for listener in tuple(self.listeners) if self.alone else ():
             listener._offer(name, previous, state, reason)
 

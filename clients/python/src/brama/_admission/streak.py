@@ -1,4 +1,20 @@
-"""The fast path for the calls that follow a failure. All methods need the lock of the client."""
+"""A cheap way to count the calls that follow a failure.
+
+Counting a failure in full updates several tallies. That is too slow for a dependency that fails
+thousands of times a second while its circuit stays closed. So after one failure has taken the
+*general path*, a *streak* stores the next calls as one byte each. For example, after a 503, 300
+successes and 40 more 503s are 340 bytes. The recorder later adds them to the *item* of the first
+failure, which is its entry in the next report.
+
+A call takes the general path again if it can change a decision or needs a report:
+
+- It fails with another class or other facts, such as another status, or has a time to retry.
+- It completes a *run*: so many failures in a row that the client must stop its calls.
+- It is *sampled*, that is, one of the random share of calls that the client reports at once.
+- The streak is full.
+
+All methods need the lock of the client.
+"""
 
 from .._outcome.verdict import Failure
 from .outcomes import FAILED, SUCCEEDED, Item
@@ -36,9 +52,10 @@ class Streak:
         room: float,
         shares: tuple[float, float],
     ) -> None:
-        """A run of `limit` failures ends the streak, as do `room` calls and a sampled call.
+        """Begins a streak after `failure`, which `item` has counted.
 
-        `shares` are the probabilities that a success and a failure are sampled.
+        `limit` is the length of a complete run, and `room` the most calls of the streak. `shares`
+        are the probabilities that a success and a failure are sampled.
         """
         self.calls = bytearray()
         self.failed_at: float | None = None
@@ -48,7 +65,10 @@ class Streak:
         self._limit, self._room, self._shares = limit, room, shares
 
     def add_success(self, draw: float) -> bool:
-        """Returns false if the call must take the general path."""
+        """Stores a success, or returns false if it must take the general path.
+
+        `draw` is random, from 0 to 1, and decides whether the call is sampled.
+        """
         if draw < self._shares[SUCCEEDED] or len(self.calls) >= self._room:
             return False
         self.calls.append(SUCCEEDED)
@@ -56,7 +76,7 @@ class Streak:
         return True
 
     def add_failure(self, failure: Failure, draw: float, began: float, now: float) -> bool:
-        """Returns false if the call must take the general path."""
+        """Stores a failure, or returns false if it must take the general path."""
         run = self._runs.get(self._rule)
         if (
             failure.error_class != self.failure.error_class

@@ -1,4 +1,32 @@
-"""What a circuit knows about a call."""
+"""What a circuit knows about one call, from its request for admission to its end.
+
+A `Caller` has the deadlines of a call that asks for admission. The answer is a `Ticket`, which says
+how the outcome will count. `Running` has all that changes during the call.
+
+The times matter because a timeout is not always the dependency's fault. For example, a call times
+out after 2 s. It is a failure if the process stalled for 0.3 s of them, and is ignored if it
+stalled for 1.2 s.
+
+Terms:
+
+- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+  them.
+- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
+  the generation that has admitted it, and only calls of the current one can change the state.
+- The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
+  only there, and changes no state.
+- A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+  cluster's permission for one probe.
+- A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
+  *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+- A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+  enough to open the circuit.
+- A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner* call
+  begins inside another call of the same circuit, and shares the slot of that outer call.
+- A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if it
+  never ends.
+- A *stall* is a time in which the process did not run, as in a long garbage collection.
+"""
 
 from dataclasses import dataclass
 from math import inf
@@ -11,8 +39,10 @@ from .load import Cohort
 if TYPE_CHECKING:
     from .probes import Probes
 
+# A shorter wait or stall excuses no timeout.
 _MIN_LOST_SECONDS = 0.01
-# The shares of a call's time that excuse a timeout: of its wait, and of its wait and stalls.
+# A timeout is ignored if the wait for admission took over a tenth of the call's whole time, or the
+# wait and the stalls together over half of it.
 _WAITED_SHARE, _LOST_SHARE = 0.1, 0.5
 
 
@@ -24,9 +54,9 @@ class Caller(NamedTuple):
     until: float
     permit_until: float
     probe_until: float
-    # From this time on, the call can pass beside that probe.
+    # From this time on, the call is an overdue sibling.
     overdue_at: float
-    # The caller waits for a view only in so many seconds after the circuit has asked for one.
+    # The call waits for a view only until this many seconds after the circuit has asked for one.
     view_seconds: float
     # The id of the thread that the wait blocks.
     blocks: int | None = None
@@ -38,7 +68,9 @@ class Caller(NamedTuple):
 class Ticket:
     """An admission. The ordinary calls of a generation share one."""
 
+    # None if the client had no view.
     generation: int | None
+    # The id of the cluster to which the generation belongs, or "".
     cluster: str
     permit: str = ""
     # Whether the call is a probe of the cluster or of the offline breaker.
@@ -59,6 +91,7 @@ class Running:
     began = waited = 0.0
     # When the call becomes slow, and when it fails although it has not ended.
     slow_at = fail_at = inf
+    # Whether `Timers` watches these two times, and whether the call has been counted as slow.
     timed = was_slow = False
     # Whether a probe was cancelled, or has ended with a rejection by its own circuit.
     cancelled = rejected_inside = False
@@ -67,11 +100,12 @@ class Running:
     # When the call was rejected in that period.
     rejected_at = -inf
     has_fallback = False
-    # A call that has waited is near its caller's deadline, so its cancellation shows no cause.
+    # Whether the call has waited as a sibling. It is then near its caller's deadline, so its
+    # cancellation says nothing about other siblings.
     waited_for_probe = False
     # How the call has counted. It counts once.
     counted: Kind | None = None
-    # Set if the call counts as running, or shares the slot of an outer call.
+    # The counter of running calls that has this call, or `SHARED_SLOT` for an inner call.
     cohort: Cohort | None = None
     # The outer call whose slot this call shares.
     slot_owner: "Running | None" = None

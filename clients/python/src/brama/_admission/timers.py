@@ -1,4 +1,18 @@
-"""Counts the calls of one circuit that pass a limit while they run. Needs the lock."""
+"""Counts the calls of one circuit that pass a time limit while they still run.
+
+A call that hangs would otherwise never count, although it is the clearest sign of trouble. So the
+client watches two times of a running call:
+
+- At `slow_at`, the call has passed the policy's `slow_call_duration`, and counts as *slow*.
+- At `fail_at`, it has passed its timeout, and counts as a failure. This is for code that the client
+  cannot interrupt, such as a blocking function. The code keeps running.
+
+A *stall*, in which the process did not run, moves both times. For example, a call with a limit of
+1 s becomes slow after 1.4 s if the process has stalled for 0.4 s.
+
+`Timers` has no thread. It asks the work queue for a check at the next such time. All methods need
+the lock of the client.
+"""
 
 from math import inf
 
@@ -9,7 +23,9 @@ from .recorder import Recorder
 from .shared import Shared
 from .ticket import Running
 
+# The failure of a call that still runs after its timeout.
 _OVERDUE = Failure("CallTimeout", TIMEOUT, None)
+# The least seconds until a call whose time a stall has moved is checked again.
 _RECHECK = 0.01
 
 
@@ -18,6 +34,7 @@ class Timers:
         # No call passes a limit before this time.
         self.next_at = inf
         self._shared, self._key, self._recorder = shared, key, recorder
+        # The watched calls, as an ordered set.
         self._calls: dict[Running, None] = {}
 
     def add(self, call: Running) -> None:
@@ -33,7 +50,7 @@ class Timers:
         self.next_at = min([self.check(call, now) for call in list(self._calls)], default=inf)
 
     def check(self, call: Running, now: float) -> float:
-        """Counts the call if it has passed a limit without stalls. Returns when to check again."""
+        """Counts the call if it has passed a limit, not counting stalls. Returns the next check."""
         if now < (at := min(call.slow_at, call.fail_at)):
             return at
         stalled = call.stalled(self._shared.stalls, now)
