@@ -1,4 +1,37 @@
-/** Admits or rejects the calls of one circuit: "Decide" in docs/internals/protocol.md. */
+/**
+ * Admits or rejects one call, and lets it wait if the decision needs that.
+ *
+ * The client decides from memory, by the circuit's view. Some calls must wait first: for the first
+ * view, for the end of a hold, or for a permit. A wait takes at most a second by default, and only
+ * a part of the call's deadline. For example, a call with a deadline in 200 ms waits for at most
+ * 20 ms for a view, and 50 ms for a permit. Only a sibling can wait longer. After each wait, the
+ * checks begin again.
+ *
+ * Terms:
+ *
+ * - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+ * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+ *   them.
+ * - A *ticket* is the record of an admission, with which the end of the call is counted.
+ * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+ *   cluster's permission for one probe.
+ * - A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
+ *   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+ * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+ *   enough to open the circuit.
+ * - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+ *   cannot, and during a suspension, in which the cluster stops this client alone.
+ * - A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node
+ *   without a quorum, which is a node that is cut off from the majority.
+ * - A *ramp* admits a rising share of the calls after the circuit has closed.
+ * - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
+ *   them, or limits how many run at a time.
+ * - A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner*
+ *   call begins inside another call of the same circuit, and shares the slot of that outer call.
+ *
+ * A ticket with generation 0 counts only in the circuit's statistics, and changes no state. Times
+ * are in milliseconds. See "Decide" and "Waits" in docs/internals/protocol.md.
+ */
 
 import { RejectedError, type RejectionCause, type State } from "../base/errors.js";
 import { onAbort } from "../base/signals.js";
@@ -12,12 +45,17 @@ import { RETRY_SOON } from "./view.js";
 
 /** The deadline of a signal cannot be read, so the client assumes this one. */
 const SIGNAL_DEADLINE = 500;
-/** The parts of its deadline for which a call waits at most. */
+/**
+ * The parts of its deadline for which a call waits at most: for a view or a hold, and for a permit.
+ */
 const VIEW_PART = 0.1;
 const PERMIT_PART = 0.25;
 /** The longest wait of a sibling that has no timeout. */
 const SIBLING_WAIT_LIMIT = 120_000;
-/** A sibling outlasts an equal timeout of its probe, which then fails and is not cancelled. */
+/**
+ * A sibling waits this much longer than its timeout. If the probe has the same timeout, it then
+ * fails by itself before the sibling's rejection can cancel it.
+ */
 const SIBLING_GRACE = 20;
 
 export type Decision = Ticket | RejectedError;
@@ -31,10 +69,11 @@ interface Caller {
   readonly outer: Ticket | undefined;
   /** The call waits for probes until this time at most. The first such wait sets the time. */
   siblingDeadline: number;
-  /** The end of the call's last wait for a probe. */
+  /** The end of the call's last wait for a probe. Minus infinity if it has not waited for one. */
   detainedUntil: number;
-  /** When the call's waits begin, except that for a probe. They are parts of `deadline`. */
+  /** From when the waits for a view, a hold and a permit count. A wait for a probe renews it. */
   since: number;
+  /** The time span of which those waits may take a part. */
   deadline: number;
 }
 
@@ -127,6 +166,7 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   return start(gate, new Ticket(view.generation, state.cluster, now), slotOwner);
 }
 
+/** Sleeps until `until` or a change of the circuit, and decides again, until there is an answer. */
 async function wait(gate: Gate, until: number, caller: Caller, obeysSignal: boolean): Promise<Decision> {
   const { changes } = gate.state;
   const { clock } = gate.context;
@@ -159,7 +199,11 @@ function endOfWait(gate: Gate, { since, deadline }: Caller, part: number): numbe
   return unreachable ? since : since + Math.min(deadline * part, settings.acquireTimeout);
 }
 
-/** The time until which the caller waits for a view. Its deadline has set `limit`. */
+/**
+ * Returns until when the caller waits for a view. A time that has passed means no wait. `limit` is
+ * the end that the caller's deadline allows. If the wait ends without a view, a heard mode takes
+ * effect.
+ */
 function awaitView(gate: Gate, now: number, caller: Caller, limit: number): number {
   const { state, registration } = gate;
   const { view, heard, search } = state;
@@ -271,6 +315,7 @@ function startProbe(
   return start(gate, ticket, slotOwner);
 }
 
+/** Begins to count an admitted call. `slotOwner` is the outer call whose slot it shares. */
 function start(gate: Gate, ticket: Ticket, slotOwner: Ticket | undefined): Ticket {
   ticket.slotOwner = slotOwner;
   gate.recorder.begin(ticket);
@@ -278,6 +323,7 @@ function start(gate: Gate, ticket: Ticket, slotOwner: Ticket | undefined): Ticke
   return ticket;
 }
 
+/** Counts a rejection, and returns its error. `delay` is the time to retry. */
 function reject(
   gate: Gate,
   now: number,

@@ -1,4 +1,17 @@
-/** The failures of one item by their facts: "Facts" in docs/internals/protocol.md. */
+/**
+ * Groups the failures of one report item by their facts.
+ *
+ * The *facts* of a failure are what the client has read from its error, such as the status, the
+ * provider's code or the SQLSTATE. By them, the cluster tells a wrong request, such as a declined
+ * card, from an outage. The *class* of a failure is the name by which the policy's rules know it,
+ * such as `timeout` or `CardError`.
+ *
+ * An *item* is one entry of a report, and can sum up thousands of failures. So failures with the
+ * same class and facts share one entry. For example, three declined cards give one entry with the
+ * class `CardError`, the status 402 and the count 3. An item has at most 16 entries.
+ *
+ * See "Facts" in docs/internals/protocol.md.
+ */
 
 import type * as wire from "../base/wire.js";
 import { keyOf as keyOfFacts } from "../outcome/facts.js";
@@ -13,11 +26,15 @@ export class FactCounts {
   /** The approximate size of the entries in a request. */
   bytes = 0;
 
+  /** Whether the failure needs no entry, or finds one. */
   fits(failure: Failure): boolean {
     return !failure.facts || this.entries.size < MAX_ENTRIES || this.entries.has(keyOf(failure));
   }
 
-  /** A new entry needs `hasRoom`, which says whether the report can take one. */
+  /**
+   * Counts a failure that ran for `duration` milliseconds. Its facts are left out if they need a
+   * new entry and none is free, or if `hasRoom` says that the report is too large.
+   */
   add(failure: Failure, duration: number | undefined, hasRoom: () => boolean): void {
     const key = keyOf(failure);
     if (!this.entries.has(key) && (this.entries.size >= MAX_ENTRIES || !hasRoom())) return;
@@ -26,7 +43,10 @@ export class FactCounts {
     this.put(key, entry);
   }
 
-  /** Takes over the entries of another item. `hasClass` says which classes that has counted. */
+  /**
+   * Takes over the entries of another item. An item lists only a limited number of classes, and
+   * `hasClass` says which the other one has listed. The remaining entries lose their class.
+   */
   addAll(other: FactCounts, hasClass: (name: string) => boolean): void {
     for (const [key, entry] of other.entries) {
       if (hasClass(entry.class)) this.put(key, { ...entry });
@@ -35,14 +55,14 @@ export class FactCounts {
     }
   }
 
-  /** `classes` are those of the item. A failure whose class has found no room there has none. */
+  /** Returns the entries for a report. An entry loses its class if the item's `classes` lack it. */
   encode(classes: wire.Counts = {}): wire.FailureFacts[] {
     return Array.from(this.entries.values(), (entry) =>
       Object.hasOwn(classes, entry.class) ? entry : { ...entry, class: "" },
     );
   }
 
-  /** New facts are left out if all entries are taken. */
+  /** Adds an entry, or merges it with the known one, and moves it to the end. */
   private put(key: string, entry: wire.FailureFacts): void {
     const known = this.entries.get(key);
     if (known) entry.failures += known.failures;

@@ -1,4 +1,35 @@
-/** One circuit in one process: joins its parts, and hands them what the nodes say. */
+/**
+ * The gate: all that one process knows about one circuit.
+ *
+ * `Gate` joins the parts of this folder. Calls tell it how they have ended, and the client's
+ * background tasks tell it what the nodes say. For example, `onView` gets the news that the circuit
+ * is open. It replaces the view, gives back an unused permit, and wakes the waiting calls, which
+ * `decide.ts` then rejects.
+ *
+ * Terms:
+ *
+ * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+ *   them.
+ * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+ *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - A *revision* is a position in the cluster's log of events. The view with the higher one is
+ *   newer.
+ * - A *ticket* is the record of an admission, with which the end of the call is counted.
+ * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+ *   cluster's permission for one probe.
+ * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+ *   enough to open the circuit.
+ * - A *suspension* is the cluster's order that this client alone stops calling, because only its
+ *   calls fail.
+ * - A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node
+ *   without a quorum, which is a node that is cut off from the majority.
+ * - *Advice* is the time to retry of a call that is rejected after the open period. It grows while
+ *   callers keep returning.
+ * - The *backoff* is a short pause that the client recommends to consumers of queues after a
+ *   rejection.
+ * - `Sync` is the request with which a client reports, registers circuits, asks for permits and
+ *   reads views.
+ */
 
 import type { State } from "../base/errors.js";
 import type { Outcome } from "../base/hooks.js";
@@ -36,7 +67,9 @@ export class Gate {
   readonly permits: Permits;
   readonly nesting = new Nesting();
   readonly backlog = new Backlog();
-  /** Whether a stream has sent `state.report`. */
+  /**
+   * Whether a stream of views has sent `state.report`. A response to a Sync then cannot replace it.
+   */
   streamed = false;
 
   constructor(
@@ -65,7 +98,10 @@ export class Gate {
     return this.state.view;
   }
 
-  /** The tag of the view. It is empty if the circuit needs the view even without a change. */
+  /**
+   * Identifies the known view, so that a node need not send it again. It is empty if the circuit
+   * needs the view even without a change.
+   */
   get tag(): string {
     return this.state.heard.isKnown || !this.recorder.offline.isEmpty ? "" : this.view.tag;
   }
@@ -75,7 +111,7 @@ export class Gate {
     return this.registration.wanted(this.view.missing ? "" : this.tag);
   }
 
-  /** Counts the end of an admitted call, and says as what. */
+  /** Counts the end of an admitted call, and returns the outcome as which it has counted. */
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
     if (ticket.canShare) this.nesting.end();
     const recorded = this.recorder.end(ticket, outcome);
@@ -87,6 +123,7 @@ export class Gate {
     return recorded;
   }
 
+  /** Applies a view, unless a newer one is known. `streamed` says that a stream has sent it. */
   onView(message: wire.View, streamed: boolean): void {
     const { state, context } = this;
     const now = context.clock.now();
@@ -112,16 +149,22 @@ export class Gate {
     state.changed();
   }
 
+  /** Takes a view from a node without a quorum. Only its mode is used. */
   onViewWithoutQuorum(message: wire.View, cluster: string): void {
     this.state.heard.hear(new View(message, this.context.clock.now()), cluster, this.view);
     this.state.changed();
   }
 
+  /** Handles the cluster's refusal to register the circuit. */
   onRefused(): void {
     this.registration.onRefused();
     this.state.changed();
   }
 
+  /**
+   * Handles the answer to a request for a permit. `grant` is undefined for a refusal. The client
+   * does not ask again for `pause` milliseconds.
+   */
   onPermit(grant: Ticket | undefined, pause = 0): void {
     this.state.unansweredAt = Infinity;
     this.recorder.onOnline();
@@ -141,22 +184,24 @@ export class Gate {
     state.changed();
   }
 
+  /** Handles the answer to a report, which can end a hold or the wait for a probe. */
   onReported(): void {
     const { state } = this;
     const [hadProbe, hadHold] = [state.probes.onReported(), state.hold?.sent];
-    // The slot of that probe is free.
+    // That probe has ended, so the cluster may have a permit again.
     if (hadProbe) this.permits.askAt = 0;
     if (hadHold) state.endHold();
     if (hadProbe || hadHold) state.changed();
   }
 
-  /** The process has stood still, so its failures are old. */
+  /** Forgets the recent failures, because the process has stood still for seconds. */
   onResumed(): void {
     this.state.endHold();
     this.state.breaker?.window.clear();
     this.recorder.forgetCalls();
   }
 
+  /** Forgets what holds only in the old cluster, after a restore has replaced it. */
   onNewCluster(): void {
     this.recorder.outcomes.expire(Infinity);
     this.recorder.offline.clear();

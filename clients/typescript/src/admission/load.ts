@@ -1,4 +1,25 @@
-/** Counts and limits the running calls of one circuit: "Limit" in docs/internals/protocol.md. */
+/**
+ * Counts and limits the running calls of an adaptive circuit.
+ *
+ * The cluster protects an overloaded dependency with a *limit* on the calls that each client runs
+ * at a time. Each running call takes one *slot*. To find the limit, the cluster needs each client's
+ * *load*: its running calls, the duration of its last success, and the timeout of its calls.
+ *
+ * A call must pass three checks of the limit:
+ *
+ * - `share` is the probability with which it passes.
+ * - `running` is the number of slots, and can be a fraction. With 2.4, the client has three slots
+ *   with a probability of 40 %, and otherwise two. It draws again only when a call ends, so asking
+ *   again gains nothing. There is always at least one slot.
+ * - `rate`, unless it is 0, is the calls a second. A token bucket enforces it.
+ *
+ * A call that never ends must not keep its slot. So calls are counted in *cohorts*, one for each
+ * interval of the limit's `max_call_ms`, and only the last two cohorts count. With 2 s, a call that
+ * hangs loses its slot after 2 to 4 s. A call inside another call of the same circuit shares that
+ * call's slot, and is in no such cohort.
+ *
+ * Times are in milliseconds. See "Limit" in docs/internals/protocol.md.
+ */
 
 import { soon } from "../base/time.js";
 import type * as wire from "../base/wire.js";
@@ -17,16 +38,21 @@ export class Load {
   private old = { running: 0 };
   private cohortTime = DEFAULT_COHORT_TIME;
   private cohortBegan = 0;
-  /** Decides whether the fraction of the limit is a slot. */
+  /** A random number from 0 to 1 that rounds the limit to whole slots. */
   private rounding = Math.random();
-  /** The draw of `wouldAdmit`, which the next call takes instead of its own. */
+  /** Whether `wouldAdmit` has passed the check of the share. The next call takes that result. */
   private drawn: boolean | undefined;
   private tokens = 1;
   private filledAt = 0;
+  /** How long the last success took. */
   private success = 0;
-  /** The guess for an unknown time limit. A success that takes longer refutes it. */
+  /**
+   * How long the last call took that timed out. This is the guess for an unknown time limit, until
+   * a success takes longer.
+   */
   private timedOut = 0;
 
+  /** Takes over the limit that the cluster has sent, or its absence. */
   follow(limit: wire.Limit | undefined, now: number): void {
     this.advance(now);
     this.limit = limit;
@@ -36,7 +62,10 @@ export class Load {
     this.cohortBegan = Math.max(this.cohortBegan, now - this.cohortTime);
   }
 
-  /** Takes a token if the call passes. A limit replaces `share`, the share of the shedding. */
+  /**
+   * Whether a call passes. If so, it has taken a token of the bucket. Without a limit, the call
+   * passes with the probability `share`.
+   */
   admits(now: number, share: number): boolean {
     const passes = (this.drawn ?? this.draw(share)) && this.hasRoom(now);
     this.drawn = undefined;
@@ -45,9 +74,9 @@ export class Load {
   }
 
   /**
-   * Whether a call would pass now. The question draws with the same probability as a call. A yes
-   * stays until the next call. A no stays until the program awaits something, so that a second
-   * question gains nothing.
+   * Whether a call would pass now, for programs that ask before they call. Question and call share
+   * one random draw, so that the call need not be lucky twice. A yes stays until the next call. A
+   * no stays until the program awaits something, so that a second question gains nothing.
    */
   wouldAdmit(now: number, share: number): boolean {
     if (this.drawn === undefined) {
@@ -62,6 +91,7 @@ export class Load {
     if (!ticket.slotOwner) this.young.running++;
   }
 
+  /** Frees the slot of a call, and remembers the duration of a success or a timeout. */
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): void {
     if (!ticket.cohort) return;
     if (ticket.cohort !== SHARED_SLOT) {
@@ -76,6 +106,7 @@ export class Load {
     } else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = took;
   }
 
+  /** The load for a report. `share` is the share of successes that the client samples. */
   state(share: number, now: number): wire.Load {
     return {
       running: this.advance(now),

@@ -1,5 +1,44 @@
 /**
- * The outcomes of one circuit that wait for their report: "Items" in docs/internals/protocol.md.
+ * The outcomes of one circuit that wait for their report to the cluster.
+ *
+ * A client does not report each call. It sums calls up in *items*, the entries of a report. For
+ * example, the calls F F S F F F S F (F is a failure, S a success) give 6 failures and 2 successes.
+ * The item also says that 2 failures lead, that 1 trails, and that the longest run has 3. So the
+ * cluster can count consecutive failures across items.
+ *
+ * A new item begins for another generation, for a probe, and for a failure that another rule of the
+ * policy counts. At most 128 items wait. Outcomes that are too old to change the state, or that
+ * find no room, go to the item `old`, which has generation 0.
+ *
+ * Some policies need more than the sums:
+ *
+ * - The *order* lists the runs of equal outcomes. Each is 4 times its length, plus 1 for failures
+ *   or 2 for slow calls. So three successes and two failures are `[12, 9]`.
+ * - A slow call counts in `summary` when it becomes slow, and in `results` when it ends.
+ * - Failures are reported earlier than successes, which would distort a failure rate. So rates use
+ *   only an item's `sample`. A regular report fills it with all calls of the *period* since the
+ *   last regular report, and an early report leaves it empty.
+ *
+ * Terms:
+ *
+ * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+ *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
+ *   only there, and changes no state.
+ * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+ *   cluster's permission for one probe.
+ * - A *regular* report goes to the cluster about once a second. An *early* one goes at once,
+ *   because an outcome can change a decision.
+ * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
+ *   class, which ignores its failures or counts them separately.
+ * - The *facts* of a failure are what the client has read from its error, such as a status or a
+ *   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
+ * - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
+ *   it never ends.
+ * - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+ *   only these count for the rule about consecutive failures.
+ *
+ * See "Items" in docs/internals/protocol.md.
  */
 
 import type * as wire from "../base/wire.js";
@@ -15,7 +54,7 @@ const MAX_CLASSES = 16;
 const MAX_RUNS = 256;
 /** With so many bytes of facts, all items of a circuit still fit into a request. */
 const MAX_FACTS = 200_000;
-/** Half of the most that the node takes in a count of an item. */
+/** At this many calls, `old` begins a new item. The node accepts counts up to twice as high. */
 const FULL = 500_000_000;
 
 /** The summary, classes and order of a sequence of calls. */
@@ -100,6 +139,7 @@ export class Tally {
   }
 }
 
+/** One entry of a report. */
 export class Item {
   readonly summary = new Tally();
   /** All calls that have ended, slow or not. */
@@ -138,7 +178,7 @@ export class Item {
     if (failure) this.failure = failure;
   }
 
-  /** Lets go of a large text. Only the items that still get outcomes keep theirs. */
+  /** Frees the large error text of the last failure, by making its short reason now. */
   shorten(): void {
     if (this.failure?.isLarge) this.failure.prepare();
   }
@@ -160,6 +200,7 @@ export class Item {
   }
 }
 
+/** The items of one circuit, in their order. */
 export class Outcomes {
   /** The calls of the current generation since the last regular report. */
   period = new Item(0);
@@ -168,7 +209,7 @@ export class Outcomes {
   /** Earlier `totals`, of which each has taken many minutes to fill. */
   private readonly full: Item[] = [];
 
-  /** What counts in the totals only. It has a fixed size, however long an outage lasts. */
+  /** The item for outcomes that count only in the totals. More outcomes take no more memory. */
   get old(): Item {
     if (this.totals.size >= FULL) {
       this.full.push(this.totals);
@@ -194,7 +235,7 @@ export class Outcomes {
     );
   }
 
-  /** The item that takes the next outcome. At the limit, the outcome counts only in the totals. */
+  /** The item that takes the next outcome. If too many items wait, that is `old`. */
   itemFor(
     generation: number | undefined,
     permit: string,
@@ -221,8 +262,9 @@ export class Outcomes {
   }
 
   /**
-   * Gives old outcomes generation 0. They keep their classes and facts, by which the totals tell
-   * wrong requests from failures. Probes stay: the node knows if their permits are valid.
+   * Moves the items that began before this time to `old`. They keep their classes and facts, by
+   * which the totals tell wrong requests from failures. The items of probes stay, because only the
+   * node knows whether their permits still count.
    */
   expire(before: number): void {
     if (this.period.began < before) this.period = new Item(0);
@@ -270,6 +312,7 @@ export class Outcomes {
   }
 }
 
+/** An item that is ready to be sent. */
 export interface Taken {
   /** The time of the item's first outcome. */
   readonly began: number;

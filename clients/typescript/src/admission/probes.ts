@@ -1,4 +1,29 @@
-/** The probes of this process in one half-open period: "Probes" in docs/internals/protocol.md. */
+/**
+ * Tracks the probes of this process in one half-open period, and the calls beside them.
+ *
+ * A half-open circuit admits one call to test the dependency, the *probe*. Suppose that a program
+ * starts three calls of the circuit together, and cancels all when one fails. The first becomes the
+ * probe, the other two are rejected, and so the program cancels the probe. That repeats with each
+ * probe, and the circuit never closes.
+ *
+ * A call that begins before a probe is 100 ms old is its *sibling*. The cure is that siblings wait
+ * for the probe instead of being rejected. But a busy process always rejects some sibling, and
+ * other programs want their rejections at once. So siblings wait only after evidence:
+ *
+ * - A probe is cancelled within 250 ms of the rejection of a sibling. The client *blames* that
+ *   rejection, and siblings wait from then on. A rejection that a fallback has answered is not
+ *   blamed, because its caller has seen no error.
+ * - A probe is cancelled after such a rejection, but without blame. That is a *late round*. Probes
+ *   that run at the same time are one round. After three rounds, the siblings of one probe wait as
+ *   a *trial*. If that probe succeeds, siblings keep waiting.
+ *
+ * A sibling that has waited too long is *overdue*. Eight of those pass beside each probe, because
+ * their rejection would still cancel it.
+ *
+ * A probe of the cluster has a *permit*, the cluster's permission. A probe of the *offline
+ * breaker*, which decides in this process while the cluster cannot, has none. Times are in
+ * milliseconds. See "Probes" in docs/internals/protocol.md.
+ */
 
 import type { Clock } from "../base/clock.js";
 import type { RejectedError } from "../base/errors.js";
@@ -9,11 +34,11 @@ import { onAbort } from "../base/signals.js";
 const SIBLING_AGE = 100;
 /** The rejection of a sibling explains a cancellation that follows within this time. */
 const BLAME_TIME = 250;
-/** After so many rounds of other cancellations, the siblings of one probe wait. */
+/** After this many late rounds, the next probe is a trial. */
 const LATE_ROUNDS = 3;
 /** So many overdue siblings of a probe pass without a permit. */
 const MAX_OVERDUE = 8;
-/** After this time, a probe's siblings are overdue, and the offline breaker frees its slot. */
+/** After this time, siblings are overdue, and the offline breaker admits another probe. */
 export const PROBE_WAIT_LIMIT = 30_000;
 
 /** The ticket of a probe. */
@@ -33,7 +58,10 @@ interface SiblingRejection {
 /** The errors with which siblings were rejected. */
 const siblingRejections = new WeakMap<RejectedError, SiblingRejection>();
 
-/** Gives the `answer` of a fallback to `error`. Unless that fails, the error cancels no probe. */
+/**
+ * Notes that a fallback answers the rejection `error`, and passes its `answer` on. The rejection is
+ * then not blamed for a cancelled probe, unless the fallback fails.
+ */
 export function noteFallback<Result>(error: RejectedError, answer: Promise<Result>): Promise<Result> {
   const rejection = siblingRejections.get(error);
   if (!rejection) return answer;
@@ -56,15 +84,21 @@ class Probe {
   isCancelled = false;
   /** A probe that ran beside this one has already counted their late round. */
   isCounted = false;
-  /** Whether the probe's outcome is in the batch in flight. */
+  /** Whether the probe's outcome is in the report that waits for its answer. */
   sent = false;
 
-  /** A call that has waited for another probe is near its deadline, so its end blames nothing. */
+  /**
+   * `hasWaited`: the call has waited for another probe. It is then near its deadline, so its
+   * cancellation blames no rejection.
+   */
   constructor(readonly hasWaited: boolean) {}
 }
 
 export class Probes {
-  /** A probe has ended with a rejection by its own circuit, so its inner calls lack its context. */
+  /**
+   * Whether a probe has failed by a rejection of its own circuit. It has then made an inner call
+   * that the client could not recognize, so all calls pass while a probe runs.
+   */
   hidesInnerCalls = false;
   /** The probes that run, or whose report has no answer yet. */
   private readonly pending = new Map<Ticket, Probe>();
@@ -80,7 +114,7 @@ export class Probes {
     return new Probes(this.late, this.siblings);
   }
 
-  /** The probes of another generation of a circuit that has not closed. */
+  /** The probes after the cluster has changed the state, but has not closed the circuit. */
   nextGeneration(): Probes {
     return new Probes(this.late);
   }
@@ -100,13 +134,13 @@ export class Probes {
     if (probe) probe.unwatch = onAbort(signal, () => (probe.abortedAt = clock.now()));
   }
 
-  /** Whether a call must be taken for one inside a probe. */
+  /** Whether any call passes now, because it can be an inner call of a running probe. */
   coversCall(now: number): boolean {
     if (!this.hidesInnerCalls) return false;
     return [...this.pending.keys()].some(({ running, began }) => running && now < began + PROBE_WAIT_LIMIT);
   }
 
-  /** Whether a call that cannot be a probe should wait for one. */
+  /** Whether a call that began at `askedAt` is a sibling that must wait for a probe. */
   detains(askedAt: number): boolean {
     for (const [{ began }, { isTrial }] of this.pending) {
       if (askedAt < began + SIBLING_AGE && (this.siblings.wait || isTrial)) return true;
@@ -114,7 +148,7 @@ export class Probes {
     return false;
   }
 
-  /** Takes a slot for an overdue sibling. Returns the probe that had a slot left. */
+  /** Counts an overdue sibling, and returns the probe beside which it may pass, if there is one. */
   letPass(askedAt: number): Ticket | undefined {
     for (const [ticket, probe] of this.pending) {
       if (!ticket.running || askedAt >= ticket.began + SIBLING_AGE || probe.passedSiblings >= MAX_OVERDUE)
@@ -125,7 +159,7 @@ export class Probes {
     return undefined;
   }
 
-  /** A call that cannot be a probe gets this error. */
+  /** Notes the rejection of a call in each probe whose sibling it is. */
   onRejected(error: RejectedError, askedAt: number, now: number): void {
     const rejection = { at: now, isAnswered: false };
     for (const [{ began }, probe] of this.pending) {
@@ -135,6 +169,7 @@ export class Probes {
     }
   }
 
+  /** Draws the conclusion from a cancelled probe: it blames a rejection, or is a late round. */
   onCancelled(ticket: Ticket, now: number): void {
     const probe = this.pending.get(ticket);
     if (!probe || probe.isCancelled) return;
@@ -161,11 +196,12 @@ export class Probes {
     if (!ticket.permit || ticket.wasSlow) this.pending.delete(ticket);
   }
 
+  /** Notes that the outcomes of all ended probes are on their way to the cluster. */
   onSent(): void {
     for (const [{ running }, probe] of this.pending) probe.sent = !running;
   }
 
-  /** Says whether the answered batch had a probe. */
+  /** Forgets the probes whose report is answered now. Returns whether there were any. */
   onReported(): boolean {
     return this.forget((_, { sent }) => sent);
   }

@@ -1,13 +1,33 @@
 /**
- * Says when the process should try its next call: "Readiness" in docs/internals/protocol.md.
+ * Says when this process should try its next call.
  *
  * A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit to
  * close: only a call shows that the dependency is back, and a fleet that waits makes none. So each
- * pause ends by the time or by a view. The circuit is then *ready*.
+ * pause ends without a call, and the circuit is then *ready*.
  *
- * An open circuit rejects all calls, so its pause is the rest of the open period. A half-open
- * circuit and a stop admit some calls, and the process cannot know which. They are ready until they
- * reject a call. That rejection begins a short pause, the *backoff*.
+ * An open circuit rejects all calls, so its pause is the rest of the open period. If it opened 20 s
+ * ago for 60 s, the answer is 40 s.
+ *
+ * A half-open circuit admits a few calls. So does a *stop*, in which an adaptive circuit lets only
+ * a trickle of calls through. The process cannot know which calls pass. So such a circuit is ready
+ * until it rejects a call. That rejection begins a pause of 0.5 to 5 s, the *backoff*, which ends
+ * early if its cause ends. The backoff delays no admission.
+ *
+ * Terms:
+ *
+ * - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+ * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+ *   them.
+ * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+ *   cluster's permission for one probe.
+ * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+ *   enough to open the circuit.
+ * - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+ *   cannot, and during a suspension, in which the cluster stops this client alone.
+ * - A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node
+ *   without a quorum, which is a node that is cut off from the majority.
+ *
+ * Times are in milliseconds. See "Readiness" in docs/internals/protocol.md.
  */
 
 import { onAbort } from "../base/signals.js";
@@ -15,9 +35,9 @@ import { awaited, Signal } from "../base/time.js";
 import type { Gate } from "./gate.js";
 import type { CircuitState } from "./state.js";
 
-/** This is also the pause of an open view whose time has passed. */
+/** The shortest backoff. It is also the pause of a circuit that is open after its open period. */
 const SHORTEST_BACKOFF = 500;
-/** This is also the stated pause if the real one has no end. */
+/** The longest backoff. It is also the stated pause if the real one has no end. */
 const LONGEST_BACKOFF = 5000;
 /** The time to retry for a client that is set to reject all calls while it is offline. */
 export const OFFLINE_RETRY = 1000;
@@ -33,7 +53,7 @@ export function readyIn(gate: Gate, now: number): number {
   return Math.ceil(pause === "backoff" ? Math.max((state.breaker ?? state).backoffEnd - now, 0) : pause);
 }
 
-/** A call was rejected, and was told to try again after `retryAfter`. */
+/** Begins the backoff after a rejection, if the client could not know that it would come. */
 export function backOff(gate: Gate, now: number, retryAfter: number): void {
   if (pauseOf(gate, now) !== "backoff") return;
   const { state } = gate;
@@ -82,7 +102,7 @@ async function sleep(
   for (const stop of stops) stop();
 }
 
-/** Whether a call would wait for a view, as in step 2 of "Decide". It asks for none. */
+/** Whether the next call would wait for a view, as in check 2 of `decide.ts`. It requests none. */
 function wouldAwaitView({ state, registration, context }: Gate, now: number): boolean {
   const { view, heard, search, feed } = state;
   if (!(view.missing ? registration.isAwaited(now) : now < (feed?.awaitUntil ?? 0))) return false;
@@ -98,7 +118,7 @@ function pauseOf({ state, context }: Gate, now: number): Pause {
   return now >= state.unansweredAt || !context.settings.stream ? "backoff" : pause;
 }
 
-/** Makes the checks of "Decide", and takes nothing that a call would take. */
+/** Makes the checks of `decide.ts`, but admits nothing and counts nothing. */
 function knownPause(state: CircuitState, now: number): Pause {
   const { view } = state;
   const breaker = state.offlineBreaker(now);
@@ -115,7 +135,10 @@ function knownPause(state: CircuitState, now: number): Pause {
   return view.admit === "ask" || view.shedding?.isDown ? "backoff" : 0;
 }
 
-/** The next time at which another part begins to decide. Nothing announces such a change. */
+/**
+ * The next time at which the answer can change without any news: the client or the circuit goes
+ * offline, or a refused registration may be repeated.
+ */
 function handoverAt({ state, registration }: Gate, now: number): number {
   const times = [state.feed?.offlineAt ?? Infinity, state.unansweredAt, registration.retryAt];
   return Math.min(...times.filter((at) => at > now));

@@ -1,5 +1,40 @@
 /**
- * Counts the outcomes of one circuit, and asks for reports: "Report" in docs/internals/protocol.md.
+ * Counts the outcomes of one circuit's calls, and says when to report them.
+ *
+ * A report for each call would overload the cluster, and a report each second would open a circuit
+ * late. So most outcomes wait for a *regular* report, about once a second. An outcome that can
+ * change a decision causes an *early* report. For example, 100 successes cause no request. The
+ * failure after them is reported at once, together with them. So is the next success, because it
+ * ends the consecutive failures.
+ *
+ * The recorder also acts on this client's own failures: it begins a hold, and opens and closes the
+ * offline breaker. And it ignores a timeout for which this process is to blame, by a wait for
+ * admission or by a stall.
+ *
+ * Terms:
+ *
+ * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+ *   them.
+ * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+ *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
+ *   only there, and changes no state.
+ * - A *ticket* is the record of an admission, with which the end of the call is counted.
+ * - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
+ *   generation.
+ * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+ *   cluster's permission for one probe.
+ * - A *run* is a sequence of consecutive failures of this client that one rule of the policy
+ *   counts.
+ * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+ *   enough to open the circuit.
+ * - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+ *   only these count for the rule about consecutive failures.
+ * - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+ *   cannot, and during a suspension, in which the cluster stops this client alone.
+ * - A *stall* is a time in which the process did not run, as in a long garbage collection.
+ *
+ * Times are in milliseconds. See "Report" in docs/internals/protocol.md.
  */
 
 import type { Outcome } from "../base/hooks.js";
@@ -15,18 +50,22 @@ import { SlowCalls } from "./slow-calls.js";
 import type { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
 
-/** Less lost time than this excuses no timeout. */
+/** A shorter wait or stall excuses no timeout. */
 const LOST_TIME = 10;
-/** A timeout is excused if the wait, or the wait and the stalls, exceed this part of the call. */
+/**
+ * A timeout is ignored if the wait took over a tenth of the call's whole time, or the wait and the
+ * stalls together over half of it.
+ */
 const WAIT_PART = 0.1;
 const STALL_PART = 0.5;
 
 const CLOSED = "the client is closed";
 
+/** The kind of report that the recorder asks for before its time. */
 export interface Urgency {
-  /** Only a share of sampled calls causes the report. */
+  /** Only sampled calls cause the report, so a busy node may delay it for a moment. */
   readonly canWait?: boolean;
-  /** The report has the samples of the rates. */
+  /** The report counts as a regular one. Only those state the calls for failure rates. */
   readonly regular?: boolean;
 }
 
@@ -37,6 +76,7 @@ export class Recorder {
   reportNextSuccess = false;
   /** The calls that have succeeded in this process. */
   successes = 0;
+  /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
   private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
   private readonly rateAlarm = new RateAlarm(() => this.hurry({ regular: true }));
@@ -60,7 +100,10 @@ export class Recorder {
     if (slow) this.slowCalls.add(ticket, slow);
   }
 
-  /** The code of the call has just run. The time for which it has blocked is no stall for it. */
+  /**
+   * Call this after the call's own code has run. If that code has blocked the event loop, the time
+   * does not count as a stall for this call.
+   */
   excuseBlocking(ticket: Ticket): void {
     ticket.stalledBefore += this.context.clock.blocked();
   }
@@ -70,7 +113,7 @@ export class Recorder {
     if (this.context.closed) this.context.drop(1, CLOSED);
   }
 
-  /** Counts the end of a call, and says as what. */
+  /** Counts the end of a call, and returns the outcome as which it has counted. */
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
     const { state, context } = this;
     const now = (ticket.endedAt = context.clock.now());
@@ -118,7 +161,9 @@ export class Recorder {
     return taken;
   }
 
-  /** The view is current, perhaps after a time offline. */
+  /**
+   * Handles a current view. If calls ran while the client decided alone, it may report them now.
+   */
   onOnline(): void {
     this.offline.onOnline(this.state.view);
     if (this.offline.isDue) this.hurry();
@@ -130,6 +175,9 @@ export class Recorder {
     this.rateAlarm.clear();
   }
 
+  /**
+   * Whether the policy ignores the failure's class, or it is a timeout that this process caused.
+   */
   private ignores(ticket: Ticket, { errorClass, isTimeout }: Failure): boolean {
     if (this.state.view.classes.ignores(errorClass)) return true;
     const lost = ticket.waited + this.context.clock.stalls.total - ticket.stalledBefore;
@@ -143,6 +191,7 @@ export class Recorder {
     return ticket.began < this.context.clock.stalls.resumedAt;
   }
 
+  /** Counts a success or a failure, and asks for an early report if the view wants one. */
   private countResult(ticket: Ticket, failure: Failure | undefined, now: number): void {
     const { state } = this;
     const { report, view } = state;
@@ -163,7 +212,7 @@ export class Recorder {
       else if (ticket.probes && ticket.probes === breaker?.probes) this.offline.probeBegan = ticket.began;
       if (!failure && !ticket.wasSlow) this.offline.onSuccess();
     }
-    // The success of a probe counts also after it has lost its slot.
+    // The success of an offline probe counts even if it took so long that another one may run.
     if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
       this.endOfflineProbe(breaker, failure, now);
     }
@@ -186,6 +235,7 @@ export class Recorder {
     }
   }
 
+  /** Adds a failure to its run. A full run opens the offline breaker, or begins a hold. */
   private extendRun(item: Item, failure: Failure, sampled: boolean, now: number): void {
     const { state } = this;
     const { view, breaker, runs } = state;
@@ -200,6 +250,7 @@ export class Recorder {
     if (breaker) {
       if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
     } else if (!state.hold) {
+      // Failures that come this fast are no stray ones, so they all count as sampled.
       if (now - run.began <= limit * state.report.burst) item.sampled.add("failures", run.unsampled);
       this.hurry();
       if (settings.onUnreachable === "allow") return runs.clear();
@@ -222,6 +273,7 @@ export class Recorder {
     }
   }
 
+  /** Adds an outcome to the item to which it belongs, and returns that item. */
   private record(ticket: Ticket, kind: Kind, now: number, failure?: Failure): Item {
     const { context, outcomes } = this;
     const { view, report } = this.state;

@@ -1,4 +1,28 @@
-/** When a circuit is registered: "Register" in docs/internals/protocol.md. */
+/**
+ * Says when the client registers a circuit, and whether calls wait for the answer.
+ *
+ * The cluster counts the calls of a circuit only after a client has *registered* it, with the
+ * policy that the program declares. A circuit that the cluster does not have is *missing*. That has
+ * two causes, which need opposite answers:
+ *
+ * - The circuit is new, or the cluster has removed it because it was idle. The next call registers
+ *   it. If the cluster refuses, for example because it is full, calls do not try again for 10 s.
+ * - Somebody has *unregistered* it. Then it must stay gone until the program registers it
+ *   explicitly.
+ *
+ * An existing circuit usually keeps its policy. If the program lets the policy *follow* the
+ * deployment, its first registration replaces the policy that earlier code has declared. The
+ * cluster answers with a *note* if a policy does not apply as declared, and the client logs each
+ * kind of note once.
+ *
+ * The answer to a registration is a *view*, the cluster's message that says whether to admit calls.
+ * Each view has a *revision*, its position in the cluster's log. For example, the client last saw
+ * the circuit at revision 900, and says so. If an operator unregistered it at 950, it stays
+ * missing.
+ *
+ * `Sync` is the request that carries registrations and reports. Times are in milliseconds. See
+ * "Register" in docs/internals/protocol.md.
+ */
 
 import type { State } from "../base/errors.js";
 import { now as clock } from "../base/time.js";
@@ -7,7 +31,9 @@ import type { View } from "./view.js";
 
 const REFUSAL_PAUSE = 10_000;
 
-/** What the program has said about a circuit. A client's handles of a circuit share it. */
+/**
+ * What the program has said about a circuit. All of a client's objects for that circuit share it.
+ */
 export interface Declaration {
   readonly name: wire.Name;
   readonly registration: wire.Registration;
@@ -51,13 +77,17 @@ export class Registration {
     return { name, tag, seen: this.seen, register };
   }
 
+  /** Sends the registration, unless the circuit is unregistered, asked for or just refused. */
   request(now: number): void {
     if (this.unregistered || this.awaitUntil || now < this.retryAt) return;
     this.awaitUntil = now + this.waitLimit;
     this.send();
   }
 
-  /** A call finds no view. The first one has the whole wait, however long the start has taken. */
+  /**
+   * Handles a call that finds no view. The first such call gets the whole wait, even if the client
+   * has sent the registration long before, at its start.
+   */
   onCall(now: number): void {
     if (!this.wasCalled && this.awaitUntil) this.awaitUntil = now + this.waitLimit;
     this.wasCalled = true;
@@ -70,7 +100,7 @@ export class Registration {
     return !this.unregistered && now >= this.retryAt;
   }
 
-  /** The program wants the circuit, even if somebody has unregistered it. */
+  /** Lets the program register the circuit even if somebody has unregistered it. */
   forgetRemoval(): void {
     this.seen = this.retryAt = 0;
     this.unregistered = false;
@@ -79,7 +109,7 @@ export class Registration {
   onView(view: View, unregistered: boolean): void {
     if (view.missing) this.hasFollowed = false;
     else this.seen = view.revision;
-    // The process that has restored the circuit can be older than this one.
+    // Follow the deployment again: an older process may have registered its old policy.
     if (this.wasMissing && !view.missing && this.message().follow) this.send();
     this.wasMissing = view.missing;
     this.unregistered = view.missing && (this.unregistered || unregistered);
@@ -97,7 +127,8 @@ export class Registration {
 
   /** Says whether the log needs a note of this kind. */
   takeNote(kind: string): boolean {
-    // Later registrations of a policy that follows lack `follow`, so `kept` says nothing.
+    // The note `kept` says that the circuit has kept another policy. Only the first registration
+    // has `follow`, so later ones can get this note without a reason.
     if (this.noted.has(kind) || (kind === "kept" && this.declaration.registration.follow)) return false;
     this.noted.add(kind);
     return true;

@@ -1,9 +1,19 @@
-/** Logs when this process starts and stops rejecting the calls of a circuit, at a bounded rate. */
+/**
+ * Logs when this process starts and stops rejecting the calls of a circuit.
+ *
+ * In an outage, a process can reject thousands of calls a second, so a line for each would flood
+ * the log. A circuit gets one line when its rejections begin, and one when they end. It gets at
+ * most one such pair in 10 s.
+ *
+ * All circuits of a client together get 20 lines in a *period* of 10 s. A circuit that gets a line
+ * is *named*, and the others are only *counted*. For example, if 50 circuits open at once, the log
+ * names 20, and later says "30 more circuits reject calls".
+ */
 
 import type { Log } from "../base/log.js";
 import { cancel, later, now as clock, soon } from "../base/time.js";
 
-/** A circuit has one pair of lines in this time, and the client has `MAX_LINES`. */
+/** The length of a period, in milliseconds. */
 const PERIOD = 10_000;
 const MAX_LINES = 20;
 
@@ -11,14 +21,16 @@ const MAX_LINES = 20;
 export class Rejections {
   /** The cause and explanation of the first rejection. Undefined while all calls are admitted. */
   why: string | undefined;
-  /** How the log says that calls are rejected. */
+  /** How the log has said that calls are rejected. Undefined if it does not say so now. */
   logged: "named" | "counted" | undefined;
+  /** Until this time, new rejections of the circuit get no line. */
   quietUntil = -Infinity;
 
   constructor(readonly circuit: string) {}
 }
 
 export class RejectionLog {
+  /** The lines that are left in this period. */
   private room = 0;
   private periodUntil = -Infinity;
   /** The changes of this period that had no room for a line. */
@@ -30,6 +42,7 @@ export class RejectionLog {
 
   constructor(private readonly log: Log) {}
 
+  /** Notes why a circuit rejects calls, or with undefined that it admits all calls again. */
   note(rejections: Rejections, why: string | undefined): void {
     rejections.why = why;
     this.update(rejections, clock());
@@ -42,12 +55,14 @@ export class RejectionLog {
     this.writeCounts();
   }
 
+  /** Brings the log up to date for one circuit: by a line, by a count, or later. */
   private update(rejections: Rejections, now: number): void {
     const { circuit, why, logged } = rejections;
     this.beginPeriod(now);
     this.waiting.delete(rejections);
     if (!why === !logged) return;
-    // The end of a named circuit is never only counted, so its last line does not stay wrong.
+    // A named circuit waits for room for its closing line. Otherwise its last line would stay
+    // wrong.
     if (why ? now < rejections.quietUntil : logged === "named" && this.room === 0) {
       this.waiting.add(rejections);
     } else if (why) {
@@ -69,6 +84,7 @@ export class RejectionLog {
     this.writeCounts();
   }
 
+  /** Sets a timer for the end of the period, if changes wait for their lines. */
   private plan(): void {
     if (this.timer || this.waiting.size + this.begun + this.ended === 0) return;
     this.timer = later(this.periodUntil - clock(), () => {
@@ -91,7 +107,7 @@ export class RejectionLog {
     this.write(level, message);
   }
 
-  /** A logger is code of the program, so it runs after the gate is done. */
+  /** A logger is code of the program, so it runs only after the current decision is complete. */
   private write(level: "warn" | "info", message: string): void {
     soon(() => this.log.write(level, message));
   }

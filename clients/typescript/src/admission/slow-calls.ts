@@ -1,4 +1,15 @@
-/** Notices when running calls become slow: "Slow calls" in docs/internals/protocol.md. */
+/**
+ * Notices when running calls become slow.
+ *
+ * A call is *slow* from the moment at which it passes the policy's `slow_call_duration`. It must
+ * count then, because a call that hangs may never end. So one timer watches all running calls of a
+ * circuit, each of which has a `Ticket`.
+ *
+ * A *stall*, in which the process did not run, is not the dependency's fault. For example, a call
+ * with a limit of 1 s becomes slow after 1.4 s if the process has stalled for 0.4 s.
+ *
+ * See "Slow calls" in docs/internals/protocol.md.
+ */
 
 import type { Clock } from "../base/clock.js";
 import type { Ticket } from "./ticket.js";
@@ -12,19 +23,20 @@ export class SlowCalls {
     private readonly onSlow: (ticket: Ticket, now: number) => void,
   ) {}
 
+  /** Watches a call that becomes slow after `limit` milliseconds. */
   add(ticket: Ticket, limit: number): void {
     ticket.slowAt = ticket.began + limit;
     this.running.add(ticket);
     this.checkAt(ticket.slowAt, ticket.began);
   }
 
-  /** The call has ended, perhaps before the timer could find it slow. */
+  /** Stops watching a call, and counts it as slow if it is. It can end before the timer fires. */
   remove(ticket: Ticket, now: number): void {
     if (ticket.slowAt === Infinity || !this.running.delete(ticket)) return;
     if (now >= this.dueAt(ticket)) this.onSlow(ticket, now);
   }
 
-  /** A stall of the process makes no call slow. */
+  /** When the call becomes slow, with the stalls since its start added. */
   private dueAt(ticket: Ticket): number {
     return ticket.slowAt + this.clock.stalls.total - ticket.stalledBefore;
   }

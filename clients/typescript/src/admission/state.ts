@@ -1,4 +1,38 @@
-/** The state of one circuit in one process: its view, its hold and its offline breaker. */
+/**
+ * Knows what decides about one circuit's calls in this process, and tells the program's observers.
+ *
+ * Usually the cluster's view decides about calls. This module knows when something else does:
+ *
+ * - A *hold*: this client's own failures are enough to open the circuit, by default five in a row.
+ *   New calls wait for the cluster's answer to their report. Otherwise a busy process could send
+ *   thousands more in that time.
+ * - The *offline breaker*, a circuit breaker in this process. It decides after 3 s without a
+ *   working cluster, while the circuit is not registered, and if a hold gets no answer within 1 s.
+ *   Both times are defaults.
+ * - A *suspension*: the cluster has stopped this client alone, because only its calls fail. The
+ *   offline breaker then opens, and decides until one of its probes succeeds.
+ *
+ * Observers expect the three states of a classic breaker. But an adaptive circuit stays closed in
+ * an outage, and admits only a trickle of calls, which is a *stop*. So they are told "open" during
+ * a stop. A program that obeys this makes no more calls, and nobody would notice the recovery. So
+ * after a *silence* without calls, as long as the stop's time to retry, they are told "half_open".
+ *
+ * Terms:
+ *
+ * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
+ *   them.
+ * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+ *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
+ *   cluster's permission for one probe.
+ * - A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node
+ *   without a quorum, which is a node that is cut off from the majority.
+ * - A *run* is a sequence of consecutive failures of this client that one rule of the policy
+ *   counts.
+ * - The *own breaker* is a model that says when a breaker of this process alone would probe.
+ * - *Advice* is the time to retry of a call that is rejected after the open period. It grows while
+ *   callers keep returning.
+ */
 
 import { explain, type RejectionCause, type State } from "../base/errors.js";
 import { Signal } from "../base/time.js";
@@ -34,12 +68,16 @@ export interface ViewSearch {
 export interface Run {
   readonly began: number;
   failures: number;
+  /** How many of them were not among the random sample that a large fleet reports at once. */
   unsampled: number;
 }
 
 export class CircuitState {
+  /** When the cluster wants reports. */
   report = new Reporting({});
-  /** The cluster of `view`, or "" if that is missing. */
+  /**
+   * The id of the cluster that has sent `view`, or "" if the circuit is not registered or known.
+   */
   cluster = "";
   /** The source of the views. A client without a cluster has none. */
   feed: ViewSource | undefined;
@@ -53,17 +91,21 @@ export class CircuitState {
   /** The probes with a permit of the view's generation. */
   probes = new Probes();
   readonly advice = new Advice();
-  /** The end of the pause after a rejection by the view. The breaker has its own. */
+  /** Until when a consumer of a queue should pause after a rejection. The breaker has its own. */
   backoffEnd = 0;
+  /** The runs by the name of their rule. "" is the policy's general rule. */
   readonly runs = new Map<string, Run>();
-  /** Set while calls wait for the report of a run that can open the circuit. */
+  /**
+   * The hold. From `until` on, the offline breaker decides. `sent`: its failures are on their way.
+   */
   hold: { until: number; reason: string; sent: boolean } | undefined;
   /** The cluster has stopped this client alone. */
   suspended = false;
   /** Wakes the calls that wait. */
   readonly changes = new Signal();
+  /** Identifies the last suspension, so that each is obeyed once. */
   private lastSuspension = 0;
-  /** What the observers were told. For them, a stop is open, and half-open after silence. */
+  /** The state that the observers were last told. */
   private announced: State = "closed";
   /** During a stop: its start, or the last call that was admitted or rejected since then. */
   private silentSince: number | undefined;
@@ -85,7 +127,7 @@ export class CircuitState {
     return shedding?.isDown && !this.breaker && !this.heard.obeyed?.modeUntil ? shedding : undefined;
   }
 
-  /** From this time on, a program that asks before it calls must be told to try. */
+  /** When the silence of a stop has lasted long enough that observers are told "half_open". */
   get silentAt(): number {
     return (this.silentSince ?? Infinity) + (this.stop?.retryAfter ?? Infinity);
   }
@@ -103,7 +145,7 @@ export class CircuitState {
     return this.isOffline(now) || now >= this.unansweredAt;
   }
 
-  /** The breaker of this process, if it decides now. */
+  /** Returns the offline breaker if it decides now. Creates or drops it as needed. */
   offlineBreaker(now: number): OfflineBreaker | undefined {
     const { view, hold, heard } = this;
     if (heard.isKnown && this.isOffline(now)) heard.obey();
@@ -130,7 +172,7 @@ export class CircuitState {
     return this.breaker;
   }
 
-  /** What this process knows. The observers learn of each change that this finds. */
+  /** Returns the state that calls obey now. It tells the observers if their state has changed. */
   at(now: number): State {
     const breaker = this.offlineBreaker(now);
     const view = this.heard.forcing(now) ?? this.view;
@@ -147,7 +189,7 @@ export class CircuitState {
     return state;
   }
 
-  /** A call asks for admission during a stop. */
+  /** Begins the silence anew, because a call asks for admission during a stop. */
   endSilence(now: number): void {
     this.silentSince = now;
     if (this.announced !== "open") this.at(now);
@@ -159,7 +201,7 @@ export class CircuitState {
     this.context.rejectionLog.note(this.rejections, why ? `(${cause}): ${why}` : `(${cause})`);
   }
 
-  /** How calls are decided while the offline breaker has the state. */
+  /** What decides while the view does not: "local" (the offline breaker), "allow" or "reject". */
   offlineChoice(): GateContext["settings"]["onUnreachable"] {
     return this.suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
   }
@@ -185,7 +227,7 @@ export class CircuitState {
     this.runs.clear();
   }
 
-  /** The view has another generation or a mode, which ends all that this process has decided. */
+  /** Ends the hold, the suspension and the offline breaker, for another generation or a mode. */
   followView(): void {
     this.endHold();
     this.breaker = undefined;
@@ -200,6 +242,7 @@ export class CircuitState {
     this.probes = new Probes();
   }
 
+  /** Begins a suspension, unless this one was obeyed before. */
   suspend({ revision, reason, remaining_ms: remaining }: wire.Suspension, now: number): void {
     if (revision === this.lastSuspension) return;
     this.suspended = true;

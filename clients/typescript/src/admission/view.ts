@@ -1,4 +1,38 @@
-/** What a node says about a circuit, with times of this process instead of durations. */
+/**
+ * The view of a circuit: what the cluster tells this client to do.
+ *
+ * The rules of a policy run in the cluster. A client gets only their result, the *view*. Its field
+ * `admit` says what to do with a call: `all` admits it, `none` rejects it, `ask` needs the
+ * cluster's permit, and `missing` means that the circuit is not registered. The view also says when
+ * to report outcomes, and how to decide if the cluster becomes unreachable.
+ *
+ * A view has durations, because the clocks of machines differ. For example, it says `none` with a
+ * `retry_after_ms` of 40,000. The client turns that into a time of its own clock, 40 s after the
+ * view's arrival.
+ *
+ * Times are in milliseconds, and "never" and "off" usually become `Infinity`. fleet.proto documents
+ * each field.
+ *
+ * Terms:
+ *
+ * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+ *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - A *revision* is a position in the cluster's log of events. The view with the higher one is
+ *   newer.
+ * - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
+ * - A *ramp* admits a rising share of the calls after the circuit has closed.
+ * - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
+ *   them, or limits how many run at a time.
+ * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
+ *   class, which ignores its failures or counts them separately.
+ * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
+ *   enough to open the circuit.
+ * - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
+ *   cannot, and during a suspension, in which the cluster stops this client alone.
+ * - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
+ *   only these count for the rule about consecutive failures.
+ * - A *standalone* client has no cluster at all.
+ */
 
 import type { State } from "../base/errors.js";
 import * as wire from "../base/wire.js";
@@ -15,23 +49,31 @@ export interface Shedding {
   readonly explanation: string | undefined;
   /** The fleet is stopped, and only a trickle of calls passes. */
   readonly isDown: boolean;
-  /** This field and the next three describe the rejections. */
+  /** The base time to retry of a rejected call. `Backlog` spreads it by the next two fields. */
   readonly retryAfter: number;
   readonly spacing: number;
   readonly maxBacklog: number;
+  /** The reason that a rejection states: that of the last failure, or else `explanation`. */
   readonly reason: string | undefined;
 }
 
+/** When and how the cluster wants outcomes reported. */
 export class Reporting {
+  /** This field and the next three say what is reported at once. */
   readonly failures: boolean;
   readonly nextSuccess: boolean;
   readonly slowCalls: boolean;
   readonly retryAfter: boolean;
+  /** The share of successes that are sampled. Undefined if the client does not sample. */
   readonly share: number | undefined;
+  /** Failures are sampled this many times as often. */
   readonly failureFactor: number;
+  /** If the failures that begin a hold take at most this long each, all count as sampled. */
   readonly burst: number;
+  /** The longest time between two regular reports. `everyCalls` is the most calls. */
   readonly every: number;
   readonly everyCalls: number;
+  /** Whether reports state the calls for rates, the order of outcomes, and the running calls. */
   readonly rates: boolean;
   readonly order: boolean;
   readonly load: boolean;
@@ -55,6 +97,10 @@ export class Reporting {
   }
 }
 
+/**
+ * The rules of the offline breaker. It opens for the time `open` after `failures` in a row. It also
+ * opens if a share of `rate` fails among at least `minCalls` in the time `window`.
+ */
 export class OfflineRules {
   readonly failures: number;
   readonly rate: number;
@@ -73,7 +119,10 @@ export class OfflineRules {
 
 /** The rules by the names of classes, and of the ranges `4xx` and `5xx`. */
 export class ClassRules extends Map<string, { ignored: boolean; holdAfter: number; implied: boolean }> {
-  /** Whether the user has a rule for this name. The node adds the implied ones. */
+  /**
+   * Whether the user has set a rule for this name. An `implied` rule is one that the node has
+   * added, such as that for the 404s of an adaptive circuit.
+   */
   states(name: string): boolean {
     return this.get(name)?.implied === false;
   }
@@ -92,6 +141,7 @@ export class ClassRules extends Map<string, { ignored: boolean; holdAfter: numbe
 }
 
 export class View {
+  /** Identifies the content, so that a node need not send an unchanged view again. */
   tag: string;
   revision: number;
   readonly admit: "all" | "none" | "ask" | "missing";
@@ -104,7 +154,9 @@ export class View {
   readonly modeUntil: number;
   readonly rampUntil: number;
   readonly shedding: Shedding | undefined;
+  /** A call that takes longer is slow. 0 means no limit. */
   readonly slow: number;
+  /** The failures in a row that begin a hold. */
   readonly holdAfter: number;
   readonly classes = new ClassRules();
   readonly offline: OfflineRules;
