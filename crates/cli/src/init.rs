@@ -19,10 +19,11 @@ const NODE_DAYS: u32 = 365;
 /// The name of the token that a new cluster has.
 const FIRST_TOKEN: &str = "first";
 const TOKEN_FILE: &str = "admin.token";
-const PROMETHEUS: &str = include_str!("../../../config/prometheus/prometheus.yml");
+// The templates are links to `config/prometheus`. Cargo copies them into the published crate.
+const PROMETHEUS: &str = include_str!("../templates/prometheus.yml");
 /// The nodes in [`PROMETHEUS`]: those of `brama init` without options.
 const PROMETHEUS_TARGETS: &str = r#"["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]"#;
-const ALERTS: &str = include_str!("../../../config/prometheus/alerts.yml");
+const ALERTS: &str = include_str!("../templates/alerts.yml");
 
 /// `brama init ..`
 #[derive(Args, Debug)]
