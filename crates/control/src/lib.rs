@@ -138,9 +138,9 @@
 //! # Harm without an opening
 //! It is an incident if suspensions reject most calls for a minute (`harm/lost_calls.rs`), or if
 //! only wrong requests are left for a minute (`harm/wrong_requests.rs`).
-//! The incident of a rate limit ends when nobody calls after its stated time (`harm/throttling.rs`).
-//! The leader [stores](brama_core::controller::memory) what these rules have measured, so a pause, a
-//! restart or a new leader changes no page.
+//! The incident of a rate limit ends when nobody calls after its stated time
+//! (`harm/throttling.rs`). The leader [stores](brama_core::controller::memory) what these rules
+//! have measured, so a pause, a restart or a new leader changes no page.
 //!
 //! # Stalls
 //! A [stall](brama_core::types::stalls) of the cluster is no silence of a client. Right after it,

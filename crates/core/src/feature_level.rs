@@ -147,6 +147,7 @@ impl FeatureLevel {
     /// - `Configure` and bulk commands change kept settings, with the event `settings_changed`. A
     ///   full table of them takes room from its largest scope.
     /// - The idle time of a selector leaves out the stalls of the cluster.
+    /// - The cleanup keeps a closed circuit with an incident as long as an open one.
     pub const THIRTEENTH: Self = Self(13);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::THIRTEENTH;
@@ -302,6 +303,8 @@ features! {
     shares_kept_room: THIRTEENTH,
     /// A stall of the cluster is no idle time for a selector.
     selects_without_stalls: THIRTEENTH,
+    /// The cleanup does not take a circuit with an incident for a healthy one.
+    keeps_idle_incidents: THIRTEENTH,
 }
 
 impl Default for FeatureLevel {

@@ -90,8 +90,8 @@ impl RateLimit {
         }
     }
 
-    /// Whether the failures were refusals, and nobody has been refused lately. Only another call can
-    /// show that the rate limit still applies.
+    /// Whether the failures were refusals, and nobody has been refused lately. Only another call
+    /// can show that the rate limit still applies.
     pub(super) fn may_be_over(&self, now: ClusterTime) -> bool {
         self.cause() != FailureCause::Other && self.current_until.is_some_and(|until| until < now)
     }

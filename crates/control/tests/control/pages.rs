@@ -132,7 +132,7 @@ fn paused_victims_keep_their_page_through_a_restart_until_they_leave() {
         let mut fleet = paged(adaptive);
         play(&mut fleet, 300, |_| vec![1]);
         fleet.restart_from_snapshot();
-        fleet.pass(300_000);
+        fleet.pass(DAY_MS);
         assert_eq!(ends(&fleet), [None], "{adaptive}");
         fleet.leave(&[101, 102, 103]);
         fleet.pass(5000);
@@ -159,8 +159,8 @@ enum Phase {
     SickWorkers,
 }
 
-/// Plays the phases of a seed, each of which ends with a recovery or a silence. With `is_disturbed`,
-/// the cluster restarts within the phases, and the silences are long.
+/// Plays the phases of a seed, each of which ends with a recovery or a silence. With
+/// `is_disturbed`, the cluster restarts within the phases, and the silences are long.
 fn generated_incidents(seed: u64, is_disturbed: bool) -> Vec<(&'static str, Option<Option<Ending>>)> {
     let mut dice = Dice(seed);
     let mut fleet = fleet(dice.pick(&[2, 3, 6]), true, |_| "");

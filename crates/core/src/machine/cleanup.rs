@@ -2,7 +2,7 @@
 //!
 //! | circuit | is removed when it was idle for | from level |
 //! | --- | --- | --- |
-//! | closed, without failures | its own threshold | 1 |
+//! | closed, without failures, and from level 13 without an incident | its own threshold | 1 |
 //! | closed, without an incident | its own threshold, if a new one needs its place | 11 |
 //! | any other | the longer threshold, counted at most from the upgrade | 11 |
 //! | with a mode, a manual opening, or an opening without an end | never | |
@@ -58,7 +58,11 @@ impl Machine {
             .resolver
             .get_or_insert_with(|| PolicyResolver::new(&self.state));
         let policies = &mut self.policies;
+        let keeps_incidents = self.state.feature_level.keeps_idle_incidents();
         let mut is_healthy = |circuit: &Circuit| {
+            if keeps_incidents && circuit.ongoing_incident().is_some() {
+                return false;
+            }
             let mut has_failures =
                 || circuit.has_failures(&resolver.resolve_circuit(circuit, policies).policy, now);
             circuit.state == State::Closed && !(circuit.may_have_failures(now) && has_failures())

@@ -46,6 +46,7 @@ pub(crate) struct ReferenceModel {
     has_level_9: bool,
     has_level_10: bool,
     has_level_11: bool,
+    has_level_13: bool,
     /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
     pub(crate) is_beyond_bounds: bool,
     /// The rules that have decided something which no event shows.
@@ -153,6 +154,7 @@ impl ReferenceModel {
             has_level_9: level >= FeatureLevel::NINTH,
             has_level_10: level >= FeatureLevel::TENTH,
             has_level_11: level >= FeatureLevel::ELEVENTH,
+            has_level_13: level >= FeatureLevel::THIRTEENTH,
             defaults,
             ..Self::default()
         }

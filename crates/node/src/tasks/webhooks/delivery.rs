@@ -1,6 +1,6 @@
 //! Decides what one webhook does next, and when.
 //!
-//! A delivery releases the incidents that have lasted long enough, and waits briefly so that
+//! A delivery queues the incidents that have lasted long enough, and waits briefly so that
 //! several changes become one message. It seals that message in the log, and sends it. After a
 //! failed attempt it tries again with growing delays, or pauses the webhook.
 

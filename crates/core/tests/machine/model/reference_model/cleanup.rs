@@ -22,6 +22,7 @@ impl ReferenceModel {
             let figures = (circuit.shown_figures(&model.policy_at(at), model.now)).unwrap_or_default();
             model.is_idle(circuit)
                 && circuit.status.state == StateName::Closed
+                && !(model.has_level_13 && circuit.has_incident())
                 && circuit.longest_run() == 0
                 && figures.failures + figures.slow + figures.reported_failures == 0
         };
