@@ -1,19 +1,23 @@
 //! Notices when an adaptive circuit admits more or fewer calls than its clients were told.
 //!
-//! A node usually learns from the event log that clients need a new [view](crate::view). But the
-//! controller (`brama-control`) adjusts an overloaded circuit often, and most adjustments have no
-//! event. For example, it lowers the limit from 4 running calls in each client to 3. So the node
-//! keeps an [`Admitted`] with what it has sent. After each decision, it reads another one from the
-//! state machine, and sends views if the two differ.
+//! A node tells a client how many calls to admit in a message, the [*view*](crate::view). The node
+//! usually learns from an *event*, the stored record of a change, that clients need a new view. But
+//! the cluster adjusts an overloaded circuit often, and most adjustments have no event. For
+//! example, it lowers the limit from 4 running calls in each client to 3. So the node keeps an
+//! [`Admitted`] with what it has sent. After each decision, it reads another `Admitted` from the
+//! replicated state, and sends views if the two differ.
 //!
 //! # Terms
 //!
-//! - The *share* is here the part of the calls that clients admit. It is not the sampling rate.
+//! - The *share* is the fraction of their calls that clients admit.
 //! - The *limit* says how many calls each client may run at a time.
 //! - A *stop* rejects nearly all calls, because the dependency is down. The few calls that still
 //!   pass are the *trickle*, which looks for the recovery.
-//! - An *exempt* client ignores the share of a stop. The controller exempts a few quiet, healthy
-//!   clients, whose successes can show that the stop is wrong.
+//! - An *exempt* client ignores the share of a stop. The cluster exempts a few healthy clients that
+//!   call rarely, because their successes can show that the stop is wrong.
+//! - A *session* is the random id under which a client sends its reports.
+//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
+//!   service.
 
 use brama_core::CircuitName;
 use brama_core::status::shedding::RunningLimit;
@@ -21,15 +25,19 @@ use brama_proto::v1;
 
 use crate::LocalState;
 
-/// A stop that admits at most this share of the calls is a thin trickle.
+/// The trickle of a stop is *thin* if its share is at most this high.
 const THIN: f64 = 0.02;
 
-/// The share of admitted calls and the concurrency limit that clients obey.
+/// How many calls the clients of a circuit may admit.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Admitted {
+    /// The share that applies without a limit, and to clients before version 0.9.0, which know no
+    /// limits. 1: nothing is rejected.
     pub(crate) share: f64,
-    /// A limit has a `share` of its own. A client that obeys the limit uses that one.
+    /// The limit, if there is one. It contains its own share, which clients from version 0.9.0 on
+    /// use instead of the field above.
     limit: Option<RunningLimit>,
+    /// Whether the circuit has stopped the fleet.
     is_stopped: bool,
     /// The sessions of the clients that are exempt from the share of a stop, in ascending order.
     exempt: Vec<u128>,
@@ -60,7 +68,7 @@ impl Admitted {
         })
     }
 
-    /// What a view tells its clients to admit.
+    /// What a view tells its clients to admit. `exempt` has the sessions of the exempt clients.
     pub(crate) fn of_view(view: &v1::CircuitView, exempt: &[u128]) -> Self {
         Self {
             is_stopped: view.rejection.as_ref().is_some_and(|rejection| rejection.down),
@@ -70,8 +78,11 @@ impl Admitted {
         }
     }
 
-    /// Whether both are stops with a thin trickle, and this one admits between half as much as
-    /// `earlier` and the same. Such a change can wait: a client that learns of it late sends hardly
+    /// Whether the change from `earlier` to `self` only makes a thin trickle a little thinner. Both
+    /// must be stops, and the share must not rise, or fall by more than half. An example is a
+    /// change from 0.01 to 0.007.
+    ///
+    /// The node need not send such a change at once: a client that learns of it late makes hardly
     /// any extra call.
     pub(crate) fn only_thins_trickle(&self, earlier: &Self) -> bool {
         let share = |admitted: &Self| admitted.limit.map_or(admitted.share, |limit| limit.share);

@@ -43,7 +43,7 @@ impl CallRate {
         }
     }
 
-    /// Updates the long average, and returns it. Call this method once in each [`TICK`]. `share`:
+    /// Updates the long average, and returns it. Call this method once in each [`TICK`]. `share` is
     /// the current sampling rate.
     pub(crate) fn tick(&mut self, share: f64, now: Instant) -> f64 {
         let (recent, (steady, age)) = (self.recent.at(now), self.steady);

@@ -1,29 +1,35 @@
-//! Chooses how often clients report to a circuit whose rates look at its last N calls.
+//! Chooses how often clients report to a circuit that computes its rates from its last N calls.
 //!
-//! Such a *window of calls* is exact only if the cluster gets the calls of all clients in about
-//! their true order. A report after each tenth of the window achieves that. But with a window of
-//! 100, a client with 500 calls a second then sends 50 reports a second.
+//! These N calls are a *window of calls*. The window is exact only if the cluster gets the calls of
+//! all clients in about their true order. For that, each client would have to report after each
+//! tenth of the window. With a window of 100, that is a report after every 10 calls. A client with
+//! 500 calls a second would send 50 reports a second.
 //!
 //! The order matters only while calls fail. So clients report once a second, until the circuit is
-//! *strained*: it has come halfway to the threshold of a rate, or it has a *run* of failures in a
-//! row that is as long as a tenth of the window. For example, a circuit that opens at 50 % of 100
-//! calls is strained at 25 failures in the window, or at 10 in a row. Its clients then get a
-//! [view](crate::view) that asks for the frequent reports.
+//! *strained*. A circuit is strained in two cases:
+//!
+//! - Its rate of failed or slow calls has reached half of the threshold at which it opens.
+//! - Its *run*, the number of failures in a row, has reached a tenth of the window, and at least 5.
+//!
+//! For example, a circuit opens at 50 % failures in 100 calls. It is strained at 25 failures in the
+//! window (half of 50), or at 10 in a row (a tenth of 100). The node then asks the clients for the
+//! frequent reports. It does so in a [*view*](crate::view), the message that tells a client whether
+//! to admit calls and when to report them.
 
 use brama_core::policy::{Window, relevance};
 use brama_core::{CircuitName, Machine};
 use brama_proto::v1;
 
-/// The interval of regular reports while a circuit is not strained, in milliseconds. A window of 10
-/// seconds or more has the same interval.
+/// The interval of reports while a circuit is not strained, in milliseconds. Clients use the same
+/// interval for a circuit whose window is a time of 10 seconds or more.
 const RELAXED_REPORT_MS: u32 = 1000;
-/// The fewest consecutive failures that strain a circuit. A shorter run can be an accident.
+/// The shortest run that strains a circuit. A shorter run can occur by chance.
 const MIN_RUN: u32 = 5;
-/// The fewest failed or slow calls in the window whose rate strains a circuit. Fewer calls can be
-/// an accident.
+/// A rate strains a circuit only if the window has at least this many failed or slow calls. Fewer
+/// can occur by chance.
 const MIN_BAD_CALLS: u64 = 3;
 
-/// The consecutive failures that strain a circuit with a window of this length.
+/// The run that strains a circuit with a window of this many calls.
 fn straining_run(window: u32) -> u32 {
     (window / 10).max(MIN_RUN)
 }
@@ -53,10 +59,10 @@ pub(crate) fn is_strained(machine: &Machine, name: &CircuitName) -> bool {
 
 /// Changes the view of a circuit that is not strained, so that its clients report once a second.
 ///
-/// If the policy has no rule for failures in a row, clients report no failure early. One client
-/// could then fill the whole window with failures within that second. So the view asks for a
-/// *hold*: after a straining run of its own, a client reports at once, and its next calls wait for
-/// the answer.
+/// If the policy has no rule for failures in a row, clients do not report a failure at once. One
+/// client could then make a whole window of failing calls before its next report. So the view also
+/// sets `hold_after`. When a client's own run is long enough to strain the circuit, the client
+/// reports at once, and its next calls wait for the answer.
 pub(crate) fn relax(view: &mut v1::CircuitView, machine: &Machine, name: &CircuitName) {
     let Some((report, (_, policy))) = view.report.as_mut().zip(machine.circuit_config(name)) else {
         return;
@@ -65,7 +71,9 @@ pub(crate) fn relax(view: &mut v1::CircuitView, machine: &Machine, name: &Circui
         return;
     };
     (report.every_calls, report.every_ms) = (0, RELAXED_REPORT_MS);
-    // In a new fleet, one sick client would reach the rate before the others have reported at all.
+    // A circuit is new until it has had as many successes as its window has calls. Until then, if
+    // the policy has `window_per_client`, clients report their next success at once. Otherwise one
+    // failing client could reach the threshold before the others have reported at all.
     let is_new = || {
         machine
             .health(name)

@@ -1,25 +1,38 @@
-//! Saves the samples of circuits on which nothing fails.
+//! Lets the clients of a circuit send fewer reports while none of its calls fail.
 //!
-//! The clients of a large fleet report a random *share* of their calls at once. Only these
-//! [samples](crate::sampling) count for the *run*, the failures in a row that open a circuit. They
+//! A large fleet cannot report each call at once. So its clients choose some calls at random, the
+//! [*samples*](crate::sampling), and report only those at once. The *share* is the probability of
+//! that choice. Only samples count for the *run*, the failures in a row that open a circuit. They
 //! cost a node 16 to 32 reports a second for a busy circuit, even if no call has failed for days.
-//! But a success changes a decision only next to a failure.
+//! But the cluster needs a success only to end a run, and without failures there is no run.
 //!
 //! So after 10 s without a failure, a circuit becomes *calm*. Its clients sample nothing, and
 //! report each failure at once instead. These failures count for no run, because the successes
-//! between them are unknown. The first one ends the calm, and the clients sample again. A dead
-//! dependency therefore gets a few calls more before the circuit opens.
+//! between them are unknown. The first failure ends the calm, and the clients sample again. A dead
+//! dependency therefore gets a few more calls before the circuit opens.
 //!
-//! An adaptive circuit also needs the times of healthy calls. So it keeps a quarter of its samples
-//! while it is calm, and a [rise of the latency](crate::latency) ends its calm too.
+//! An adaptive circuit also needs the durations of healthy calls. So it keeps a quarter of its
+//! samples while it is calm, and a [rise of the latency](crate::latency) ends its calm too.
 //!
 //! # The end of a calm
 //!
-//! Each client learns of the end from a new *view* on its *stream*, the open connection that
-//! [`crate::feeds`] serves. To *mark* a stream means to note that it needs such a view. Sending a
-//! view to thousands of streams takes longer than an opening needs. So one stream in eight gets the
-//! view first, with a raised share, and samples about as many failures as all streams would. The
-//! others follow after eight *fast ticks* of 20 ms, unless the circuit has opened by then.
+//! Each client learns of the end from a new view on its stream. Sending a view to thousands of
+//! streams takes longer than the circuit should need to open. So one stream in eight gets a *head
+//! start*: it gets the view first, with a higher share. These clients then sample about as many
+//! failures as all clients would. The other streams follow after 160 ms, unless the circuit has
+//! opened by then.
+//!
+//! # Terms
+//!
+//! - A *view* is the message that tells a client what to do with the calls of one circuit: whether
+//!   to admit them, and when to report their outcomes.
+//! - A *stream* is a request of a client that stays open, so that the node can send each new view
+//!   at once. A [`Feed`] lists the streams of one circuit.
+//! - To *mark* a stream means to note that it needs a new view. The stream sends that view at once,
+//!   or with its next periodic message, the *heartbeat*.
+//! - A *tick* is the periodic work of the node, every 250 ms. A *fast tick* comes every 20 ms.
+//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
+//!   service.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -38,24 +51,27 @@ use crate::shares::Shares;
 use crate::watcher::{Deliver, Watcher};
 use crate::{CHEAP_STREAMS, LocalState, SAVING_STREAMS};
 
-/// How long a circuit samples calls after a failure or a transition, before it can become calm.
+/// How long a circuit samples calls after a failure or a change of its state, before it can become
+/// calm.
 const SAMPLING_TIME: Duration = Duration::from_secs(10);
-/// The most streams of all calm circuits together. One sick client can end the calm of all
-/// circuits, and the resulting views must not delay an opening.
+/// The most streams of all calm circuits together. The failures of one client can end the calm of
+/// all circuits at once. Each of these streams then needs a view, and sending them must not delay
+/// an opening.
 const MAX_STREAMS: usize = 20_000;
 /// The part of its samples that a calm adaptive circuit keeps.
 const ADAPTIVE_PART: f64 = 0.25;
-/// The most streams of a calm adaptive circuit. With more, the views that begin and end a short
-/// calm cost more than it saves, and they could delay a stop.
+/// The most streams of a calm adaptive circuit. Each stream needs a view when the calm begins, and
+/// another when it ends. With more streams, these views would cost more than the samples that a
+/// short calm avoids. They could also delay the view that stops the fleet in an outage.
 const MAX_ADAPTIVE_STREAMS: usize = 400;
 /// The fewest calls a second on this node with which an adaptive circuit stays calm. It needs twice
 /// as many to become calm.
 const ADAPTIVE_CALLS: f64 = 16.0;
-/// If a circuit has more than `CHEAP_STREAMS` streams, one stream in `FIRST_PART` learns first that
-/// the calm has ended.
+/// When a calm ends, one stream in this many gets the head start. A circuit with up to
+/// `CHEAP_STREAMS` streams tells all of them at once instead.
 const FIRST_PART: u64 = 8;
-/// The fast ticks after the end of a calm until the remaining streams learn of it. In an outage,
-/// the circuit has opened by then.
+/// The length of the head start in fast ticks: 8 * 20 ms = 160 ms. In an outage, the circuit has
+/// opened by then.
 const HEAD_START: u32 = 8;
 
 /// The calm circuits of this node, and the circuits whose calm is ending.
@@ -66,9 +82,10 @@ pub(crate) struct Calm {
     streams: usize,
     /// The number of adaptive ones among `circuits`, as of the last tick.
     adaptive: usize,
-    /// The circuits of which only some streams sample again, and the fast ticks until all do.
+    /// The circuits whose calm has ended for the streams with the head start, with the fast ticks
+    /// until the other streams follow.
     ending: HashMap<CircuitName, u32>,
-    /// Rotates the choice of the streams that learn first that a calm has ended.
+    /// Grows with each head start, so that other streams get the next one.
     turn: u64,
 }
 
@@ -82,7 +99,8 @@ impl Calm {
         self.circuits.len() > self.adaptive
     }
 
-    /// Whether only a part of the circuit's streams samples calls.
+    /// Whether the circuit's calm has ended, and only the streams with the head start know that
+    /// yet.
     pub(crate) fn is_ending(&self, name: &CircuitName) -> bool {
         self.ending.contains_key(name)
     }
@@ -91,8 +109,9 @@ impl Calm {
         !self.ending.is_empty()
     }
 
-    /// Makes a circuit calm if it qualifies, and has had no trouble for [`SAMPLING_TIME`]. Its
-    /// streams learn of that with their next heartbeat.
+    /// Makes a circuit calm if it has enough clients and calls, its policy allows it, and
+    /// [`Calm::on_trouble`] was not called for [`SAMPLING_TIME`]. Its streams learn of the calm
+    /// with their next heartbeat.
     pub(crate) fn try_begin(
         &mut self,
         name: &CircuitName,
@@ -149,8 +168,8 @@ impl Calm {
         self.ending.remove(name);
     }
 
-    /// Ends the calm of the circuits that have lost their fleet or their calls, or that have too
-    /// many streams.
+    /// Ends the calm of each circuit that no longer qualifies: it has too few clients or calls by
+    /// now, or too many streams.
     pub(crate) fn tick(
         &mut self,
         feeds: &mut FeedMap,
@@ -187,8 +206,8 @@ impl Calm {
     }
 }
 
-/// Whether the policy and the fleet let a circuit be calm. An adaptive circuit needs enough streams
-/// and calls, so that its remaining reports show a rise of the latency at once.
+/// Whether a circuit may be calm, judging by its policy and its clients. An adaptive circuit needs
+/// enough streams and calls, so that its remaining reports show a rise of the latency at once.
 fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) -> bool {
     let shows_rise = || {
         (SAVING_STREAMS..=MAX_ADAPTIVE_STREAMS).contains(&feed.streams.len())
@@ -198,13 +217,16 @@ fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) ->
     feed.can_be_calm && (!feed.is_adaptive || shows_rise())
 }
 
-/// Whether the circuit is closed and has no recent failure. It must also have nothing that a
-/// success would end: no run, no suspended client, and no limit or stop.
+/// Whether the circuit is closed and has no recent failure. It must also have no run, no suspended
+/// client, and no limit or stop of an adaptive circuit. The cluster needs to see successes to end
+/// each of these.
 fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     let now = replica.now();
     replica.read(|machine| {
         let is_old = |at| now.since(at) >= SAMPLING_TIME;
-        // Only the controller knows that a client of a calm circuit can be silent for long.
+        // A client of a calm circuit can be silent for long. The rules allow for that only from
+        // feature level 9 on, which `has_controller` checks. The *feature level* is the version of
+        // the rules and of the storage format that all nodes of the cluster have agreed to use.
         machine.feature_level().has_controller()
             && !machine.has_suspended_clients(name)
             && machine.status(name).is_some_and(|status| {
@@ -216,13 +238,14 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     })
 }
 
-/// Whether the policy behind a view allows a calm. The view must ask for samples, and two policies
-/// are excluded:
+/// Whether the circuit of this view has a policy that allows a calm. The view must ask for samples,
+/// and two policies are excluded:
 ///
-/// - One failure opens the circuit (`hold_after` is 1). The failure that ends a calm would not
-///   count.
-/// - The circuit is adaptive and has a `slow_call_duration`. Its limit can then begin far below the
-///   timeout, before the latency counts as risen.
+/// - A single failure opens the circuit, which the view shows as a `hold_after` of 1. The failure
+///   that ends a calm does not count for the run, so it would not open the circuit.
+/// - The circuit is adaptive (`report.load`), and has a `slow_call_duration` (`slow_ms`). The
+///   cluster then limits calls as soon as they are that slow. That can happen before this node sees
+///   a rise of the latency and ends the calm.
 pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
     view.report
         .is_some_and(|report| report.share.is_some() && !(report.load && view.slow_ms > 0))
@@ -230,11 +253,14 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
         && view.classes.values().all(|class| class.hold_after != 1)
 }
 
-/// Takes the failures out of the samples of an item, if its client had the view of a calm circuit.
+/// Corrects an *item*, the part of a report for one circuit, from a client that had the view of a
+/// calm circuit. Its failures must not count as samples, so this function removes them from the
+/// samples.
 ///
-/// A client counts failures that follow each other within `burst_ms` as sampled, and that is a
-/// *burst*. A calm view sets `burst_ms` to 0, but a client with a coarse clock still finds bursts.
-/// Probes, and items with a sampled success, stay as they are.
+/// They can get there as a *burst*: a client counts all of its failures as samples if they follow
+/// each other within `burst_ms`. A calm view sets `burst_ms` to 0, but a client with a coarse clock
+/// measures 0 ms between quick failures. Probes, and items with a sampled success, stay as they
+/// are.
 pub(crate) fn unsample_burst(item: &mut ReportItem) {
     let details = item.details.as_mut().filter(|_| item.permit.is_none());
     let sampled = details.and_then(|details| details.consecutive.as_mut());
@@ -243,8 +269,11 @@ pub(crate) fn unsample_burst(item: &mut ReportItem) {
     }
 }
 
-/// Turns the view of a circuit with samples into the view of a calm circuit. The share is not 0,
-/// which a client could take for no share: all its failures would then count.
+/// Changes the reporting part of a view for a calm circuit: clients report each failure at once,
+/// and sample little or nothing.
+///
+/// The share becomes tiny instead of 0. A client could take 0 to mean that sampling is off, and all
+/// its failures would then count for the run.
 pub(crate) fn reduce_samples(report: &mut v1::Reporting) {
     let part = if report.load { ADAPTIVE_PART } else { 0.0 };
     report.share = report.share.map(|share| (part * share).max(MIN_SHARE));

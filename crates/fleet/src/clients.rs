@@ -1,21 +1,25 @@
-//! Counts the clients of this node, because the intervals that it [asks of them](crate::pace) grow
-//! with their number.
+//! Counts the clients of this node.
 //!
-//! A client is the Brama library in one process. It gets its [views](crate::view) in one of two
-//! ways:
+//! The more clients a node has, the less often each of them may send a report or get a heartbeat.
+//! These intervals are the [*pace*](crate::pace), and the node needs the number of its clients to
+//! choose them.
 //!
-//! - A *watching* client has a *stream*, a `Watch` request that stays open. It can have several,
-//!   for example while it replaces one.
-//! - A *syncing* client has no stream here, and gets views in the responses to its reports
-//!   (`Sync`). It counts until it has been silent for a while.
+//! A client is the Brama library in one process. It needs a [*view*](crate::view) of each circuit,
+//! a message that says whether to admit calls. It gets its views in one of two ways:
+//!
+//! - A *watching* client has a *stream*, a `Watch` request that stays open. It can have several
+//!   streams, for example while it replaces one.
+//! - A *syncing* client has no stream to this node. It gets views in the responses to its reports,
+//!   which are `Sync` requests. The node counts it until it has been silent for a while.
 //!
 //! So connections are not clients: three streams of one process and the reports of a second one are
 //! two clients. Streams and reports belong together if they state the same `instance`, the name
 //! that a client gives itself.
 //!
-//! This module also notices a client that has *moved* here from another node. Its first report here
-//! is not the first of its *session*, the series in which it numbers its reports. For a few
-//! seconds, such a client sends a *backlog* of old calls, which say little about the present.
+//! This module also notices a client that has *moved* here from another node. A client sends its
+//! reports under a random id, its *session*, and numbers them from 1. So it has moved if the first
+//! report that this node gets has a higher number. For a few seconds, such a client sends a
+//! *backlog* of old calls, which say little about the present.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -32,10 +36,12 @@ use crate::feeds::StreamId;
 /// The most clients without a stream that a node counts. With more clients, the pace is at its
 /// slowest anyway.
 const MAX_SYNCING: usize = 8192;
-/// The most streams of one client that a report concerns. Each stream has up to 1,000 circuits.
+/// When a client reports, the node looks at no more than this many of its streams. That bounds the
+/// work for a report, because each stream can have 1,000 circuits.
 const MAX_STREAMS_OF_CLIENT: usize = 32;
-/// For this long after its arrival from another node, a client still sends its backlog. It repeats
-/// a lost report at once, and then pauses for up to 3.2 s before it reconnects.
+/// How long a client still sends its backlog after it has arrived from another node. The client
+/// repeats a lost report at once. It then pauses for up to 3.2 s before it reconnects, and this
+/// time covers that pause.
 const BACKLOG_TIME: Duration = Duration::from_secs(5);
 
 /// Identifies a client: the hash of its `instance`.
@@ -43,7 +49,8 @@ const BACKLOG_TIME: Duration = Duration::from_secs(5);
 pub(crate) struct ClientId(u64);
 
 impl ClientId {
-    /// A stream without an `instance` is a client of its own.
+    /// The client that has opened a stream. A stream without an `instance` counts as a client of
+    /// its own.
     pub(crate) fn of_stream(instance: &str) -> Self {
         Self::of_instance(instance).unwrap_or_else(|| Self(rand::random()))
     }
@@ -60,7 +67,7 @@ impl ClientId {
     }
 }
 
-/// The numbers of streams and clients from which the pace follows.
+/// The numbers of streams and clients, from which the node computes the pace.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Crowd {
     /// The number of streams, including streams without circuits.
@@ -88,11 +95,13 @@ pub(crate) struct Clients {
 #[derive(Debug)]
 struct Arrival {
     at: Instant,
-    /// Whether its first report continued a session. `None`: it has not reported here.
+    /// Whether the client has moved here from another node. `None`: it has not reported here yet,
+    /// so that is not known.
     has_moved: Option<bool>,
 }
 
 impl Clients {
+    /// The numbers of clients, together with the given numbers of streams and of their circuits.
     pub(crate) fn crowd(&self, streams: usize, watched: usize) -> Crowd {
         Crowd {
             streams,
@@ -124,7 +133,8 @@ impl Clients {
     }
 
     /// Counts a report of a client. Returns whether the client has moved here from another node
-    /// within [`BACKLOG_TIME`]. `is_regular`: the report is not the first of its session.
+    /// within [`BACKLOG_TIME`]. `is_regular` says that the client has sent reports before, to any
+    /// node. A process that sends only one report is not counted as a syncing client.
     pub(crate) fn on_report(&mut self, client: ClientId, is_regular: bool, now: Instant) -> bool {
         self.on_contact(client, now);
         let has_room = self.syncing.len() < MAX_SYNCING || self.syncing.contains_key(&client);
@@ -137,7 +147,8 @@ impl Clients {
     /// Notes the arrival of a client, unless it is known.
     fn on_contact(&mut self, client: ClientId, at: Instant) {
         let is_known = self.watching.contains_key(&client) || self.syncing.contains_key(&client);
-        // With a full table, a known client without a stream would seem new again and again.
+        // If `syncing` is full, a client can be missing there although it reports regularly. It
+        // would seem to arrive again and again, so no arrival is noted then.
         if !is_known && self.arrivals.len().max(self.syncing.len()) < MAX_SYNCING {
             self.arrivals
                 .entry(client)

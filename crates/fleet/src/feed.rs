@@ -1,24 +1,35 @@
 //! Decides which clients of one circuit need a new view after an event, and how soon.
 //!
-//! A [view](crate::view) tells a client what to do with the calls of a circuit. Clients get views
-//! over *streams*, which are connections that stay open. A *feed* is one circuit with the streams
+//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
+//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
+//! open, so that the node can send each new view at once. A *feed* is one circuit with the streams
 //! that watch it on this node. [`crate::feeds`] has the feeds of all circuits.
 //!
 //! A feed sends nothing. It *marks* a stream, which notes that the stream's view may have changed.
-//! [`Deliver`] says whether the stream wakes now, or sends the view with its next heartbeat. That
-//! choice matters with many streams. With 2,000 of them, an opening wakes all 2,000. The suspension
-//! of one sick client wakes only that client's stream. A reported success usually wakes none.
+//! [`Deliver`] says whether the stream *wakes* and sends the view now, or sends it with its next
+//! *heartbeat*, the periodic message that shows that the node is alive. That choice matters with
+//! many streams. With 2,000 of them, an opening wakes all 2,000. The suspension of one failing
+//! client wakes only that client's stream. A reported success usually wakes none.
 //!
 //! # Terms
 //!
-//! - A fleet is *large* if more than [`SMALL_FLEET`] clients use the circuit on this node.
-//! - A *run* is the circuit's failures in a row. The clients of a small fleet get a view when a run
-//!   begins or ends, because they must report their next success at once during a run. Those of a
-//!   large fleet report a random [sample](crate::sampling) of their calls instead.
-//! - A *session* is the id under which a client reports, and by which the cluster suspends it.
-//! - An *epoch* is the time between two changes that concern all circuits, such as a change of the
-//!   cluster's policy.
-//! - A *revision* is the number of an event in the event log.
+//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
+//!   cluster numbers its events, and that number is the *revision*.
+//! - A fleet is *large* if more than 8 clients ([`SMALL_FLEET`]) use the circuit on this node.
+//!   Otherwise it is *small*.
+//! - A *run* is the circuit's failures in a row. During a run, the clients of a small fleet must
+//!   report their next success at once, because it ends the run. So they get a view when a run
+//!   begins or ends.
+//! - The clients of a large fleet need no such view. They always report
+//!   [*samples*](crate::sampling) at once, which are randomly chosen calls.
+//! - A circuit is [*calm*](crate::calm) if it has had no failure for a while. It then needs few
+//!   samples or none.
+//! - A *session* is the random id under which a client sends its reports. The cluster names the
+//!   session when it suspends a client.
+//! - The *epoch* counts the changes that concern all circuits, such as a change of the cluster's
+//!   default policy.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -42,31 +53,35 @@ const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
 /// One circuit, and the streams that watch it.
 #[derive(Debug, Default)]
 pub(crate) struct Feed {
-    /// The streams that watch the circuit, with the index of the circuit in each stream.
+    /// The streams that watch the circuit. The value is the position of this circuit in the
+    /// stream's list of circuits.
     pub(crate) streams: HashMap<StreamId, usize>,
     /// Whether the circuit has a large fleet, so that only some of its calls are sampled.
     pub(crate) is_large: bool,
-    /// The revision of the last event that has changed the view, apart from reports and
-    /// suspensions.
+    /// The revision of the last event that has changed the view of all clients. Events for reported
+    /// outcomes do not count here, nor do suspensions from feature level 8 on.
     pub(crate) changed_at: u64,
-    /// The last `reporter_suspect` event, which suspends clients. Only below feature level 8: from
-    /// then on, the replicated state has the suspended clients.
+    /// The last event that has suspended clients (`reporter_suspect`). Only a cluster below feature
+    /// level 8 needs it. From level 8 on, the replicated state lists the suspended clients.
     pub(crate) suspicion: Option<Arc<Event>>,
-    /// The last view of the circuit, which streams share. `None` once the view may have changed.
+    /// The last view that was built, which other streams can reuse. `None`: there is none, or it
+    /// may be outdated.
     pub(crate) view: Option<Arc<View>>,
-    /// Whether the circuit has rates in a window of calls, as of the last view.
+    /// Whether the policy computes a rate from the last N calls, as of the last view.
     pub(crate) has_call_window: bool,
     /// Whether the circuit is adaptive, as of the last view.
     pub(crate) is_adaptive: bool,
-    /// Whether the policy and the fleet let the circuit be calm, as of the last view.
+    /// Whether the circuit can become calm, judging by its policy and by the number of its clients,
+    /// as of the last view.
     pub(crate) can_be_calm: bool,
-    /// The circuit is not [calm](crate::calm) before this time.
+    /// The circuit cannot become calm before this time.
     pub(crate) samples_until: Option<Instant>,
     /// How long the calls take. Only measured for an adaptive circuit.
     pub(crate) latency: Latency,
-    /// Whether the circuit was closed, and had consecutive failures after its last event.
+    /// Whether the circuit was closed and had a run after its last event.
     pub(crate) has_run: bool,
-    /// The epoch of the last event, if the circuit had no consecutive failures after it.
+    /// Set if the circuit had no run after its last event. The value is the epoch of that event. In
+    /// a later epoch, the node may have missed events, and so assumes that there was a run.
     without_run: Option<u32>,
 }
 
@@ -75,8 +90,7 @@ pub(crate) struct Feed {
 pub(crate) struct News {
     /// Whether all streams need a new view at once.
     pub(crate) changes_view: bool,
-    /// The sessions of the clients that were suspended, or whose suspension has begun another
-    /// pause.
+    /// The sessions of the clients that were just suspended, or whose suspension was extended.
     pub(crate) suspended: HashSet<u128>,
     /// Whether the circuit of a large fleet has a run of failures.
     pub(crate) has_run: bool,
@@ -95,8 +109,8 @@ impl Feed {
         self.mark_each(streams, |_, _| Some(when));
     }
 
-    /// Marks the streams after a change of when clients report. A few streams get the view at once,
-    /// and many with their heartbeats.
+    /// Marks all streams because clients must report more or less often. Up to [`CHEAP_STREAMS`]
+    /// streams get the view at once. If there are more, they get it with their heartbeats.
     pub(crate) fn mark_reporting(&mut self, streams: &mut HashMap<StreamId, Watcher>) {
         let is_few = self.streams.len() <= CHEAP_STREAMS;
         self.mark(
@@ -109,12 +123,16 @@ impl Feed {
         );
     }
 
-    /// Marks the streams after a change of what an adaptive circuit [admits](crate::admitted).
-    /// `told`: what they were last told.
+    /// Marks the streams because an adaptive circuit [admits](crate::admitted) more or fewer calls.
+    /// `told` is what the streams were last told, and `admitted` is what applies now.
     ///
-    /// Usually all streams wake. But if a stop only lets still fewer calls pass, many streams wait
-    /// for their heartbeats: their views would delay those of the clients that have not learned of
-    /// the stop yet. A client that gains or loses its exemption from the stop always wakes.
+    /// Usually all streams wake. There is one exception, for a circuit with many streams that has
+    /// stopped its fleet. If the change only lets slightly fewer calls pass, the streams wait for
+    /// their heartbeats. Otherwise these views would delay the views for the clients that have not
+    /// learned of the stop yet.
+    ///
+    /// The cluster exempts a few clients from a stop. A stream always wakes if its client gains or
+    /// loses that exemption.
     pub(crate) fn mark_admitted(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,
@@ -131,7 +149,7 @@ impl Feed {
         });
     }
 
-    /// Marks the streams for which `when` returns a time.
+    /// Marks each stream as `when` says, and leaves it alone if `when` returns `None`.
     pub(crate) fn mark_each(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,
@@ -147,9 +165,12 @@ impl Feed {
         }
     }
 
-    /// Marks the streams of suspended clients, and the streams whose client has no known session.
-    /// In a large fleet, the latter can be thousands, so they wait for their heartbeat. A suspended
-    /// client gets its view in the response to its report.
+    /// Marks the streams of the clients whose sessions are in `suspended`, and wakes them.
+    ///
+    /// A stream whose session the node does not know may belong to such a client, so it is marked
+    /// too. A large fleet can have thousands of these streams, so there they wait for their
+    /// heartbeats. A suspended client also learns of its suspension from the response to its
+    /// report.
     pub(crate) fn mark_suspended(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,
@@ -177,8 +198,9 @@ impl Feed {
         }
     }
 
-    /// Begins or ends sampling after a client has come or gone. `syncing`: the clients that report
-    /// the circuit without watching it.
+    /// Checks whether the fleet is large, after a client has come or gone. If that has changed, all
+    /// streams wake, because their clients must begin or end sampling. `syncing` has the clients
+    /// that report the circuit without watching it.
     pub(crate) fn update_size(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,
@@ -191,8 +213,8 @@ impl Feed {
         }
     }
 
-    /// Adds to `news` what an event means for the streams of the circuit. `has_fleet_rules`:
-    /// whether the replicated state has the suspended clients.
+    /// Adds to `news` what an event means for the streams of the circuit. `has_fleet_rules` is true
+    /// from feature level 8 on, where the replicated state lists the suspended clients.
     pub(crate) fn on_event(&mut self, event: &Event, epoch: u32, has_fleet_rules: bool, news: &mut News) {
         let had_run = self.without_run != Some(epoch);
         self.without_run = (event.failure_count == 0).then_some(epoch);

@@ -1,37 +1,57 @@
 //! Keeps track of which clients watch which circuits, and tells them of changes.
 //!
-//! A client decides about its calls by a [view](crate::view) of each circuit. It gets new views
-//! over a *stream*, a connection that stays open. A node can have 5,000 streams with 200 circuits
-//! each. When one circuit opens, its streams must learn of that within milliseconds, and a slow
-//! client must not make the node queue views. So a change takes two steps:
+//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
+//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
+//! open, so that the node can send each new view at once. A node can have 5,000 streams with 200
+//! circuits each. When one circuit opens, its streams must learn of that within milliseconds, and a
+//! slow client must not make the node queue views. So a change takes two steps:
 //!
 //! 1. [`Feeds::read_events`] reads the new events. It finds each circuit's [`Feed`], the list of
 //!    its streams, and *marks* the circuit in them. A mark is one bit, which says that the view may
-//!    have changed.
+//!    have changed. The node *wakes* the stream if the change is urgent. Otherwise the view goes
+//!    with the stream's next periodic message, its *heartbeat*.
 //! 2. When a stream can send, [`Feeds::take_changes`] builds the current views of its marked
-//!    circuits. So a slow client skips the views in between. Streams share a built view for a
+//!    circuits. So a slow client skips the views in between. Other streams reuse a built view for a
 //!    moment.
 //!
-//! A view also says when to report, which depends on the traffic. So [`Feeds::count_calls`] sees
-//! each report, and [`Feeds::tick`] adapts the views four times a second. Each report needs the
-//! lock of [`Feeds`], so nothing here visits all circuits of all streams.
+//! When clients must report depends on the traffic. So [`Feeds::count_calls`] sees each report, and
+//! [`Feeds::tick`] adapts the views four times a second. Each report needs the lock of [`Feeds`],
+//! so nothing here visits all circuits of all streams.
 //!
 //! # Terms
 //!
-//! - A *run* is a circuit's failures in a row. In a large fleet, only a random *share* of the calls
-//!   counts for it. These are the [samples](crate::sampling).
-//! - A [calm](crate::calm) circuit has had no failure for a while, and samples less or nothing.
-//! - A *waiting* circuit has met a rule, and waits for up to 450 ms for other clients' outcomes
-//!   before it opens.
-//! - A [strained](crate::call_window) circuit is close to a rate's threshold in a window of calls,
-//!   and needs frequent reports.
-//! - An adaptive circuit *sheds* calls while it [admits](crate::admitted) only a part of them. A
-//!   *stop* admits nearly none.
-//! - A *suspension* tells one sick client to reject its own calls.
-//! - A *flood* is a sudden excess of samples, against which `max_share` [caps all
-//!   shares](crate::pace).
-//! - An *observation* is a note of the state machine about an applied report or decision. It exists
-//!   also where no event does.
+//! The state of the cluster:
+//!
+//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
+//!   cluster numbers its events, and that number is the *revision*.
+//! - An *observation* is a note of the state machine about an applied report or decision. There is
+//!   an observation even if the change has no event.
+//! - A node has a *quorum* while it is in contact with a majority of the cluster.
+//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
+//!   service.
+//!
+//! Reports:
+//!
+//! - A *batch* is the content of one report, and an *item* is its part for one circuit. A *session*
+//!   is the random id under which a client sends its reports. An *instance* is the name that a
+//!   client gives itself.
+//! - A fleet is *large* if more than 8 clients use the circuit on this node.
+//! - A *run* is a circuit's failures in a row. In a large fleet, only [*samples*](crate::sampling)
+//!   count for it. These are randomly chosen calls, which clients report at once. The *share* is
+//!   the probability of that choice.
+//! - A *flood* is a sudden excess of samples. The node then [caps all shares](crate::pace) at
+//!   `max_share`.
+//!
+//! Circuits:
+//!
+//! - A [*calm*](crate::calm) circuit has had no failure for a while, and samples less or nothing.
+//! - A *waiting* circuit has met a rule for opening. It waits for up to 450 ms for other clients'
+//!   outcomes, which may show that only one client fails.
+//! - A [*strained*](crate::call_window) circuit computes its rates from its last N calls, its
+//!   *window of calls*, and is coming close to opening. Its clients must report more often.
+//! - An adaptive circuit *sheds* calls while it [admits](crate::admitted) only a part of them. In a
+//!   *stop*, it admits nearly none.
+//! - A *suspension* tells one failing client to reject its own calls.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -61,25 +81,27 @@ use crate::{LocalState, call_window, sampling};
 const EVENT_PAGE: usize = 256;
 /// The most circuits that are examined for one message.
 const VIEW_PAGE: usize = 16;
-/// The size in bytes from which a message gets no further view. A stream keeps the buffers of its
-/// largest message.
+/// A message gets no further view once it has this many bytes. Large messages would cost memory,
+/// because a stream keeps the buffers of its largest message.
 const VIEW_PAGE_BYTES: usize = 3 * 1024;
-/// How long streams share a view. The countdowns in a shared view are off by up to this time.
+/// How long other streams reuse a built view. A view states remaining times, such as that until the
+/// next probe. In a reused view, these are too long by up to this duration.
 const VIEW_LIFETIME: Duration = Duration::from_millis(10);
-/// The most views that are kept for sharing in one tick.
+/// The most views that are kept for reuse between two calls of [`Feeds::tick`].
 const MAX_SHARED_VIEWS: usize = 1024;
 /// After a change of all policies, streams are woken in steps. One step wakes streams with about
 /// `REFRESH_PAGE` circuits together.
 const REFRESH_PAGE: usize = 2000;
 /// The shortest time for which a window of calls counts as strained.
 const STRAIN_TIME: Duration = Duration::from_secs(2);
-/// The memory of one circuit of a stream, in bytes: its entries in the stream, in its feed and in
-/// the monitor.
+/// The memory of one circuit of a stream, in bytes: its entries in the stream, in its feed, and in
+/// the node's list of clients for operators.
 const WATCHED_BYTES: usize = 100;
 /// The memory of a feed without the text of its name, in bytes.
 const FEED_BYTES: usize = 400;
-/// When a node is lost, its clients move to other nodes and report their old calls there. With up
-/// to this many streams of a circuit, they are done too soon for those calls to delay a stop.
+/// When a node is lost, its clients move to other nodes and report their old calls there. Old
+/// successes can hide a new outage, and so delay a stop. That matters only for a circuit with more
+/// than this many streams. Fewer clients finish those reports quickly.
 const PROMPT_STREAMS: usize = 1000;
 
 pub(crate) type StreamId = u64;
@@ -97,34 +119,36 @@ pub(crate) struct Feeds {
     calm: Calm,
     /// The memory that is reserved for `circuits`, and for the circuits of `streams`.
     memory: Reservation,
-    /// The circuits of large fleets that wait for a sampled success before they open, and whether
-    /// their shares are raised for that.
+    /// The waiting circuits of large fleets. A sampled success would keep such a circuit closed.
+    /// The value says whether its share is raised, so that a success is sampled sooner.
     waiting: HashMap<CircuitName, bool>,
-    /// The strained windows of calls, and when to check them again. See [`call_window`].
+    /// The strained circuits, and when to check again whether they still are.
     strained: HashMap<CircuitName, Instant>,
     /// The circuits that shed calls, with what their streams were told.
     shedding: HashMap<CircuitName, Admitted>,
-    /// When the views of the circuits that shed calls get their next lease. See
-    /// [`SHEDDING_LEASE_MS`].
+    /// When the streams of the circuits that shed calls next get a fresh view. The Rust client of
+    /// version 0.7.0 stops shedding by itself unless its view is renewed. [`SHEDDING_LEASE_MS`] is
+    /// the longest interval of these renewals.
     renews_at: Instant,
-    /// The streams and circuit indexes whose views have a suspension. A suspension ends without an
-    /// event.
+    /// The views that have a suspension, each as a stream and the position of the circuit in it.
+    /// The end of a suspension has no event, so each tick marks these views again.
     suspended: HashSet<(StreamId, usize)>,
-    /// The circuits whose feeds have got a view since the last tick.
+    /// The circuits whose feeds keep a view for reuse. Each tick drops these views.
     with_view: HashSet<Arc<CircuitName>>,
-    /// Counts the changes that concern all circuits. A stream whose own epoch differs marks all its
+    /// The *epoch* counts the changes that concern all circuits, such as a new default policy. Each
+    /// stream remembers the epoch that it has seen. If that differs, the stream marks all its
     /// circuits.
     epoch: u32,
-    /// The streams that are not woken for the last epoch yet.
+    /// The streams that the node must still wake because the epoch has changed.
     unrefreshed: Vec<StreamId>,
     next_id: StreamId,
-    /// The marks include the events up to this revision.
+    /// The revision of the last event that was read.
     position: u64,
-    /// The marks include the observations before this position.
+    /// The position of the first observation that was not read yet.
     observed: u64,
     has_quorum: bool,
-    /// Whether new events have a failure, or change what a client must do. Delayed reports then
-    /// [hurry](crate::Group::hurry).
+    /// Whether new events have a failure, or change what a client must do. The node then [sends
+    /// on](crate::Group::hurry) the reports that it has delayed, because a decision may need them.
     has_trouble: bool,
 }
 
@@ -132,7 +156,8 @@ pub(crate) struct Feeds {
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) views: Vec<v1::CircuitView>,
-    /// The revision that all views include. `None`: more follow, or there is no quorum.
+    /// With these views, the client is up to date until this revision. `None`: more views follow,
+    /// or the node has no quorum.
     pub(crate) complete_at: Option<u64>,
     pub(crate) has_quorum: bool,
     /// Whether the message must have the default policy of the cluster.
@@ -169,7 +194,8 @@ impl Feeds {
         }
     }
 
-    /// Adds a stream, with all its circuits marked. Also returns their shared names.
+    /// Adds a stream, with all its circuits marked. Returns its id, and the names of its circuits.
+    /// All streams point to one copy of each name.
     ///
     /// # Errors
     /// [`MemoryFull`]. Nothing is added then.
@@ -182,7 +208,7 @@ impl Feeds {
         wake: Waker,
         now: Instant,
     ) -> Result<(StreamId, Vec<Arc<CircuitName>>), MemoryFull> {
-        // A feed knows one index of each stream.
+        // A feed stores one position for each stream, so a stream must not list a circuit twice.
         let mut distinct = HashSet::with_capacity(wanted.len());
         wanted.retain(|wanted| distinct.insert(wanted.name.clone()));
         let unwatched = wanted
@@ -256,12 +282,12 @@ impl Feeds {
         self.clients.crowd(self.streams.len(), self.watched)
     }
 
-    /// The limit for all sampling rates during a flood of samples.
+    /// The cap on all shares during a flood.
     pub(crate) fn flood_share(&self) -> f64 {
         self.shares.flood_share
     }
 
-    /// Whether a circuit is calm and not adaptive.
+    /// Whether any circuit is calm and not adaptive.
     pub(crate) fn has_calm(&self) -> bool {
         self.calm.has_plain()
     }
@@ -279,7 +305,8 @@ impl Feeds {
         let (mut has_new_policies, mut has_lost_events) = (false, false);
         while self.position < newest && !self.streams.is_empty() {
             let page = replica.read(|machine| machine.events_after(self.position, EVENT_PAGE));
-            // A snapshot or a large entry has replaced the events.
+            // The next events are no longer stored. The node has installed a snapshot, or one log
+            // entry has caused more events than the state keeps.
             let Some(page) = page.ok().filter(|page| !page.is_empty()) else {
                 has_lost_events = true;
                 break;
@@ -296,7 +323,7 @@ impl Feeds {
             }
         }
         self.position = self.position.max(newest);
-        // Most decisions about what a circuit admits have no event.
+        // Most decisions about how many calls a circuit admits have no event, only an observation.
         replica.read(|machine| {
             let observations = machine.observations();
             let new = observations.since(std::mem::replace(&mut self.observed, observations.end()));
@@ -310,7 +337,8 @@ impl Feeds {
             (self.has_trouble, self.calm) = (true, Calm::default());
             self.forget_views();
             self.unrefreshed = self.streams.keys().copied().collect();
-            // A lost event can be an opening.
+            // An event that the node has missed can be an opening, so then all streams wake at
+            // once.
             self.refresh(if has_lost_events { usize::MAX } else { REFRESH_PAGE });
         }
         for (name, news) in changed {
@@ -358,9 +386,14 @@ impl Feeds {
         std::mem::take(&mut self.has_trouble)
     }
 
-    /// Whether a batch is [quiet](crate::group), so that the node can delay it for longer. Its
-    /// circuits must have large fleets and no run, and it must have no slow call. A client sends
-    /// one batch at a time, so its views must also ask for no early report but that of a sample.
+    /// Whether a batch is [*quiet*](crate::group): no decision depends on it, so the node can delay
+    /// it for longer. That needs three things:
+    ///
+    /// - Each of its circuits has a large fleet and no run.
+    /// - It has no slow call.
+    /// - Its client has a stream, and none of its views asks for an immediate report of anything
+    ///   but samples. A client sends one batch at a time, so a delayed batch would hold such a
+    ///   report up.
     pub(crate) fn is_quiet(&self, instance: &str, batch: &ReportBatch) -> bool {
         let ids = ClientId::of_report(instance, batch).map_or(&[][..], |id| self.clients.streams_of(id));
         let watched = ids.iter().filter_map(|id| self.streams.get(id));
@@ -391,8 +424,7 @@ impl Feeds {
         }
     }
 
-    /// Counts a window of calls as strained for [`STRAIN_TIME`], and asks its clients for frequent
-    /// reports.
+    /// Counts a circuit as strained for [`STRAIN_TIME`], and asks its clients for frequent reports.
     fn strain(&mut self, name: &CircuitName, now: Instant) {
         if let Some(feed) = self.circuits.get_mut(name) {
             self.strained.insert(name.clone(), now + STRAIN_TIME);
@@ -400,7 +432,7 @@ impl Feeds {
         }
     }
 
-    /// Drops the views that feeds keep for sharing.
+    /// Drops the views that feeds keep for reuse.
     fn forget_views(&mut self) {
         for name in self.with_view.drain() {
             if let Some(feed) = self.circuits.get_mut(&name) {
@@ -414,9 +446,11 @@ impl Feeds {
         !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.calm.needs_fast_tick()
     }
 
-    /// Raises the shares of the circuits that have waited for a sampled success for too long, and
-    /// lowers them afterwards. Wakes the next streams after a change of all policies, or after the
-    /// end of a calm.
+    /// Does the work that cannot wait for the next tick:
+    ///
+    /// - It wakes the next streams after a change of all policies, or after the end of a calm.
+    /// - It raises the share of each circuit that has been waiting for 100 ms, so that a success is
+    ///   sampled sooner. It lowers that share again when the wait is over.
     pub(crate) fn fast_tick(&mut self, replica: &impl LocalState) {
         self.refresh(REFRESH_PAGE);
         self.calm.fast_tick(&mut self.circuits, &mut self.streams);
@@ -480,7 +514,8 @@ impl Feeds {
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
                 (feed.is_adaptive, feed.can_be_calm) = (view.is_adaptive, view.can_be_calm);
                 if view.admitted() != Admitted::ALL {
-                    // If the circuit has changed meanwhile, its events still follow.
+                    // An existing entry stays. If the circuit has changed since, `read_events`
+                    // finds the difference, and marks all streams.
                     self.shedding.entry((**name).clone()).or_insert(view.admitted());
                 }
                 view
@@ -512,15 +547,16 @@ impl Feeds {
         }
     }
 
-    /// Learns from a report how many calls its circuits get, and adapts their shares. `max_share`:
-    /// the cap on all shares that the response to the report has.
+    /// Learns from a report how many calls its circuits get, and adapts their shares. `max_share`
+    /// is the cap on all shares, which the client gets in the response to this report.
     ///
-    /// It also counts the client, ends a calm at a failure, and corrects the items before they
-    /// enter the log:
+    /// This method also counts the client, ends a calm at a failure, and corrects the items before
+    /// they enter the Raft log:
     ///
-    /// - An item of an adaptive circuit gets `calls_per_pick`, the calls for which each sample
-    ///   stands, unless its client has stated that.
-    /// - Samples that would mislead the rules are taken out.
+    /// - An item of an adaptive circuit gets `calls_per_pick`, unless its client has stated that.
+    ///   It says for how many calls each sample stands. *Pick* is an older word for a sample.
+    /// - Two kinds of calls are removed from the samples: old calls of a client that has just lost
+    ///   its node, and failures that a client has sampled although the circuit was calm.
     pub(crate) fn count_calls(
         &mut self,
         replica: &impl LocalState,
@@ -530,7 +566,8 @@ impl Feeds {
         now: Instant,
     ) {
         let client = ClientId::of_report(instance, batch);
-        // A process that ends after one batch sends no regular reports, and needs no pace.
+        // A client counts from its second batch on. A process that ends after one batch causes no
+        // lasting load. `is_deciding` says that the sender is a client that obeys views.
         let is_regular = batch.is_deciding && batch.session.is_none_or(|session| session.sequence > 1);
         let regular = client.filter(|_| is_regular);
         let has_moved = client.is_some_and(|client| self.clients.on_report(client, is_regular, now));
@@ -538,7 +575,8 @@ impl Feeds {
         for item in &mut batch.items {
             let name = &item.name;
             let mut feed = self.circuits.get_mut(name);
-            // Trouble ends the calm before the commit: in an outage, each millisecond costs calls.
+            // A failure or a rise of the latency ends the calm now, before Raft has stored the
+            // report. In an outage, more calls fail with each millisecond.
             if let Some(feed) = &mut feed
                 && ((feed.is_adaptive && feed.latency.count(item)) || item.summary.failures > 0)
             {
@@ -558,7 +596,8 @@ impl Feeds {
             if !is_sampled || !(self.shares.has(name) || is_registered(replica, name)) {
                 continue;
             }
-            // `None`: the circuit is not adaptive.
+            // The fraction of its calls that the circuit admits. `None`: the circuit is not
+            // adaptive.
             let admitted = match &feed {
                 Some(feed) => feed
                     .is_adaptive
@@ -575,9 +614,11 @@ impl Feeds {
                 .map(|((watcher, _), (share, factor))| (share.min(watcher.max_share), factor));
             let share = of_stream.map_or(current_share(&self.shares).min(max_share), |(share, _)| share);
             let streams = feed.as_ref().map_or(0, |feed| feed.streams.len());
-            // The samples of a client that has lost its node are seconds old. Successes from before
-            // an outage would keep ending its run, so the samples of the other clients decide.
-            // Those can all be sick, and only an adaptive circuit ends a wrong stop at once.
+            // The samples of a client that has lost its node are seconds old. Its successes from
+            // before an outage would keep ending the run of that outage. So only the samples of the
+            // other clients count. If those clients happen to be the only ones that fail, the fleet
+            // is stopped wrongly. Only an adaptive circuit corrects that at once, so only it takes
+            // this risk.
             let is_outdated = has_moved
                 && admitted.is_some()
                 && item.permit.is_none()
@@ -593,8 +634,8 @@ impl Feeds {
                     _ if is_calm || admitted.is_some_and(|admitted| admitted < 1.0) => {
                         self.shares.wanted_calls(item, now)
                     }
-                    // The client had the view of a calm circuit, so its failure brings the calls of
-                    // a long time.
+                    // The client has sampled nothing during the calm. So its item sums up a long
+                    // time, and says nothing about the current calls a second.
                     _ if was_told_calm && admitted.is_none() => 0.0,
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
@@ -604,7 +645,9 @@ impl Feeds {
                 syncing: regular.filter(|_| stream.is_none()),
             };
             let has_changed = self.shares.count(name, &reported, now);
-            // Sending the new share costs less than the reports until the next heartbeat.
+            // Wake the stream if its client samples over twice as much as it should, or does not
+            // know of the calm yet. One view costs less than the needless samples until the next
+            // heartbeat.
             if let Some(((watcher, _), (share, _))) = stream.zip(samples)
                 && (2.0 * current_share(&self.shares) < share || (is_calm && !was_told_calm))
             {
@@ -632,9 +675,13 @@ impl Feeds {
         }
     }
 
-    /// Adapts the shares to the rates of calls, looks for calm circuits and for suspensions and
-    /// strains that have ended, and frees the views. `keep`: how long a client without a stream
-    /// counts after a report. `is_stalled`: see [`Shares::tick`].
+    /// Does the periodic work. It adapts the shares to the calls a second, and begins and ends
+    /// calms. It checks whether suspensions and strains have ended, and drops the views that were
+    /// kept for reuse.
+    ///
+    /// `keep` is how long a client without a stream still counts after its last report.
+    /// `is_stalled` says that the cluster answers slowly or not at all. Clients then report fewer
+    /// calls than they make, so no share may rise.
     pub(crate) fn tick(&mut self, replica: &impl LocalState, keep: Duration, is_stalled: bool, now: Instant) {
         self.forget_views();
         for (id, index) in self.suspended.drain() {
@@ -690,8 +737,8 @@ impl Feeds {
         }
     }
 
-    /// The context of a view for a client without a stream. Such a client always samples, because
-    /// the node cannot tell it that a run has begun and that its next success matters.
+    /// What this node adds to the view for a client without a stream. Such a client always samples,
+    /// because the node cannot tell it that a run has begun and that its next success matters.
     pub(crate) fn context_without_stream(&self, replica: &impl LocalState, name: &CircuitName) -> Context {
         let sampling = self.shares.sampling(name);
         Context {
@@ -706,12 +753,14 @@ impl Feeds {
     }
 }
 
-/// Whether a view that was built for another stream is good for the stream that has `known`.
+/// Whether a stream can reuse a view that was built for another stream. `known` says which view the
+/// stream's client has. A view is reused if it is fresh, or if the client has it already and no
+/// client is suspended.
 fn can_share(view: &View, known: &Known, now: Instant) -> bool {
     (known.has(view) && !view.has_suspended_clients) || now < view.built_at + VIEW_LIFETIME
 }
 
-/// Notes that a feed keeps its view for sharing. Returns false if too many other feeds keep theirs.
+/// Notes that a feed keeps its view for reuse. Returns false if too many other feeds keep theirs.
 fn keep_view(with_view: &mut HashSet<Arc<CircuitName>>, name: &Arc<CircuitName>) -> bool {
     if with_view.len() >= MAX_SHARED_VIEWS {
         return with_view.contains(name);
@@ -733,7 +782,8 @@ fn on_new_load(
     }
 }
 
-/// Whether a circuit has waited for a sampled success for too long. `None`: it does not wait.
+/// Whether a waiting circuit has waited for so long that its share must be raised. `None`: the
+/// circuit is not waiting.
 fn raises_share(replica: &impl LocalState, name: &CircuitName) -> Option<bool> {
     let since = replica.read(|machine| machine.waits_since(name))?;
     Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)

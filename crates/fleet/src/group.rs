@@ -1,19 +1,20 @@
 //! Delays the reports of clients for a moment, so that many share one entry of the Raft log.
 //!
 //! Each log entry costs a write to the disks of a majority. A node that gets 300 reports a second
-//! would need up to 300 entries. If each report waits for up to 100 ms, about ten entries are
-//! enough. The reports that wait together are a [`Group`]. [`crate::pace`] chooses their delay, and
-//! the node's report queue *proposes* the group, which means that it hands the group to Raft.
+//! would need up to 300 entries a second. If each report waits for up to 100 ms, about ten entries
+//! are enough. The reports that wait together are a [`Group`]. [`crate::pace`] chooses their delay.
+//! When it is over, the node *proposes* the group, which means that it hands the group to Raft.
 //!
-//! An *urgent* report cannot wait, for example because its failure may open a circuit. It takes the
-//! delayed reports along, and follows them. The order matters for [samples](crate::sampling), the
-//! random calls that count for failures in a row: if sampled failures overtook sampled successes,
-//! they would look consecutive.
+//! An *urgent* report cannot wait, for example because its failure may open a circuit. It joins the
+//! end of the group, and the node proposes the whole group at once. So the reports keep their
+//! order. That order matters for [*samples*](crate::sampling), the randomly chosen calls from which
+//! the cluster counts failures in a row. If sampled failures overtook sampled successes, the
+//! failures would seem to be in a row.
 //!
-//! A *quiet* report comes from a large fleet in which nothing is failing, so no decision waits for
-//! it. Each quiet report restarts the delay of its group, up to 250 ms in all. That loses no time:
-//! while reports keep coming, a failure would come just as soon, and take the group along. When any
-//! node has counted a failure, [`Group::hurry`] ends that extra time.
+//! A *quiet* report comes from a large fleet in which nothing is failing, so no decision depends on
+//! it. Each quiet report restarts the delay of its group, up to 250 ms in all. This *extra time*
+//! does not delay an opening. A failure on this node is urgent, and takes the group along. After a
+//! failure on another node, [`Group::hurry`] ends the extra time.
 
 use std::time::Duration;
 
@@ -24,34 +25,36 @@ use brama_core::command::{ReportBatch, ReportItem};
 
 use crate::pace::MAX_DELAY;
 
-/// The size of a group, in bytes, from which its reports are proposed at once.
+/// A group is proposed at once when its reports have this many bytes.
 const MAX_GROUP_BYTES: usize = 128 * 1024;
-/// The longest delay of a quiet report. Its client sends nothing else meanwhile.
+/// The longest delay of a quiet report. It must be short, because a client sends its next report
+/// only after the answer to this one.
 pub(crate) const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
-/// The number of reports from which a group gets no extra time. In an outage, the answers to its
-/// reports would delay the opening.
+/// A group with this many reports gets no extra time. If an outage began, the node would have to
+/// answer all these reports first, and that would delay the opening.
 const MAX_QUIET_REPORTS: usize = 20;
 
-/// What a request says about its batch, which is the outcomes that it reports.
+/// What a request says about its *batch*, which is the list of outcomes in a report.
 pub struct BatchOptions {
     /// Whether the batch may wait for others.
     pub can_wait: bool,
     /// The size of the request, in bytes.
     pub bytes: usize,
-    /// The token of the caller.
+    /// The access token with which the request was sent.
     pub token: Option<TokenId>,
-    /// When the caller gives up.
+    /// When the sender of the request stops waiting for the answer.
     pub deadline: Instant,
 }
 
-/// What a report can change.
+/// How important a report is, judging by what it can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
     /// The report changes totals and rates. An overloaded node refuses such reports first.
     Regular,
-    /// The report has sampled successes, which can end a run of failures.
+    /// The report has sampled successes, which can end a series of failures in a row.
     Sampled,
-    /// The report can cause a transition, or a caller waits for it.
+    /// The report can change the state of a circuit, or its sender cannot wait for the answer for
+    /// long.
     Urgent,
 }
 
@@ -82,7 +85,7 @@ pub struct Report {
     pub priority: Priority,
     /// How long the report waits for others, unless it is urgent.
     pub delay: Duration,
-    /// Whether the report comes from a healthy fleet, and so can wait for longer than `delay`.
+    /// Whether the report is quiet, and so can wait for longer than `delay`.
     pub is_quiet: bool,
 }
 
@@ -92,7 +95,8 @@ pub struct Queued<C> {
     pub report: Report,
     /// Who gets the answer.
     pub caller: C,
-    /// When the report arrived, plus the time for which it was delayed on purpose.
+    /// When the report arrived, plus the time for which it was delayed on purpose. Any later time
+    /// counts as latency of the cluster.
     pub due_at: Instant,
 }
 
@@ -100,9 +104,9 @@ pub struct Queued<C> {
 pub struct Group<C> {
     reports: Vec<Queued<C>>,
     bytes: usize,
-    /// When the group is proposed, unless its reports are quiet.
+    /// When the delay of the group ends without any extra time.
     due_at: Instant,
-    /// The latest time at which the group is proposed. Once the group has to hurry, this is
+    /// The limit for `proposes_at`, including the extra time. After [`Group::hurry`], this is
     /// `due_at` or earlier.
     latest_at: Instant,
     /// When the group is proposed if nothing else happens.
@@ -125,8 +129,8 @@ impl<C> Group<C> {
     pub fn add(&mut self, queued: Queued<C>, now: Instant) {
         let report = &queued.report;
         self.bytes += report.options.bytes;
-        // A report for calm circuits, on which nothing fails, has a delay above `MAX_DELAY`. A
-        // later report with a sample must not inherit that.
+        // The first report can have a delay above `MAX_DELAY`, if nothing has failed on its
+        // circuits for a while. A later report with a shorter delay then brings `due_at` forward.
         if self
             .reports
             .first()
@@ -146,8 +150,9 @@ impl<C> Group<C> {
         }
     }
 
-    /// Returns the reports, with the delay that each got on purpose added to its `due_at`. The time
-    /// after `proposes_at` does not count: the node was then too busy to propose.
+    /// Returns the reports, and moves the `due_at` of each to the end of its intended delay. That
+    /// delay ends at `proposes_at`. If `now` is later, the node was too busy to propose in time,
+    /// and that further wait was not intended.
     pub fn into_reports(mut self, now: Instant) -> Vec<Queued<C>> {
         let held_until = self.proposes_at.min(now);
         for queued in &mut self.reports {

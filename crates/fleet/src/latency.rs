@@ -1,16 +1,25 @@
 //! Notices when the calls of an adaptive circuit become slower.
 //!
-//! While nothing fails, a circuit is [calm](crate::calm): its clients report only a quarter of the
-//! usual [samples](crate::sampling), the random calls that they send at once. But an overload
-//! begins with slower calls, and not with failures. The controller (`brama-control`) limits calls
-//! when they take about half of their timeout, and it needs all samples by then. So a rise of the
-//! latency ends the calm.
+//! The clients of an adaptive circuit report some randomly chosen calls at once. These calls are
+//! the [*samples*](crate::sampling). If no call has failed for a while, the circuit becomes
+//! [*calm*](crate::calm), and its clients send only a quarter of the usual samples. But an overload
+//! begins with slower calls, and not with failures. The cluster limits calls when they take about
+//! half of their timeout, and it needs all samples by then. So a rise of the latency ends the calm.
 //!
-//! Each report states how long its client's last success took. This module compares a short average
-//! of these times with a long one. For example, calls usually take 20 ms. Without a timeout, more
-//! than 30 ms is a rise. With a timeout of 1 s, only more than 125 ms is one.
+//! Each report states how long its client's last success took. This module keeps two averages of
+//! these times: the *recent* latency over about 5 reports, and the *usual* latency over about
+//! 1,000. The latency has *risen* if the recent latency is above a *threshold*:
 //!
-//! In doubt it finds a rise, because a wrong one costs only some samples.
+//! 1. The threshold is 1.5 times the usual latency, and at least 2 ms.
+//! 2. If the calls have a timeout, the threshold is then moved into the range from an eighth to a
+//!    quarter of that timeout.
+//!
+//! For example, calls usually take 20 ms. Without a timeout, the threshold is 1.5 * 20 = 30 ms.
+//! With a timeout of 1,000 ms, the range is 125 to 250 ms, so the threshold moves from 30 to
+//! 125 ms.
+//!
+//! If a client does not state how long its success took, this module assumes a rise. A false alarm
+//! costs only some additional samples.
 
 use brama_core::command::ReportItem;
 
@@ -18,21 +27,26 @@ use brama_core::command::ReportItem;
 const RECENT_REPORTS: f64 = 5.0;
 /// The number of reports in the moving average of the usual latency.
 const USUAL_REPORTS: f64 = 1000.0;
-/// The number of reports from which the usual latency is known.
+/// The usual latency counts as known after this many reports.
 const KNOWN_REPORTS: f64 = 100.0;
-/// The latency has risen if `recent > max(RISEN * usual, JITTER_US)`.
+/// The threshold as a multiple of the usual latency, in step 1 above.
 const RISEN: f64 = 1.5;
-/// What a busy host adds to any call, in microseconds.
+/// The lowest threshold in step 1 above, in microseconds. A busy host can add this much to any
+/// call.
 const JITTER_US: f64 = 2000.0;
-/// With a timeout, the threshold of a rise is between these parts of it. So noise far below the
-/// timeout is no rise, and a slow growth towards the timeout is one.
+/// The lowest and the highest threshold in step 2 above, as fractions of the timeout. The lowest
+/// one ignores changes far below the timeout, which are harmless. The highest one catches a latency
+/// that grows so slowly that the usual latency grows with it.
 const OF_TIMEOUT: (f64, f64) = (0.125, 0.25);
 
-/// The times of the successes that this node's clients state, in microseconds.
+/// How long the successful calls of one circuit take, as this node's clients report it.
 #[derive(Debug, Default)]
 pub(crate) struct Latency {
+    /// The recent latency, in microseconds.
     recent: f64,
+    /// The usual latency, in microseconds.
     usual: f64,
+    /// The number of reports so far, up to [`USUAL_REPORTS`].
     reports: f64,
 }
 
@@ -42,9 +56,12 @@ impl Latency {
         self.reports >= KNOWN_REPORTS
     }
 
-    /// Adds the time that a report item states, whether its success was sampled or not. Returns
-    /// whether the latency may have risen. That is always so if the client states no time. An item
-    /// without a success, or of a client that does not sample, is left out.
+    /// Adds the duration that `item` states to both averages. An *item* is the part of a report for
+    /// one circuit.
+    ///
+    /// Returns true if the latency has risen, or if the item has a success but states no duration.
+    /// An item is ignored, and the result is false, if it has no success or if its client takes no
+    /// samples at all.
     pub(crate) fn count(&mut self, item: &ReportItem) -> bool {
         if item.summary.successes == 0 || item.sampled().is_none() {
             return false;
@@ -56,7 +73,8 @@ impl Latency {
         let mut threshold = (RISEN * self.usual).max(JITTER_US);
         self.reports = (self.reports + 1.0).min(USUAL_REPORTS);
         self.recent += (took - self.recent) / RECENT_REPORTS;
-        // One wrong time must not hide later rises.
+        // One very long duration must not lift the usual latency so far that later rises stay below
+        // the threshold. So it counts as at most five times the threshold.
         self.usual += (took.min(RECENT_REPORTS * threshold) - self.usual) / self.reports;
         if timeout > 0.0 {
             threshold = threshold.clamp(OF_TIMEOUT.0 * timeout, OF_TIMEOUT.1 * timeout);

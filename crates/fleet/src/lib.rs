@@ -3,30 +3,37 @@
 //! A client decides about each call from memory, so it must learn of an opening within
 //! milliseconds. The cluster must learn of failures just as fast. Yet a node can have thousands of
 //! clients, and cannot take a request for each call. With 500 clients that make 100 calls a second
-//! each, that would be 50,000 requests a second. This crate asks those clients for about 30 sampled
-//! calls a second, and for a summary of their other calls every 20 s.
-//!
-//! ```text
-//!  Sync ──► report queue ──► Raft ──► events ──► feeds ──► views ──► Watch
-//!    └────► rates of calls and requests ──► pace, shares ─────┘
-//! ```
+//! each, that would be 50,000 requests a second. So this crate asks those clients to report only
+//! about 30 randomly chosen calls a second at once, all clients together. Each client sums up its
+//! other calls, and reports the sums every 20 s.
 //!
 //! # Terms
 //!
 //! | term | meaning | module |
 //! | --- | --- | --- |
 //! | report | outcomes of calls, which a client sends in a `Sync` request | `group` |
-//! | view | what a client must do with one circuit: admit or reject, and when to report | `view` |
-//! | stream | a `Watch` request that stays open, and gets each new view | `stream` |
-//! | feed | one circuit with the streams that watch it | `feed`, `feeds` |
-//! | pace | the intervals that a node asks of all its clients | `pace` |
+//! | event | the record of a change of a circuit, such as a failure or an opening | `feed` |
+//! | view | a message that tells a client whether to admit calls, and when to report | `view` |
+//! | stream | a client's `Watch` request, which stays open and gets each new view | `stream` |
+//! | feed | the list of the streams that want the views of one circuit | `feed`, `feeds` |
+//! | pace | the intervals that a node sets for its clients, such as that of reports | `pace` |
 //! | run | failures in a row. A long enough run opens a circuit | `sampling` |
 //! | sample | a random call that is reported at once, and counts for the run | `sampling` |
-//! | share | the probability with which a client samples a call | `shares` |
-//! | calm | a circuit without recent failures, which needs few samples or none | `calm` |
+//! | share | the probability with which a client chooses a call as a sample | `shares` |
+//! | calm | said of a circuit without recent failures. It needs few samples or none | `calm` |
 //!
-//! Nothing here is replicated: each node paces its own clients. Start with [`FleetLogic`]. The
-//! messages are specified in docs/internals/protocol.md.
+//! # From a report to a view
+//!
+//! 1. A client sends a report. The node can delay it for a moment, to collect several reports.
+//! 2. The node measures the traffic from the report. More traffic leads to a slower pace and to
+//!    lower shares.
+//! 3. Raft replicates the report. Every node applies it to its copy of the circuit, and that causes
+//!    events.
+//! 4. For each event, the node looks up the feed of the circuit. The streams in the feed send a new
+//!    view to those clients that need one.
+//!
+//! The data of this crate is not replicated: each node sets the pace of its own clients. Start with
+//! [`FleetLogic`]. The messages are specified in docs/internals/protocol.md.
 
 mod admitted;
 mod call_rate;
@@ -54,18 +61,22 @@ pub use self::memory::{MemoryFull, Reservation};
 pub use self::stream::{Stream, StreamOptions};
 pub use self::view::Wanted;
 
-/// A fleet is small if a node has at most this many of its clients. In a small fleet, every call
-/// counts for consecutive failures, and the node notifies each client of a failure.
+/// The fleet of a circuit is *small* if at most this many clients use the circuit on this node. In
+/// a small fleet, every call counts for the run, and the node notifies each client of a failure. In
+/// a larger fleet, only the samples count.
 const SMALL_FLEET: usize = 8;
-/// With up to this many streams of a circuit, sending a view to all of them is cheap. So even a
-/// change that could wait goes to all at once.
+/// With up to this many streams of a circuit, sending a view to all of them is cheap. So the node
+/// sends each new view at once, even if the change is not urgent.
 const CHEAP_STREAMS: usize = 64;
-/// From this many streams of a circuit on, a node saves samples and views. The regular reports of
-/// so many clients reach the 25 a second that a node wants. So they still show a change within tens
-/// of milliseconds.
+/// From this many streams of a circuit on, a node reduces its messages in two ways. It changes the
+/// share less often, so it sends fewer views. And it lets an adaptive circuit become calm, so it
+/// gets fewer samples.
+///
+/// Fewer samples are safe with so many clients. Together they still send about 25 reports with sums
+/// a second, which is one in 40 ms. So the node soon notices if calls become slower.
 const SAVING_STREAMS: usize = 25;
-/// The time between two calls of [`FleetLogic::tick`], which updates the shares.
+/// How often the node must run [`FleetLogic::tick`], which updates the shares.
 pub const TICK: Duration = Duration::from_millis(250);
-/// The time between two calls of [`FleetLogic::fast_tick`], which does the work that cannot wait
-/// for a tick.
+/// How often the node must run [`FleetLogic::fast_tick`], which does the work that cannot wait for
+/// the next [`TICK`].
 pub const FAST_TICK: Duration = Duration::from_millis(20);

@@ -1,22 +1,37 @@
 //! The entry point of this crate: [`FleetLogic`] has all that one node decides for its clients.
 //!
-//! A client admits or rejects calls by a [view](crate::view) of each circuit, and reports their
-//! outcomes in batches. The node must answer three questions for it:
+//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
+//! admit them, and when to report their outcomes. A client sends these outcomes in *reports*, and
+//! the outcomes of one report are its *batch*. The node must answer three questions for each
+//! client:
 //!
-//! - **Which view does it need?** [`FleetLogic::view`] answers for one request, and
-//!   [`crate::stream`] for a *stream*, a connection that stays open. The [feeds](crate::feeds) know
-//!   which stream watches which circuit.
-//! - **How often may it report?** The [pace](crate::pace) has the intervals. The
-//!   [shares](crate::shares) say which part of its calls it reports at once.
-//! - **How long can its report wait**, so that several share a log entry? [`FleetLogic::on_batch`]
-//!   decides that.
+//! - **Which view does the client need?** [`FleetLogic::view`] answers that for a single request.
+//!   [`crate::stream`] answers it for a *stream*, a request that stays open and gets each new view.
+//!   The [*feeds*](crate::feeds) are the lists of the streams that watch each circuit.
+//! - **How often may the client report?** The [*pace*](crate::pace) is the set of intervals that
+//!   the node gives its clients. A client also reports some randomly chosen calls at once, the
+//!   *samples*. The [*share*](crate::shares) of a circuit is the probability of that choice.
+//! - **How long can its report wait?** The node delays reports, so that several fit into one entry
+//!   of the Raft log. [`FleetLogic::on_batch`] chooses the delay.
 //!
 //! For example, a client reports the failure that opens a circuit. The node calls `on_batch`, which
-//! finds the report urgent, and passes it to Raft. When the entry is applied, every node calls
-//! [`FleetLogic::on_applied`]. That wakes the circuit's streams, and each sends the new view.
+//! gives the report no delay, and passes the report to Raft. When the entry is applied, every node
+//! calls [`FleetLogic::on_applied`]. That wakes the circuit's streams, and each sends the new view.
 //!
 //! The logic has no tasks, and gets the time from its caller. So a node runs it in real time, and
 //! `bench/outages` in simulated time.
+//!
+//! # Terms
+//!
+//! - A node has a *quorum* while it is in contact with a majority of the cluster. Without one, its
+//!   state can be outdated, and its streams send no views.
+//! - The *leader* is the node that the cluster has elected to write its replicated log.
+//! - A *session* is the random id under which a client sends its reports.
+//! - A *permit* is the cluster's permission for one probe of a half-open circuit.
+//! - A *revision* numbers the recorded changes of the replicated state, and so says how new a state
+//!   is.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -43,11 +58,12 @@ pub trait LocalState {
     fn now(&self) -> ClusterTime;
 }
 
-/// The pace, the shares and the views of the deciding clients of one node.
+/// The pace, the shares and the views for the clients of one node.
 pub struct FleetLogic<S> {
     /// This node's copy of the replicated state.
     pub(crate) replica: S,
-    /// The watched circuits and their streams. Locked before `pace` and the state machine.
+    /// The watched circuits and their streams. Take this lock before those of `pace` and of the
+    /// state machine.
     pub(crate) feeds: Mutex<Feeds>,
     pub(crate) pace: Mutex<Pace>,
     pub(crate) memory: MemoryLimit,
@@ -57,8 +73,10 @@ pub struct FleetLogic<S> {
 }
 
 impl<S: LocalState> FleetLogic<S> {
-    /// Begins without a quorum. `max_watch_bytes`: the memory of all streams together. `hurry` is
-    /// woken when the delayed reports need [`Group::hurry`](crate::Group::hurry).
+    /// Creates the logic of a node, which has no quorum at first. `replica` is the node's copy of
+    /// the replicated state. `max_watch_bytes` limits the memory of all streams together. `hurry`
+    /// is woken when a failure or another change means that the delayed reports should go soon. The
+    /// node must then call [`Group::hurry`](crate::Group::hurry).
     pub fn new(replica: S, max_watch_bytes: u64, hurry: Waker, now: Instant) -> Self {
         let memory = MemoryLimit::new(max_watch_bytes);
         Self {
@@ -79,12 +97,13 @@ impl<S: LocalState> FleetLogic<S> {
     /// Tells the streams that this node has a quorum.
     pub fn on_quorum(&self, now: Instant) {
         let mut feeds = self.feeds.lock();
-        // The first message has the views that have changed meanwhile.
+        // Read the changes first, so that each stream's next message has the views that changed
+        // while the quorum was lost.
         feeds.read_events(&self.replica, now);
         feeds.set_quorum(true);
     }
 
-    /// Adapts the shares. Call this method after each [`TICK`](crate::TICK).
+    /// Adapts the shares to the traffic. Call this method at intervals of [`TICK`](crate::TICK).
     pub fn tick(&self, has_quorum: bool, now: Instant) {
         let (keep, is_slow) = {
             let pace = self.pace.lock();
@@ -98,14 +117,14 @@ impl<S: LocalState> FleetLogic<S> {
         self.feeds.lock().needs_fast_tick()
     }
 
-    /// Does the work that cannot wait for a tick. Call this method after each
-    /// [`FAST_TICK`](crate::FAST_TICK).
+    /// Does the work that cannot wait for the next [`FleetLogic::tick`]. Call this method at
+    /// intervals of [`FAST_TICK`](crate::FAST_TICK).
     pub fn fast_tick(&self) {
         self.feeds.lock().fast_tick(&self.replica);
     }
 
-    /// Changes the feeds. Afterwards it gives the pace the new number of clients. If the feeds have
-    /// seen a failure or a changed view, it also lets the delayed reports hurry.
+    /// Runs `change` on the feeds, and then gives the pace the new number of clients. If the feeds
+    /// have seen a failure or a changed view, this method also wakes `hurry`.
     pub(crate) fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
         let mut feeds = self.feeds.lock();
         let result = change(&mut feeds);
@@ -133,8 +152,8 @@ impl<S: LocalState> FleetLogic<S> {
             let is_quiet = options.can_wait && feeds.is_quiet(instance, &batch);
             (is_quiet, is_quiet && feeds.is_calm(&batch))
         });
-        // In a long run of failures, unsampled failures count too. From feature level 8 on, the
-        // state machine sees to that.
+        // After 20 failures in a row, the failures that were not sampled count for that series too.
+        // From feature level 8 on, the state machine adds them. Below it, the node must.
         if !self.replica.read(Machine::feature_level).has_fleet_rules() {
             self.replica
                 .read(|machine| machine.extend_certain_runs(&mut batch.items));
@@ -189,12 +208,18 @@ impl<S: LocalState> FleetLogic<S> {
         self.pace.lock().message(now)
     }
 
-    /// Refuses a permit for a probe by the local state, and also returns the revision of that
-    /// state. `None`: the request must go to the leader.
+    /// Refuses a client's request for a permit without asking the leader, if this node's own state
+    /// allows that. Returns the refusal and the revision of that state. `None`: the request must go
+    /// to the leader.
     ///
-    /// A half-open circuit usually allows one probe, and all other clients ask in vain. So the node
-    /// refuses by itself if the fleet is large, or if this client must let healthier ones probe
-    /// first. It never refuses the repeated request for a permit that was granted.
+    /// A half-open circuit usually allows one probe, and all other clients ask in vain. So if its
+    /// state has no permit for this client, the node refuses by itself in two cases:
+    ///
+    /// - The circuit has more than 8 clients on this node.
+    /// - A permit is free, but this client must let healthier clients probe first.
+    ///
+    /// A client repeats its request if the answer was lost. So the node never refuses a `permit`
+    /// that the cluster has granted already.
     pub fn refusal(
         &self,
         name: &CircuitName,
@@ -222,7 +247,8 @@ impl<S: LocalState> FleetLogic<S> {
         self.feeds.lock().set_quorum(has_quorum);
     }
 
-    /// How long the streams are not told of a lost quorum.
+    /// How long the node should wait before it tells its streams of a lost quorum. With many
+    /// clients, the wait keeps them from all moving to other nodes during a short election.
     pub fn quorum_grace(&self) -> Duration {
         self.pace.lock().quorum_grace()
     }

@@ -1,26 +1,31 @@
-//! Slows clients down as their number and the load of this node grow.
+//! Makes clients send fewer messages as their number and the load of this node grow.
 //!
 //! If each client reported once a second, the load of a node would grow with its fleet. So the node
 //! has a [`Budget`] for each kind of message, and divides it among its clients. For example, it
-//! wants 25 regular reports a second. With 300 clients, it asks each for one report in 12 s. These
-//! intervals are the *pace*, which each response carries. A small fleet, of up to [`SMALL_FLEET`]
-//! clients, is not slowed down.
+//! wants 25 regular reports a second. With 300 clients, it asks each for one report in 300 / 25 =
+//! 12 s. These intervals are the *pace*, which each response carries. A *small* fleet, of up to 8
+//! clients ([`SMALL_FLEET`]), is not slowed down.
 //!
-//! This module also chooses how long a report is [delayed](crate::group), so that several share a
-//! log entry.
+//! This module also chooses how long the node [delays](crate::group) a report, so that several
+//! reports fit into one entry of the Raft log.
 //!
 //! # Terms
 //!
-//! - A *regular report* has the summed outcomes of a client. Outcomes that can open a circuit are
-//!   reported at once, whatever the pace.
-//! - A *stream* is a connection over which a client gets changes of its circuits. An idle one gets
-//!   *heartbeats*.
+//! - A *regular report* has the summed outcomes of a client's calls. Outcomes that can open a
+//!   circuit are reported at once, whatever the pace.
+//! - A *stream* is a client's open request, over which it gets the changes of its circuits. An idle
+//!   stream gets *heartbeats*, which show that the node is alive. A client without a stream is a
+//!   *syncing* client, and learns of changes from the responses to its reports (`Sync`).
 //! - A *permit* allows one probe of a half-open circuit. Clients ask for it again and again.
 //! - A *sample* is a [randomly chosen call](crate::sampling) that a client reports at once. In a
-//!   *flood*, more reports with samples arrive than the node wants. The pace then caps all sampling
-//!   rates with `max_share`.
-//! - A [calm](crate::calm) circuit has had no failure for a while. A *quiet* report comes from a
-//!   large fleet in which nothing is failing.
+//!   *flood*, more reports with samples arrive than the node wants. The pace then has a
+//!   `max_share`, the highest probability with which a client may sample a call.
+//! - A [*calm*](crate::calm) circuit has had no failure for a while. Its clients report each
+//!   failure at once, and sample little or nothing.
+//! - A *quiet* report comes from a large fleet in which nothing is failing, so no decision depends
+//!   on it.
+//! - A node has a *quorum* while it is in contact with a majority of the cluster. A client that is
+//!   told of a lost quorum moves to another node.
 
 use std::time::Duration;
 
@@ -48,8 +53,8 @@ const REGULAR_REPORTS: Budget = Budget {
     per_second: 25,
     max_ms: 20_000,
 };
-/// The budget for the regular reports of clients with a stream, while the node has calm circuits. A
-/// failure then waits for no report.
+/// The budget for the regular reports of clients with a stream, while the node has calm circuits.
+/// It can be lower, because the clients of a calm circuit report each failure at once anyway.
 const CALM_REPORTS: Budget = Budget {
     per_second: 12,
     ..REGULAR_REPORTS
@@ -69,35 +74,41 @@ const PERMIT_REQUESTS: Budget = Budget {
     per_second: 200,
     max_ms: 5000,
 };
-/// The budget for the circuits of replaced streams. A client adds circuits by replacing its stream,
-/// and names all its circuits again. With the longest interval, a client still obeys an opening
-/// within 5 s.
+/// The budget for the circuits that clients name in new streams. To watch one more circuit, a
+/// client must replace its stream, and name all its circuits again. So the pace tells it to keep
+/// each stream for a while (`keep_ms`). Even with the longest interval, a client obeys the opening
+/// of a new circuit within 5 s.
 const REPLACED_CIRCUITS: Budget = Budget {
     per_second: 2000,
     max_ms: 3500,
 };
-/// The most circuits that streams have on average while they are cheap to replace.
+/// If the streams have at most this many circuits on average, replacing them is cheap, and
+/// [`REPLACED_CIRCUITS`] does not apply.
 const FEW_CIRCUITS: usize = 16;
 /// The shortest pause of a client that got no permit, in milliseconds.
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
-/// The most clients of a node that learn at once that the node has no quorum.
+/// A node with up to this many clients tells them at once when it loses its quorum. A node with
+/// more clients first waits for a *grace* time, in which the quorum may return.
 const CLIENTS_WITHOUT_GRACE: usize = 100;
-/// How much each client beyond `CLIENTS_WITHOUT_GRACE` delays the news of a lost quorum.
+/// The grace time for each client beyond `CLIENTS_WITHOUT_GRACE`. With 200 clients, it is 100 *
+/// 10 ms = 1 s.
 const GRACE_PER_CLIENT: Duration = Duration::from_millis(10);
-/// The longest delay of the news of a lost quorum. The delay is longer than an election.
+/// The longest grace time. It is longer than the cluster needs to elect a new leading node.
 const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
 /// For heartbeats and reconnections, this many streams count as at least one client. So one client
 /// with very many streams slows the pace too.
 const STREAMS_OF_CLIENT: usize = 8;
 /// How long a client without a stream still counts after its next regular report was due.
 const SYNCING_TIME: Duration = Duration::from_secs(5);
-/// The reports a second from which a node delays reports, so that they share a log entry.
+/// A node begins to delay reports when it gets this many a second.
 const MIN_DELAYED_RATE: f64 = 40.0;
-/// The delay of a report for each client and for each report a second, up to [`MAX_DELAY`].
+/// The delay of a report is `DELAY_STEP * (reports a second + clients)`, up to [`MAX_DELAY`]. With
+/// 100 reports a second and 50 clients, it is 150 * 0.2 ms = 30 ms.
 const DELAY_STEP: Duration = Duration::from_micros(200);
 /// The longest delay of a report that is not quiet.
 pub(crate) const MAX_DELAY: Duration = Duration::from_millis(100);
-/// The latency of reports above which the interval of regular reports grows in proportion.
+/// If the cluster needs longer than this to answer a report, the interval of regular reports grows
+/// in proportion. At 400 ms, it is twice as long.
 const SLOW_REPORT: Duration = Duration::from_millis(200);
 /// The largest factor by which slow reports lengthen the interval of regular reports.
 const MAX_SLOWDOWN: f64 = 4.0;
@@ -112,12 +123,13 @@ pub(crate) struct Pace {
     pub(crate) flood_share: f64,
     /// Whether any circuit is [calm](crate::calm) and not adaptive.
     pub(crate) has_calm: bool,
-    /// The moving average of the reports a second that can wait.
+    /// How many reports a second arrive that the node may delay, as a moving average.
     reports: Rate,
-    /// The moving average of the reports a second that can wait and have sampled calls.
+    /// How many of these reports a second have samples, as a moving average.
     samples: Rate,
+    /// Until when `flood_share` applies.
     flood_until: Instant,
-    /// An exponential moving average of the time that reports take.
+    /// How long the cluster needs to answer a report, as an exponential moving average.
     latency: Duration,
 }
 
@@ -135,8 +147,8 @@ impl Pace {
         }
     }
 
-    /// Counts a report that can wait, and returns its delay. `is_quiet`: nothing waits for the
-    /// report. `is_calm`: that is so, and all its circuits are calm.
+    /// Counts a report that the node may delay, and returns its delay. `is_quiet` says that the
+    /// report is quiet. `is_calm` says that it is quiet, and that all its circuits are calm.
     pub(crate) fn count_report(
         &mut self,
         batch: &ReportBatch,
@@ -153,7 +165,8 @@ impl Pace {
             }
         }
         if is_calm || (is_quiet && self.has_calm && !has_samples) {
-            // Such reports are too few for the delay below, and each would need a log entry.
+            // These reports are so rare that the formula below would give them no delay. Each would
+            // then need a log entry of its own.
             return MAX_QUIET_DELAY;
         }
         // `delay = min(DELAY_STEP * (reports a second + clients), MAX_DELAY)`: the busier the node
@@ -212,8 +225,9 @@ impl Pace {
             .max(MIN_PERMIT_PAUSE_MS)
     }
 
-    /// How long streams do not say that the quorum is lost. Otherwise thousands of clients would
-    /// change their nodes in each election, and whenever a crowded node is a little late.
+    /// The grace time: how long the node waits before it tells its streams of a lost quorum. The
+    /// quorum is lost for a moment in each election, and whenever a crowded node is a little late.
+    /// Without the wait, thousands of clients would move to other nodes each time.
     pub(crate) fn quorum_grace(&self) -> Duration {
         let crowd = self.watchers().saturating_sub(CLIENTS_WITHOUT_GRACE);
         (GRACE_PER_CLIENT * crowd as u32).min(MAX_QUORUM_GRACE)
@@ -235,12 +249,13 @@ impl Pace {
         }
     }
 
-    /// The clients that send reports and ask for permits.
+    /// The number of all clients, with or without a stream. Each sends reports and asks for
+    /// permits.
     fn reporters(&self) -> usize {
         self.crowd.watching + self.crowd.syncing
     }
 
-    /// The clients that get heartbeats.
+    /// The number of clients that get heartbeats.
     fn watchers(&self) -> usize {
         self.crowd.watching.max(self.crowd.streams / STREAMS_OF_CLIENT)
     }
@@ -284,7 +299,8 @@ mod tests {
         assert_eq!(fleets.map(keep_ms), [0, 0, 500, 3500]);
     }
 
-    /// The reports of a client without a stream also fetch its views.
+    /// A client without a stream learns of changes only from the responses to its reports. So it
+    /// must not report less often during a calm.
     #[test]
     fn a_calm_slows_down_only_the_clients_with_a_stream() {
         let now = Instant::now();

@@ -1,18 +1,22 @@
 //! The arithmetic of sampling: how many samples a node wants, and how many calls they stand for.
 //!
 //! A circuit opens after some failures in a row, counted over all its clients. A large fleet cannot
-//! report each call at once. If it reported only its failures at once, stray ones would look
-//! consecutive: with 10,000 calls a second of which 0.1 % fail, five failures arrive within half a
-//! second, before the successes between them.
+//! report each call at once. If it reported only its failures at once, stray failures would seem to
+//! be in a row. Take 10,000 calls a second, of which 0.1 % fail. That is 10 failures a second. So
+//! five failures arrive within half a second, before the successes between them.
 //!
 //! So each client chooses some of its calls at random, both successes and failures, and reports
 //! them at once. These calls are the *samples*, and only they count as "in a row". The *share* is
-//! the sampling rate: at 0.002, that fleet sends 20 samples a second. A wrong share changes the
-//! cost and the time until a circuit opens, but not the chance of a wrong opening.
+//! the probability with which a client samples a call. At a share of 0.002, that fleet sends
+//! 10,000 * 0.002 = 20 samples a second. A share that is too high costs more reports, and one that
+//! is too low delays an opening. Neither makes a wrong opening more likely.
 //!
 //! [`crate::shares`] keeps the share of each circuit, and uses the functions here. An *item* is the
-//! part of a report for one circuit. Its `summary.sample()` is something else than these samples:
-//! it has all the calls that count for rates.
+//! part of a report for one circuit. Two of its methods have similar names:
+//!
+//! - `item.sampled()` returns its samples.
+//! - `item.summary.sample()` returns the counts for the failure rate. These include the calls that
+//!   were not sampled.
 
 use std::time::Duration;
 
@@ -26,15 +30,15 @@ pub(crate) const BUSY_SAMPLES: f64 = 160.0;
 /// The samples a second that a node wants for all quiet circuits together. A quiet circuit has no
 /// more calls than it needs samples.
 pub(crate) const QUIET_SAMPLES: f64 = 320.0;
-/// The most samples a second of all circuits together during a flood, in which more samples arrive
-/// than the two budgets above allow. If the sampling rates give more, [`flood_share`] caps all of
-/// them.
+/// The most samples a second of all circuits together during a *flood*, in which more samples
+/// arrive than the two budgets above allow. If the shares give more than this, [`flood_share`] caps
+/// all shares.
 const MAX_SAMPLES: f64 = 1000.0;
-/// An item counts for at most this many times the calls that its samples make likely. See
-/// [`stated_calls`].
+/// By chance, a client can make more calls for one sample than its share lets one expect.
+/// [`stated_calls`] believes at most this many times the expected number.
 const MAX_LUCK: f64 = 8.0;
-/// The most samples of one item that count in `stated_calls`. An item with more samples has the
-/// calls of a long time.
+/// [`stated_calls`] counts at most this many samples of one item. An item with more samples sums up
+/// a long time, and says little about the current calls a second.
 const MAX_SAMPLES_OF_ITEM: u64 = 64;
 /// The samples a second that each circuit gets, however many circuits there are.
 const MIN_SAMPLES: f64 = 1.0;
@@ -68,13 +72,18 @@ impl Rate {
         (self.value, self.at) = (self.at(now) + count / self.memory, now.max(self.at));
     }
 
+    /// Sets the average to `rate` if it is lower.
     pub(crate) fn raise_to(&mut self, rate: f64, now: Instant) {
         (self.value, self.at) = (self.at(now).max(rate), now.max(self.at));
     }
 }
 
-/// The most samples a second of one circuit, so that all circuits stay within `budget` (max-min
-/// fairness). Rarely called circuits get all the samples that they want.
+/// The most samples a second that one circuit gets, so that all circuits stay within `budget`.
+/// `wanted` has the samples a second that each circuit wants.
+///
+/// A circuit that wants little gets all of it, and the others divide the rest equally (max-min
+/// fairness). For example, the budget is 160, 20 circuits want 5 each, and 10 want 100 each. The
+/// result is (160 - 20 * 5) / 10 = 6.
 pub(crate) fn fair_limit(mut wanted: Vec<f64>, budget: f64) -> f64 {
     wanted.sort_unstable_by(f64::total_cmp);
     let mut left = budget;
@@ -88,9 +97,8 @@ pub(crate) fn fair_limit(mut wanted: Vec<f64>, budget: f64) -> f64 {
     budget
 }
 
-/// The limit for all sampling rates that keeps the samples within [`MAX_SAMPLES`]. The limit is a
-/// power of two, so that it rarely changes. `circuits`: the calls a second and the sampling rate of
-/// each circuit.
+/// The cap on all shares that keeps the samples within [`MAX_SAMPLES`]. The cap is a power of two,
+/// so that it rarely changes. `circuits` has the calls a second and the share of each circuit.
 pub(crate) fn flood_share(circuits: &[(f64, f64)]) -> f64 {
     let samples = |limit: f64| {
         circuits
@@ -117,21 +125,24 @@ pub(crate) fn has_samples(item: &ReportItem) -> bool {
 pub(crate) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64) -> f64 {
     match item.sampled() {
         // `calls = (successes + min(failures, 1) / failure_factor) / share`. Only one failure
-        // counts, because a client also adds a quick series of failures to its samples as a whole.
+        // counts. If failures follow each other quickly, a client samples all of them whatever its
+        // share, so they do not stand for more calls.
         Some(sampled) => (sampled.successes as f64 + sampled.failures.min(1) as f64 / failure_factor) / share,
         None => item.summary.sample().calls as f64,
     }
 }
 
-/// The number of calls that an item states, within a bound. It replaces [`estimated_calls`] if this
-/// node does not know the sampling rate of the client. `share`: the current sampling rate of the
-/// circuit.
+/// The number of calls that an item states, but not far more than its samples make likely. The node
+/// uses this number instead of [`estimated_calls`] if it does not know which share the client uses.
+/// `share` is the current share of the circuit.
 pub(crate) fn stated_calls(item: &ReportItem, share: f64) -> f64 {
     let calls = item.summary.sample().calls as f64;
     match item.sampled() {
+        // The generation says in which state of the circuit the calls began. With 0, they belong to
+        // no state that the client had from the cluster, and count only for the totals.
         _ if item.generation == Some(0) => 0.0,
         // `calls <= MAX_LUCK * (min(samples, MAX_SAMPLES_OF_ITEM) + 1) / share`, so that an item
-        // with the calls of a long time does little.
+        // that sums up a long time does not distort the calls a second.
         Some(sampled) => calls.min(MAX_LUCK * (sampled.calls().min(MAX_SAMPLES_OF_ITEM) + 1) as f64 / share),
         None => calls,
     }

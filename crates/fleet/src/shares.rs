@@ -1,21 +1,29 @@
 //! Measures the calls of each circuit, and chooses which share of them its clients sample.
 //!
-//! A [sample](crate::sampling) is a randomly chosen call that a client reports at once. Only
-//! samples count for failures in a row. Too many overload the node, and too few delay an opening.
-//! So a node wants 16 to 32 samples a second of each circuit, more with more clients. The *share*
-//! is the sampling rate that gives this number. For example, a circuit with 24 clients wants 17
-//! samples a second. At 1,700 calls a second its share is 0.01, and at 10 calls a second it is 1.
+//! A [*sample*](crate::sampling) is a randomly chosen call that a client reports at once. Only
+//! samples count for failures in a row. Too many samples overload the node, and too few delay an
+//! opening. So a node wants `16 + clients / 24` samples a second of each circuit, and at most 32.
+//! The *share* is the probability of sampling a call that gives this number.
 //!
-//! Calls are sampled in large fleets, for adaptive circuits, and by all clients without a *stream*,
-//! the connection over which a node tells a client of changes at once. The code calls the latter
-//! *syncing* clients.
+//! For example, a circuit with 24 clients wants 16 + 1 = 17 samples a second. At 1,700 calls a
+//! second, its share is 17 / 1,700 = 0.01. At 10 calls a second, every call is needed, and the
+//! share is 1.
 //!
-//! A node also has a budget for all circuits together. A *quiet* circuit has no more calls than it
-//! wants samples, and a *busy* one has more. The two kinds have separate budgets, so a busy circuit
-//! never lowers the share of a quiet one.
+//! A node also has a budget of samples for all circuits together. A *quiet* circuit has no more
+//! calls than it wants samples, and a *busy* one has more. The two kinds have separate budgets, so
+//! a busy circuit never lowers the share of a quiet one.
 //!
-//! [`Shares::tick`] adapts the shares four times a second. In a *flood*, a circuit suddenly gets
-//! far more samples than it wants, and [`Shares::count`] lowers its share at once.
+//! [`Shares::tick`] adapts the shares four times a second, and each such step is a *tick*. In a
+//! *flood*, a circuit suddenly gets far more samples than it wants. [`Shares::count`] then lowers
+//! its share without waiting for the tick.
+//!
+//! # Terms
+//!
+//! - A *stream* is a client's open request, over which the node tells it of changes at once.
+//! - A *syncing* client has no stream for a circuit, and only sends reports. It always samples its
+//!   calls. A client with a stream samples if the circuit is adaptive or its fleet is large.
+//! - A fleet is *large* if more than 8 clients ([`SMALL_FLEET`]) use the circuit on this node.
+//! - An *item* is the part of a report for one circuit.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -31,28 +39,33 @@ use crate::clients::ClientId;
 use crate::sampling::{self, BUSY_SAMPLES, QUIET_SAMPLES, Rate};
 use crate::{SAVING_STREAMS, SMALL_FLEET, TICK};
 
-/// The calls a second below which a circuit is forgotten, unless it has clients without a stream.
+/// A circuit with fewer calls a second is removed from [`Shares`], unless it has syncing clients.
 const MIN_RATE: f64 = 0.01;
-/// The calls a second below which the samples of a circuit cost next to nothing.
+/// A circuit with fewer calls a second has so few samples that reducing them is not worth it.
 const IN_USE_RATE: f64 = 1.0;
-/// The calls a second that are taken off the [long average](crate::call_rate) of the calls: `share
-/// = samples / (long average - RATE_MARGIN)`. Without this margin, a quiet circuit gets up to a
-/// tenth fewer samples than with the noisy short average, and so an outage is found later.
+/// A correction in calls a second, which makes the share of a circuit with many streams slightly
+/// higher: `share = wanted samples / (average calls - RATE_MARGIN)`.
+///
+/// Such a circuit uses a [long average](crate::call_rate) of its calls, which is steadier than the
+/// short average of other circuits. Without the correction, a circuit with few calls would get up
+/// to a tenth fewer samples with the long average. Its outages would then be found later.
 const RATE_MARGIN: f64 = 0.5;
-/// The samples a second from which a circuit can do without some.
+/// A circuit with at least this many samples a second finds an outage even if it loses some of
+/// them.
 const SPARE_SAMPLES: f64 = 6.0;
-/// The number of a circuit's reports with samples in one tick from which its share can fall without
-/// waiting for the tick.
+/// The node checks a circuit for a flood once it has got this many reports with samples since the
+/// last tick.
 const FLOOD_REPORTS: u32 = 32;
 
-/// All circuits with recent samples. They are registered, which limits their number.
+/// The shares of all circuits with recent samples. Only registered circuits are added, so the
+/// cluster's limit on circuits also limits this table.
 #[derive(Debug)]
 pub(crate) struct Shares {
     circuits: HashMap<CircuitName, Load>,
-    /// The most samples a second of a busy circuit.
+    /// The most samples a second that one busy circuit gets from the budget.
     busy_limit: f64,
-    /// The limit for all sampling rates during a flood of samples. Below 1 only with very many
-    /// circuits.
+    /// A cap on the shares of all circuits, which applies while the whole node gets too many
+    /// samples. It is below 1 only with very many circuits.
     pub(crate) flood_share: f64,
 }
 
@@ -60,7 +73,7 @@ pub(crate) struct Shares {
 #[derive(Debug)]
 struct Load {
     calls: CallRate,
-    /// The items with samples a second.
+    /// How many items with samples arrive in a second.
     samples: Rate,
     /// When the first report came.
     since: Instant,
@@ -68,16 +81,19 @@ struct Load {
     sampling: Sampling,
     /// The number of streams that watched the circuit at its last report.
     streams: usize,
-    /// Clients without a stream, with the time of their last report. The list has at most
-    /// `SMALL_FLEET + 1` clients, which is enough to recognize a large fleet.
+    /// The syncing clients, with the time of their last report. The list has at most `SMALL_FLEET +
+    /// 1` clients, which is enough to recognize a large fleet.
     syncing: Vec<(ClientId, Instant)>,
+    /// The calls since the last tick.
     calls_in_tick: f64,
+    /// The items with samples since the last tick.
     samples_in_tick: u32,
 }
 
 /// One item of a report.
 pub(crate) struct Reported {
-    /// The number of calls that the item stands for.
+    /// The number of calls that the item stands for. At a share of 0.01, one sample stands for 100
+    /// calls.
     pub(crate) calls: f64,
     pub(crate) has_samples: bool,
     /// The number of streams that watch the item's circuit.
@@ -87,15 +103,14 @@ pub(crate) struct Reported {
 }
 
 impl Load {
-    /// The samples a second that the circuit wants. `syncing`: the number of clients without a
-    /// stream on this node.
+    /// The samples a second that the circuit wants. `syncing` is the number of all syncing clients
+    /// of this node. It replaces the circuit's own count if the circuit's list of them is full.
     fn wanted_samples(&self, syncing: usize) -> f64 {
         let known = self.syncing.len();
         wanted_samples(self.streams + if known > SMALL_FLEET { syncing } else { known })
     }
 
-    /// Notes the report of a client without a stream. Returns whether the list of clients has
-    /// grown.
+    /// Notes the report of a syncing client. Returns whether the list of these clients has grown.
     fn on_client(&mut self, client: ClientId, now: Instant) -> bool {
         if let Some((_, at)) = self.syncing.iter_mut().find(|(known, _)| *known == client) {
             *at = now;
@@ -128,7 +143,7 @@ impl Shares {
             .map_or(Sampling::ALL, |load| load.sampling)
     }
 
-    /// Whether a circuit gets so many samples that it can do without some.
+    /// Whether a circuit gets at least [`SPARE_SAMPLES`] items with samples a second.
     pub(crate) fn has_spare_samples(&self, name: &CircuitName, now: Instant) -> bool {
         (self.circuits.get(name)).is_some_and(|load| load.samples.at(now) >= SPARE_SAMPLES)
     }
@@ -138,7 +153,8 @@ impl Shares {
         (self.circuits.get(name)).map_or(0.0, |load| load.calls.recent.at(now))
     }
 
-    /// The circuits whose rate is known, and high enough for their samples to matter.
+    /// The circuits that have been measured for long enough, and have at least [`IN_USE_RATE`]
+    /// calls a second.
     pub(crate) fn in_use(&self, now: Instant) -> impl Iterator<Item = &CircuitName> {
         let is_in_use =
             move |load: &Load| load.since + MEMORY <= now && load.calls.recent.at(now) >= IN_USE_RATE;
@@ -146,16 +162,20 @@ impl Shares {
         used.map(|(name, _)| name)
     }
 
-    /// The calls that the client of an item wanted to make, including rejected ones. Samples show
-    /// too few calls while a circuit is [calm](crate::calm) or rejects calls. So this number counts
-    /// then, and the share is right afterwards.
+    /// The calls that the client of an item wanted to make, including the rejected ones.
+    ///
+    /// Usually the node estimates the calls from the samples. That gives too few while a circuit
+    /// rejects calls, or while it is [*calm*](crate::calm), which means that it samples less
+    /// because nothing fails. The node then counts this number instead, so that the share is right
+    /// when normal sampling resumes.
     pub(crate) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
         let rate = self.calls(&item.name, now);
-        // `calls <= 2 * rate + 100`, so that an item with the calls of a long time does little.
+        // One item can sum up the calls of a long time. The bound keeps it from distorting the
+        // calls a second.
         (item.summary.calls().saturating_add(item.summary.rejected) as f64).min(2.0 * rate + 100.0)
     }
 
-    /// Clients without a stream that report this circuit: all of them, or more than a small fleet.
+    /// The syncing clients of this circuit. If there are many, it returns only `SMALL_FLEET + 1`.
     pub(crate) fn syncing(&self, name: &CircuitName) -> impl Iterator<Item = ClientId> {
         let load = self.circuits.get(name).into_iter();
         load.flat_map(|load| &load.syncing).map(|(client, _)| *client)
@@ -182,7 +202,8 @@ impl Shares {
         if load.samples_in_tick < FLOOD_REPORTS {
             return has_new_client;
         }
-        // The moving average needs seconds to reach the rate of a fleet that begins to call.
+        // Look for a flood by the calls of this tick alone. When a fleet begins to call, the moving
+        // average needs seconds to reach the new rate.
         let calls = load.calls_in_tick / TICK.as_secs_f64();
         let samples = load.wanted_samples(0).min(self.busy_limit);
         let is_flood = calls * load.sampling.share > 4.0 * samples;
@@ -192,12 +213,14 @@ impl Shares {
         (is_flood && load.sampling.update(load.calls.recent.at(now), samples)) || has_new_client
     }
 
-    /// Adapts the shares to the rates of calls. Returns the circuits whose shares or clients have
-    /// changed. `syncing`: the number of clients without a stream. `keep`: how long such a client
-    /// counts after a report.
+    /// Adapts the shares to the calls a second. Returns the circuits whose shares or clients have
+    /// changed.
     ///
-    /// `is_stalled`: clients wait for answers, and report fewer calls than they make. Higher shares
-    /// would flood this node when it recovers.
+    /// - `syncing` is the number of all syncing clients of this node.
+    /// - `keep` is how long a syncing client still counts after its last report.
+    /// - `is_stalled` says that the cluster answers slowly or not at all. Clients then wait for
+    ///   answers, and report fewer calls than they make. No share rises then, because higher shares
+    ///   would flood this node when it recovers.
     pub(crate) fn tick(
         &mut self,
         syncing: usize,
@@ -278,7 +301,8 @@ mod tests {
         assert!(shares.circuits.is_empty());
     }
 
-    /// The samples of 200 circuits in 30 s, after a warm-up. `rate`: the calls a second of each.
+    /// Returns the number of samples that 200 circuits get in 30 s, after a warm-up of 30 s. Each
+    /// circuit has `rate` calls a second, and `streams` streams.
     fn samples_of_many_circuits(rate: f64, streams: usize) -> f64 {
         let (mut shares, mut now) = (Shares::new(), Instant::now());
         let (mut random, mut samples) = (StdRng::seed_from_u64(1), 0.0);
@@ -301,6 +325,8 @@ mod tests {
         samples
     }
 
+    /// From `SAVING_STREAMS` streams on, a circuit uses the long average. It must get about as many
+    /// samples as a circuit with one stream less, which uses the short average.
     #[test]
     fn the_long_average_costs_quiet_circuits_no_samples() {
         let ratios = [3.0, 4.0, 6.0, 9.0].map(|rate| {

@@ -1,17 +1,19 @@
 //! Produces the messages of one stream: changed views, and heartbeats between them.
 //!
-//! A *stream* is a client's `Watch` request, which stays open. Over it, the client gets a new
-//! [view](crate::view) whenever it must treat the calls of a circuit differently. The client must
-//! also notice a dead node. So an idle stream gets a *heartbeat*, a message without views, at the
-//! interval of the [pace](crate::pace).
+//! A [*view*](crate::view) tells a client whether to admit the calls of one circuit, and when to
+//! report them. A *stream* is a client's `Watch` request, which stays open and gets each new view.
+//! The client must also notice a dead node. So an idle stream gets a *heartbeat*, a message without
+//! views. Each message also has the [*pace*](crate::pace), the intervals that the node sets for its
+//! clients, including that of the heartbeats.
 //!
 //! For example, a client watches 40 circuits. A message has at most 16 views, so the stream begins
-//! with three messages or more, and all but the last say `more`. Heartbeats follow. When one
-//! circuit opens, [`crate::feeds`] wakes the stream, and its next message has that one view.
+//! with at least three messages (16 + 16 + 8). All but the last of them have the flag `more`.
+//! Heartbeats follow. When one circuit opens, [`crate::feeds`] wakes the stream, and its next
+//! message has that one view.
 //!
 //! Each message says whether the node has a *quorum*, which is contact with a majority of the
-//! cluster. Without one, its state can be outdated, so it sends no views. A *revision* is the
-//! number of an event in the event log, and says how new a view is.
+//! cluster. Without one, the node's state can be outdated, so it sends no views. The cluster
+//! numbers the changes of its circuits. That number is the *revision*, and says how new a view is.
 //!
 //! This module does no I/O. The node calls [`FleetLogic::next_message`] whenever the connection can
 //! take a message.
@@ -35,10 +37,11 @@ use crate::{FleetLogic, LocalState, TICK, Wanted};
 pub struct StreamOptions {
     /// The shortest interval of heartbeats, in milliseconds.
     pub heartbeat_ms: u32,
-    /// Whether views have the status of their circuit.
+    /// Whether each view also has the full status of its circuit.
     pub with_status: bool,
-    /// A view with an error for each circuit of the request that the node has refused. The first
-    /// message with a quorum has them.
+    /// The request can name circuits that the node refuses to watch. This list has a view with an
+    /// error for each of them. The node sends these views in the first message that says that it
+    /// has a quorum.
     pub refused: Vec<v1::CircuitView>,
 }
 
@@ -51,12 +54,13 @@ pub struct Stream {
     has_quorum: bool,
     /// Whether the last message said that more views follow.
     more: bool,
-    /// The revision that all views of the client include.
+    /// The client's views reflect all changes up to this revision.
     revision: u64,
 }
 
 impl<S: LocalState> FleetLogic<S> {
-    /// Begins a stream. Also returns the names of its circuits, which all streams share.
+    /// Begins a stream. Also returns the names of its circuits. All streams point to one copy of
+    /// each name, so that a name takes memory only once.
     ///
     /// `instance` is the name that the client gives itself, and `sessions` are the ids under which
     /// it reports. `wake` is woken when the stream may have a message.
@@ -91,7 +95,7 @@ impl<S: LocalState> FleetLogic<S> {
         self.change_feeds(|feeds| feeds.remove(stream.id));
     }
 
-    /// The next message of a stream, without a header.
+    /// The next message of a stream. The caller must add the header of the response.
     ///
     /// # Errors
     /// The stream has no message yet. Ask again at the returned time, or when the stream is woken.
@@ -129,11 +133,12 @@ impl<S: LocalState> FleetLogic<S> {
         })
     }
 
-    /// The time of the next heartbeat, after 80 to 100 % of `interval`. The time has jitter,
-    /// because a transition makes all streams send at once.
+    /// The time of the next heartbeat, after 80 to 100 % of `interval`. The time is random, because
+    /// an opening makes all streams send at once. With a fixed interval, all their later heartbeats
+    /// would come at once too.
     fn next_heartbeat(&self, interval: Duration, random: &mut impl Rng, now: Instant) -> Instant {
         // `time = now + interval * random(0.9..1.0)`, rounded down to a multiple of `step` since
-        // the start. So streams share their times, and the node wakes less often.
+        // the start. So several heartbeats fall on the same time, and the node wakes less often.
         let latest = now + interval.mul_f64(random.random_range(0.9..1.0));
         let step = (interval / 10).min(TICK).as_nanos().max(1);
         latest - Duration::from_nanos(((latest - self.started_at).as_nanos() % step) as u64)
@@ -141,12 +146,12 @@ impl<S: LocalState> FleetLogic<S> {
 }
 
 impl Stream {
-    /// The revision that all views of the client include after the last message.
+    /// After the last message, the client's views reflect all changes up to this revision.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Removes the views with errors, for the first message with a quorum.
+    /// Takes out [`StreamOptions::refused`], so that the caller can add these views to a message.
     pub fn take_refused(&mut self) -> Vec<v1::CircuitView> {
         std::mem::take(&mut self.options.refused)
     }

@@ -1,27 +1,43 @@
 //! Builds the view of a circuit for the clients of this node, and remembers which view each has.
 //!
-//! A *view* tells a client what to do with the calls of one circuit: admit them, reject them or ask
-//! for a permit, and when to report them. It is made in three steps:
+//! A *view* is the message that tells a client what to do with the calls of one circuit: admit
+//! them, reject them, or ask the cluster for permission to probe. It also says when to report their
+//! outcomes. A view is made in three steps:
 //!
 //! 1. [`brama_proto::view`] derives a view from the replicated state.
 //! 2. [`build`] adds the [`Context`], which only this node knows. The resulting [`View`] serves all
 //!    clients of the circuit.
-//! 3. [`Known::take`] adapts it to one client, and sends nothing if that client has it already. It
-//!    compares *tags*, which are hashes of the views' contents.
+//! 3. [`Known::take`] adapts the view to one client. It computes the *tag* of the result, which is
+//!    a hash of its content. If the client already has a view with that tag, the node sends
+//!    nothing.
 //!
 //! For example, 100 clients watch a circuit, and the cluster suspends one of them. Only that
-//! client's view gets a suspension, and with it a new tag. The other 99 get no message.
+//! client's view changes, and gets a new tag. The other 99 get no message.
 //!
 //! # Terms
 //!
-//! - A *suspension* tells one sick client to reject its own calls. It names the client's *session*,
-//!   the id under which the client reports.
-//! - A *stop* of an adaptive circuit admits only a small share of the calls. A few healthy clients
-//!   are [exempt](crate::admitted) from that share.
-//! - *Samples* are the [random calls](crate::sampling) that clients report at once. A [`calm`]
-//!   circuit has had no failure for a while, and needs few or none.
-//! - A [strained](call_window) window of calls is close to a threshold, and needs frequent reports.
-//! - A *revision* is the number of an event in the event log.
+//! - A *stream* is a request of a client that stays open, so that the node can send each new view
+//!   at once.
+//! - A *session* is the random id under which a client sends its reports.
+//! - A *suspension* tells one failing client to reject its own calls. It names the client's
+//!   session.
+//! - An adaptive circuit *stops* the fleet when the dependency is down, and then admits only a few
+//!   calls. Some healthy clients are [*exempt*](crate::admitted) from the stop, so that their
+//!   successes can show that the stop is wrong.
+//! - A large fleet cannot report each call at once. So each client reports only
+//!   [*samples*](crate::sampling) at once, which are randomly chosen calls. The `share` in the
+//!   reporting part of a view is the probability of that choice.
+//! - A circuit is [*calm*](calm) if it has had no failure for a while. It then needs few samples or
+//!   none.
+//! - A *window of calls* has the last N calls of a circuit, from which the cluster computes its
+//!   failure rate. The window is [*strained*](call_window) if the circuit is coming close to
+//!   opening. Clients must then report more often.
+//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
+//!   cluster numbers its events, and that number is the *revision*.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use.
+//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
+//!   service.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -40,43 +56,50 @@ use crate::{LocalState, call_window, calm};
 /// What a view depends on besides the replicated state.
 #[derive(Debug)]
 pub(crate) struct Context {
-    /// Which share of the calls clients sample, if they sample at all.
+    /// The probability with which clients sample a call, if they sample at all.
     pub(crate) sampling: Sampling,
-    /// Whether the fleet is so large that calls are sampled whatever the policy. An adaptive
-    /// circuit always samples them.
+    /// Whether the circuit has so many clients that they must sample their calls. The clients of an
+    /// adaptive circuit sample even if this is false.
     pub(crate) is_large: bool,
-    /// Whether the circuit needs no samples. See [`calm`].
+    /// Whether this node has made the circuit calm.
     pub(crate) is_calm: bool,
-    /// Whether the circuit needs more samples for a moment.
+    /// Whether clients must sample with a higher probability for a moment, because the cluster
+    /// needs outcomes quickly to decide about an opening.
     pub(crate) is_share_raised: bool,
     /// Whether the circuit's window of calls was strained a moment ago. See [`call_window`].
     pub(crate) is_strained: bool,
-    /// The last `reporter_suspect` event below feature level 8. From then on, the replicated state
-    /// has the suspended clients.
+    /// The last event that has suspended clients (`reporter_suspect`). Only a cluster below feature
+    /// level 8 needs it. From level 8 on, the replicated state lists the suspended clients.
     pub(crate) suspicion: Option<Arc<Event>>,
-    /// For streams: the revision of the last change, which enters the tag. A client can learn of a
-    /// change from the response to a report. If that change is undone before its stream sends, the
-    /// stream must still send a view, although it equals the last one.
+    /// The revision of the circuit's last change. `None`: the view is not for a stream.
+    ///
+    /// The revision is hashed into the tag, so that a stream sends a view even if a change was
+    /// undone. Suppose that a client learns from the response to a report that the circuit has
+    /// opened. The circuit closes again before the stream can send. The new view then equals the
+    /// last one of the stream, but the client needs it.
     pub(crate) changed_at: Option<u64>,
 }
 
 /// A view for all clients of a circuit.
 #[derive(Debug)]
 pub(crate) struct View {
+    /// The view as clients get it, without the status.
     message: v1::CircuitView,
+    /// The full status of the circuit, for the clients that ask for it. `None`: the circuit is not
+    /// registered.
     status: Option<v1::Circuit>,
-    /// The revision at which the missing circuit was unregistered.
+    /// If somebody has unregistered the circuit, the revision of that event.
     unregistered_at: Option<u64>,
-    /// Whether the views of single clients can have a suspension.
+    /// Whether any client of the circuit is suspended. Such a client needs a view of its own.
     pub(crate) has_suspended_clients: bool,
-    /// The sessions of the clients that are exempt from the share of a stop.
+    /// The sessions of the clients that are exempt from the current stop.
     exempt: Vec<u128>,
-    /// Whether the circuit has rates in a window of calls.
+    /// Whether the policy has a rule for a rate, and computes that rate from a window of calls.
     pub(crate) has_call_window: bool,
     /// Whether the circuit's window of calls is strained.
     pub(crate) is_strained: bool,
     pub(crate) is_adaptive: bool,
-    /// Whether the policy and the fleet let the circuit be calm.
+    /// Whether the circuit can become calm, judging by its policy and by the number of its clients.
     pub(crate) can_be_calm: bool,
     /// Whether the circuit is calm.
     is_calm: bool,
@@ -85,18 +108,18 @@ pub(crate) struct View {
     pub(crate) built_at: Instant,
 }
 
-/// A circuit whose view a client asks for, and what the client has of it. It comes from the message
-/// `WantedCircuit`.
+/// A circuit whose view a client asks for, and which view the client has already. It comes from the
+/// message `WantedCircuit`.
 #[derive(Debug)]
 pub struct Wanted {
     /// The circuit.
     pub name: CircuitName,
     pub(crate) known: Known,
-    /// Whether the request has a tag for the circuit.
+    /// Whether the request names a tag for the circuit, which shows that the client has a view.
     pub(crate) has_any_view: bool,
 }
 
-/// What a client has of a circuit.
+/// What this node remembers about the view that one client has of one circuit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Known {
     /// The tag of the client's view. `None`: the client has no view, or none from a node.
@@ -104,25 +127,28 @@ pub(crate) struct Known {
     /// The last revision at which the client is known to have had the circuit. `u64::MAX`: the
     /// client never had the circuit.
     seen: u64,
-    /// How the client samples by its view: the `share` of its successes, and the `failure_factor`
-    /// by which it samples failures more often. `None`: it does not sample.
+    /// How the client's view tells it to sample. The first number (`share`) is the probability of
+    /// sampling a success. Failures are sampled more often, by the second number
+    /// (`failure_factor`). `None`: the client does not sample.
     samples: Option<(f32, f32)>,
     /// Whether the client's view has a suspension from the replicated state.
     pub(crate) has_suspension: bool,
-    /// Whether the client's view admits all calls or none, and asks for early reports only of
-    /// sampled calls, or of the failure that ends the calm.
+    /// Whether the client has nothing to send at once but samples. That is so if its view admits
+    /// all calls or none, and asks for no other immediate report. The failure that ends a calm is
+    /// the one exception, which such a client also reports at once.
     pub(crate) only_samples: bool,
     /// Whether the client has the view of a calm circuit.
     pub(crate) is_calm: bool,
 }
 
-/// The number that a tag of [`view::tag`] spells.
+/// Parses a tag, which [`view::tag`] writes as a hexadecimal number.
 fn parse_tag(tag: &str) -> Option<NonZeroU64> {
     NonZeroU64::new(u64::from_str_radix(tag, 16).ok()?)
 }
 
 impl Wanted {
-    /// A circuit that a request names, with the `tag` and `seen` that the request has for it.
+    /// A circuit that a request names. `tag` is the tag of the client's view, or empty. `seen` is
+    /// the revision of the client's last view in which the circuit was registered, or 0.
     pub fn new(name: CircuitName, tag: &str, seen: u64) -> Self {
         Self {
             name,
@@ -145,8 +171,8 @@ impl Wanted {
 }
 
 impl Known {
-    /// Sets `seen` for a stream that begins at `revision`, if its client never had the circuit. The
-    /// client then learns of later unregistrations.
+    /// If the client never had the circuit, treats it as if it had had the circuit at `revision`,
+    /// where its stream begins. So the client is told if the circuit is unregistered later.
     pub(crate) fn or_seen_at(self, revision: u64) -> Self {
         let seen = if self.seen == u64::MAX {
             revision
@@ -173,8 +199,9 @@ impl Known {
         self.tag.is_some() && self.tag == parse_tag(tag)
     }
 
-    /// The message for the client, unless the client has the view already. `sessions`: the sessions
-    /// of the client, as far as this node knows them.
+    /// Returns the view for this client, and remembers that the client has it. `None`: the client
+    /// has it already. `sessions` are the sessions of the client, as far as this node knows them.
+    /// `with_status` adds the full status of the circuit.
     pub(crate) fn take(
         &mut self,
         name: &CircuitName,
@@ -208,11 +235,12 @@ impl Known {
 }
 
 impl View {
+    /// How many calls this view lets the clients of an adaptive circuit admit.
     pub(crate) fn admitted(&self) -> Admitted {
         Admitted::of_view(&self.message, &self.exempt)
     }
 
-    /// The message for the client with these sessions, if it is exempt from the share of a stop.
+    /// The view for the client with these sessions, if that client is exempt from the stop.
     fn exempted(&self, sessions: &[u128]) -> Option<v1::CircuitView> {
         sessions.iter().find(|session| self.exempt.contains(session))?;
         let mut message = self.message.clone();
@@ -221,7 +249,9 @@ impl View {
         Some(message)
     }
 
-    /// The message for the client with these sessions, if it has a suspension.
+    /// The view for the client with these sessions, if that client is suspended. A suspension
+    /// counts only if it has the view's *generation*, a number that grows with each change of the
+    /// circuit's state.
     fn suspended(
         &self,
         replica: &impl LocalState,

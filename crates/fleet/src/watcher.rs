@@ -1,10 +1,11 @@
 //! Remembers for one stream which of its circuits need a new view.
 //!
-//! A *stream* is a client's open connection, over which it gets a [view](crate::view) of each
-//! circuit that it watches: whether to admit calls, and when to report. A queue of views would grow
-//! without limit for a slow client. So a [`Watcher`] has only one bit for each circuit, its *mark*.
-//! Events [set marks](crate::feeds). When the stream can send, it takes the marks and builds the
-//! current views.
+//! A [*view*](crate::view) is the message that tells a client whether to admit the calls of a
+//! circuit, and when to report them. A *stream* is a client's open request, over which it gets the
+//! views of the circuits that it watches. A queue of views would grow without limit for a slow
+//! client. So a [`Watcher`] has only one bit for each circuit, its *mark*. When a circuit changes,
+//! the node [sets its mark](crate::feeds) in each stream that watches it. When the stream can send,
+//! it takes the marks and builds the current views.
 //!
 //! For example, a circuit opens, becomes half-open and closes while a client's connection is
 //! blocked. That sets the same bit three times, and the client then gets one view, of the closed
@@ -21,13 +22,14 @@ use crate::view::Known;
 /// When streams send a changed view.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Deliver {
-    /// The stream is woken.
+    /// At once: the task that sends the messages of the stream is woken.
     Now,
-    /// The view goes with the next message, which is at the latest the stream's periodic heartbeat.
+    /// With the stream's next message. At the latest, that is its *heartbeat*, the periodic message
+    /// that shows that the node is alive.
     WithHeartbeat,
 }
 
-/// A circuit of a stream. A node has millions of them, so the type is small.
+/// One circuit that a stream watches. A node has millions of these values, so the type is small.
 #[derive(Debug)]
 pub(crate) struct Watched {
     /// The name of the circuit, which all streams share.
@@ -36,23 +38,26 @@ pub(crate) struct Watched {
     pub(crate) known: Known,
 }
 
-/// One stream, as events see it.
+/// One stream, with what the node needs to tell it of changes.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     /// The client of the stream. A client has two streams while it replaces one.
     pub(crate) client: ClientId,
     /// The last sessions of the client, as far as this node knows them. The newest is at the end. A
-    /// session is the id under which a client reports, and by which the cluster suspends it.
+    /// *session* is the random id under which a client reports. The cluster names it when it
+    /// suspends the client.
     pub(crate) sessions: Vec<u128>,
     pub(crate) circuits: Box<[Watched]>,
     /// The circuits whose views may have changed.
     pub(crate) marks: Marks,
-    /// The number of changes for all circuits, such as a new policy of the cluster, that the marks
-    /// include. If the node has counted more, all circuits of the stream count as marked.
+    /// The node counts the changes that concern all circuits, such as a new default policy. This is
+    /// that count when the stream last took its marks. If the node's count differs, all circuits of
+    /// the stream count as marked.
     pub(crate) epoch: u32,
     /// Whether the client has the default policy of the cluster.
     pub(crate) has_defaults: bool,
-    /// The cap on its [sampling rates](crate::sampling) that the client was told last.
+    /// A client of a large fleet reports [randomly chosen calls](crate::sampling) at once. This is
+    /// the highest probability with which it may choose a call, as it was last told.
     pub(crate) max_share: f64,
     /// Wakes the task that sends the messages of the stream.
     pub(crate) wake: Waker,
@@ -66,7 +71,8 @@ impl Watcher {
         }
     }
 
-    /// Keeps the current and the previous session: a client obeys the suspensions of both.
+    /// Notes the session of a report. The list keeps the current and the previous session, because
+    /// a client obeys a suspension of either.
     pub(crate) fn on_session(&mut self, session: u128) {
         if !self.sessions.contains(&session) {
             self.sessions.drain(..self.sessions.len().saturating_sub(1));

@@ -1,14 +1,21 @@
 //! Tests which views a node sends to its clients, and how it counts their reports.
 //!
-//! Each test has one circuit in a real state machine ([`Node`]), and calls [`Feeds`] as a node
-//! would, with a supplied time. A *view* tells a client what to admit and when to report, and a
-//! *stream* is the connection that gets the views. Two things are tested:
+//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
+//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
+//! open, so that the node can send each new view at once. [`Feeds`] knows the streams of a node,
+//! and decides which of them need a view. Each test has one circuit in a real state machine
+//! ([`Node`]), and calls `Feeds` as a node would, with a supplied time.
 //!
-//! - **Adaptive circuits.** A new limit reaches the streams, although it has no event. A
-//!   [sample](crate::sampling) stands for the right number of calls: for 4, if its client samples a
-//!   *share* of 0.25.
-//! - **[Calm](crate::calm) circuits.** A circuit without failures asks for no samples, which its
-//!   views show as the share [`MIN_SHARE`]. A failure ends that for ten seconds.
+//! A large fleet cannot report each call at once. So its clients report only
+//! [*samples*](crate::sampling) at once, which are randomly chosen calls. The *share* is the
+//! probability of that choice. The tests check three things:
+//!
+//! - **A new limit of an adaptive circuit reaches the streams.** The node usually learns of a
+//!   change from an *event*, the stored record of that change. A new limit has none.
+//! - **A sample stands for the right number of calls.** At a share of 0.25, it stands for 1 / 0.25
+//!   = 4 calls.
+//! - **A circuit without failures becomes [*calm*](crate::calm).** It then asks for no samples,
+//!   which its views show as the tiny share [`MIN_SHARE`]. A failure ends the calm for ten seconds.
 //!
 //! [`crowds`] uses the same helpers for circuits with many clients.
 
@@ -25,6 +32,7 @@ use brama_proto::view::MIN_SHARE;
 
 use super::*;
 
+/// The Raft term in which the tests apply all commands.
 const TERM: u64 = 1;
 const TIME: ClusterTime = ClusterTime::from_micros(1_000_000);
 
@@ -46,6 +54,8 @@ impl Node {
         Self::with_circuit(FeatureLevel::NEWEST, Policy::new().adaptive(true))
     }
 
+    /// A node with one registered circuit, which has had one success. `level` is the *feature
+    /// level*, the version of the rules that all nodes of the cluster have agreed to use.
     fn with_circuit(level: FeatureLevel, policy: Policy) -> Self {
         let mut node = Self(Machine::new());
         node.apply(Command::RaiseFeatureLevel { level });
@@ -66,12 +76,14 @@ impl Node {
         self.0.apply(TERM, &batch).remove(0).unwrap();
     }
 
+    /// Lets each client run only `running` calls at a time.
     fn limit_to(&mut self, running: f64) {
         self.shed(running, 1.0, false);
     }
 
-    /// Applies a decision of the controller: each client may run `running` calls at a time, and
-    /// considers only `share` of its calls. `is_stopped`: the dependency is down.
+    /// Makes the adaptive circuit reject a part of its calls. Each client may run `running` calls
+    /// at a time. The parameter `share` is not the share of samples here: it is the fraction of its
+    /// calls that a client may admit at most. `is_stopped` says that the dependency is down.
     fn shed(&mut self, running: f64, share: f64, is_stopped: bool) {
         let shed = Shed {
             needs_success: false,
@@ -95,6 +107,7 @@ impl Node {
         self.decide(Action::Shed { shed, lease_ms: 1000 });
     }
 
+    /// Applies a decision about the circuit, as if the cluster had made it.
     fn decide(&mut self, action: Action) {
         let decisions = vec![Decision {
             circuit: self.0.circuit_id(&name()).unwrap(),
@@ -112,7 +125,9 @@ fn name() -> CircuitName {
     CircuitName::new(None, "a").unwrap()
 }
 
-/// A sampled success of this client.
+/// A report with one sampled success. `client` is the id under which the client reports. `load` is
+/// what the client of an adaptive circuit adds, such as the duration of the call and the share that
+/// it uses.
 fn success(client: u128, load: Option<v1::Load>) -> ReportBatch {
     let summary = v1::Summary {
         successes: 1,
@@ -159,7 +174,10 @@ fn a_stream_is_told_of_another_limit_although_that_has_no_event() {
     }
 }
 
-/// The stream of a client can be on a node that has another share.
+/// A client can have its stream on another node, which gives it another share. So the share that
+/// the client states counts: with 0.25, a sample stands for 4 calls. If it states none, the node's
+/// own share counts, which the test caps at 0.5: a sample stands for 2 calls. The test also checks
+/// that absurd values in the report are cut to their bounds.
 #[test]
 fn a_sample_stands_for_the_share_that_its_client_states() {
     let (mut node, mut feeds) = (Node::with_adaptive_circuit(), feeds());
@@ -183,7 +201,8 @@ fn a_sample_stands_for_the_share_that_its_client_states() {
     }
 }
 
-/// Streams of one circuit, of which the first has made calls for two seconds.
+/// One circuit with a stream for each of its clients. The first client has made successful calls
+/// for two seconds, which is enough for the circuit to become calm.
 struct Busy {
     node: Node,
     feeds: Feeds,
@@ -225,6 +244,7 @@ impl Busy {
         busy
     }
 
+    /// Lets the first client report four successes a second, and runs the node's periodic work.
     fn succeed_for(&mut self, seconds: u32) {
         for _ in 0..4 * seconds {
             self.now += crate::TICK;
@@ -234,7 +254,8 @@ impl Busy {
         }
     }
 
-    /// How many streams now get a view without samples, and how many one with samples.
+    /// Sends the pending views. Returns how many streams got the view of a calm circuit, and how
+    /// many got a view that asks for samples.
     fn told(&mut self) -> (usize, usize) {
         let changes = |id: &StreamId| self.feeds.take_changes(*id, &self.node, false, self.now).views;
         let reports = self
@@ -248,6 +269,7 @@ impl Busy {
     }
 }
 
+/// A node whose circuit has the built-in policy, and so is not adaptive.
 fn plain_circuit() -> Node {
     Node::with_circuit(FeatureLevel::NEWEST, Policy::new())
 }
@@ -267,6 +289,8 @@ fn a_failure_ends_the_calm_for_ten_seconds() {
     let without_stream = busy.feeds.context_without_stream(&busy.node, &name());
     assert!(!without_stream.is_calm && without_stream.sampling.share == 1.0);
 
+    // A client can count a quick series of failures, a *burst*, as samples. The circuit was calm,
+    // so the node must remove them from the samples.
     let mut burst = failure();
     burst.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
     busy.feeds.count_calls(&busy.node, "1", &mut burst, 1.0, busy.now);
@@ -278,6 +302,8 @@ fn a_failure_ends_the_calm_for_ten_seconds() {
     assert_eq!(busy.told(), (20, 0));
 }
 
+/// With many streams, one in eight learns first that the calm has ended: 160 / 8 = 20. The other
+/// 140 follow after some calls of `fast_tick`.
 #[test]
 fn a_crowd_learns_in_two_steps_of_a_failure_on_another_node() {
     let mut busy = Busy::new(plain_circuit(), 160);
@@ -292,6 +318,9 @@ fn a_crowd_learns_in_two_steps_of_a_failure_on_another_node() {
     assert_eq!(busy.told(), (0, 140));
 }
 
+/// The cases that prevent a calm are, in order: a recent failure, an adaptive circuit with too few
+/// streams, rules from before feature level 9, a policy that opens at the first failure, too few
+/// clients, and too many streams to tell quickly that the calm has ended.
 #[test]
 fn a_circuit_is_calm_only_if_it_needs_no_samples_and_can_begin_them_soon() {
     let mut has_failed = plain_circuit();

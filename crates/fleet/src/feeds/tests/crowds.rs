@@ -1,18 +1,25 @@
-//! Tests that a node saves messages for a crowd of clients, but never hides an outage or an
-//! overload.
+//! Tests that a node with a *crowd*, which means many clients, gets by with fewer messages, but
+//! never hides an outage or an overload.
 //!
-//! Each test has one circuit, nearly always adaptive, with 20 to 1,100 *streams*, the connections
-//! over which clients get their *views*. A view says which *share* of the calls a client
-//! [samples](crate::sampling), which means that it reports them at once. The node saves in four
-//! ways:
+//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
+//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
+//! open, so that the node can send each new view at once. Each test has one circuit, nearly always
+//! adaptive, with 20 to 1,100 streams.
 //!
-//! - A [calm](crate::calm) circuit, on which nothing has failed for a while, keeps only a quarter
-//!   of its samples. Its view asks for each failure instead, so `report.failures` shows the calm.
-//! - The share follows real changes of the traffic, and no noise. Each new share costs a view for
-//!   each stream.
-//! - The *backlog* of old calls that a client brings from another node is not sampled.
-//! - A stopped circuit lets a *trickle* of calls pass. If that only becomes a little thinner, no
-//!   stream is woken, and the view goes with the periodic heartbeat.
+//! A crowd cannot report each call at once. So its clients report only [*samples*](crate::sampling)
+//! at once, which are randomly chosen calls. A view has the *share*, the probability of that
+//! choice. The tests check four behaviours of the node:
+//!
+//! - An adaptive circuit becomes [*calm*](crate::calm) when nothing has failed for a while, and
+//!   then keeps only a quarter of its samples. Its view asks clients to report each failure at once
+//!   instead. So the tests recognize a calm by `report.failures`.
+//! - The share follows real changes of the traffic, and ignores random variation. Each new share
+//!   costs a view for each stream.
+//! - A client that has lost its node brings a *backlog* of old calls to this node. These calls do
+//!   not count as samples.
+//! - A stopped circuit lets a *trickle* of calls pass. If the trickle only becomes a little
+//!   thinner, the node *wakes* no stream, which means that it sends no view at once. The view goes
+//!   with each stream's next periodic message, its *heartbeat*.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Wake;
@@ -40,9 +47,11 @@ struct Callers {
     now: Instant,
     random: StdRng,
     wakes: Arc<Wakes>,
+    /// How the first client's last view tells it to report.
     report: v1::Reporting,
-    /// The views that the first client has got.
+    /// The number of views that the first client has got.
     views: usize,
+    /// The calls of the first client since its last report.
     unreported: u64,
 }
 
@@ -87,8 +96,8 @@ impl Callers {
         }
     }
 
-    /// Reports a batch as the client `instance`. Returns the number of its samples that go into the
-    /// log.
+    /// Sends a report as the client with the name `instance`. Returns how many of its calls still
+    /// count as samples after the node has corrected the report.
     fn send(&mut self, instance: &str, mut batch: ReportBatch) -> u64 {
         self.feeds
             .count_calls(&self.node, instance, &mut batch, 1.0, self.now);
@@ -117,7 +126,7 @@ impl Callers {
         samples
     }
 
-    /// The streams that a decision wakes.
+    /// Applies a decision of the cluster, and returns the number of streams that it wakes.
     fn woken_by(&mut self, decide: impl FnOnce(&mut Node)) -> usize {
         self.wakes.0.store(0, Relaxed);
         decide(&mut self.node);
@@ -130,7 +139,8 @@ fn adaptive(streams: u128) -> Callers {
     Callers::new(Node::with_adaptive_circuit(), streams)
 }
 
-/// What a client states whose last success took `ms`. `timeout_ms`: 0 for none.
+/// What a client adds to its report if its last success took `ms` milliseconds. `timeout_ms` is the
+/// timeout of its calls, or 0 for none.
 fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
     v1::Load {
         success_us: 1000 * ms,
@@ -153,6 +163,9 @@ fn a_calm_adaptive_circuit_keeps_a_part_of_its_samples_until_a_call_fails() {
     assert!((all / 8..all / 2).contains(&calm), "{calm} of {all}");
 }
 
+/// A calm ends when the recent latency is above 1.5 times the usual one. With a timeout, that
+/// threshold is kept between an eighth and a quarter of the timeout. So it is 30 ms in the first
+/// two cases, 125 ms in the next two, and 250 ms in the last. All times are in milliseconds.
 #[test]
 fn slower_calls_end_the_calm_long_before_they_need_a_limit() {
     for (usual, later, timeout, stays) in [
@@ -212,6 +225,9 @@ fn the_share_of_a_crowd_follows_a_change_of_the_calls_but_no_noise() {
     }
 }
 
+/// A client numbers its reports. If the `first` one on this node has a number above 1, the client
+/// comes from another node. Its calls then count as no samples for 5 s. That applies only if the
+/// circuit is adaptive, has over 1,000 streams, and gets enough samples from others.
 #[test]
 fn the_backlog_of_a_client_from_another_node_is_not_sampled_if_others_sample_enough() {
     let batch = |sequence| ReportBatch {
@@ -243,6 +259,9 @@ fn the_backlog_of_a_client_from_another_node_is_not_sampled_if_others_sample_eno
     }
 }
 
+/// In this test, `share` is the fraction of calls that the circuit admits. A change wakes no stream
+/// only if the circuit stays stopped, admitted at most 0.02 before, and now admits less, but at
+/// least half as much. That holds for the step from 0.01 to 0.007 alone.
 #[test]
 fn only_a_thinner_trickle_waits_for_the_heartbeats_of_a_crowd() {
     let mut callers = adaptive(100);
@@ -267,6 +286,8 @@ fn only_a_thinner_trickle_waits_for_the_heartbeats_of_a_crowd() {
             .views;
         assert_eq!(views[0].limit.unwrap().share, share);
     }
+    // An order of probes names the clients that are exempt from the stop. It wakes only those that
+    // gain or lose the exemption: first clients 3, 4 and 5, and then client 4.
     for (exempt, woken) in [(&[3, 4, 5][..], 3), (&[3, 5], 1)] {
         let delays_ms = exempt.iter().map(|id| (*id, 0)).collect();
         let order = Action::OrderProbes(ProbeOrder {
