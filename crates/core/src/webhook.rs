@@ -1,17 +1,19 @@
-//! Keeps webhooks and their undelivered changes in the replicated state, so that a new leader
-//! continues the deliveries of the old one.
+//! Keeps webhooks and their undelivered changes in the replicated state, so that deliveries survive
+//! the loss of a node.
 //!
-//! A *webhook* tells a *receiver*, such as Slack or PagerDuty, about circuits. The leader sends it
-//! HTTP requests. A [`Change`] is one piece of news: an operator has set a mode, or an *incident*
-//! has begun or ended. An incident is the time in which a circuit is open or otherwise impaired.
+//! A *webhook* tells a *receiver*, such as Slack or PagerDuty, about circuits by HTTP requests.
+//! Only the *leader* sends these requests, which is the node that the cluster has elected to write
+//! its replicated log. A [`Change`] is one piece of news: an operator has set a mode, or an
+//! *incident* has begun or ended. An incident is the time in which a circuit is open or otherwise
+//! impaired.
 //!
-//! ```text
-//! incident, mode ──► backlog ──Seal──► message ──Delivered──► gone
-//! ```
+//! A change is delivered in three steps:
 //!
-//! A change first waits in the webhook's *backlog*. Before the leader sends a message, it *seals*
-//! it with a log entry, which fixes its changes. So every leader sends the same message, until one
-//! of them records the delivery.
+//! 1. It waits in the webhook's *backlog*.
+//! 2. The leader *seals* a message: it writes a log entry that moves the oldest changes of the
+//!    backlog into that message. The content of the message is then fixed.
+//! 3. The leader sends the message. When the receiver has accepted it, another log entry removes
+//!    it.
 //!
 //! For example, three circuits open, and the leader seals their changes as message 7. It sends the
 //! message and dies. The next leader finds message 7 in the state, and sends it again. A fourth
@@ -20,12 +22,16 @@
 //! # Terms
 //!
 //! - A [`Gap`] tells the receiver that changes were dropped, for example from a full backlog.
-//! - An *outage* joins the incidents of a flapping circuit, so that a pager rings once. It ends
-//!   when the circuit has had no incident for `resolve_after`.
-//! - A *scan* reads the circuits, and adds the changes that time alone has made due: see
-//!   [`Step::Release`].
-//! - A *sweep* resolves the alerts that PagerDuty may still have open after a gap.
-//! - A *level* is a [feature level](crate::feature_level).
+//! - An *outage* is a series of incidents of one circuit that follow each other closely. A pager
+//!   gets the series as one incident, so that it rings once. The outage ends when the circuit has
+//!   had no incident for a time, the setting `resolve_after`.
+//! - A *scan* finds the changes that become due just because time passes, such as the end of an
+//!   outage. It reads the circuits, and adds these changes to the backlog.
+//! - A *sweep* repairs PagerDuty's alerts after ends of incidents were lost. The leader goes
+//!   through the circuits, and resolves the alert of each one that has no incident.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use. Webhooks exist from level 7 on. A field with `since_8` or
+//!   `since_9` is stored only from that [level](crate::feature_level) on.
 
 mod backlog;
 mod change;
@@ -51,22 +57,24 @@ pub const MAX_WEBHOOKS: usize = 16;
 pub const MAX_URL_BYTES: usize = 2048;
 /// The most changes in a message.
 pub const MAX_MESSAGE_CHANGES: usize = 1000;
-/// The longest routing key, in bytes.
+/// The longest [`Receiver::routing_key`], in bytes.
 pub const MAX_ROUTING_KEY_BYTES: usize = 255;
-/// The longest minimum duration, and the longest `resolve_after`: a day.
+/// The largest value of [`Settings::min_duration_ms`] and of [`Settings::resolve_after_ms`]: a day.
 pub const MAX_MIN_DURATION_MS: u64 = 24 * 3_600_000;
 /// How long a circuit must be without an incident before a pager gets the end of its outage, in
 /// milliseconds.
 pub const DEFAULT_RESOLVE_AFTER_MS: u64 = 30_000;
 
-/// Where messages go, and their keys. `Debug` shows none of these.
+/// The address of a receiver, and the secrets for requests to it. `Debug` shows no field, because
+/// the URL can be a secret too.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
-    /// With `http` or `https`.
+    /// The URL of the receiver, which begins with `http` or `https`.
     pub url: Arc<str>,
     /// The random key with which the leader signs its requests.
     pub key: [u8; 32],
-    /// The integration key of a service of PagerDuty. Only [`Format::PagerDuty`] has one.
+    /// The key that tells PagerDuty which of its services gets the alerts. PagerDuty calls it the
+    /// integration key. Only a webhook with [`Format::PagerDuty`] has one.
     #[serde(with = "crate::feature_level::since_8")]
     pub routing_key: Option<Arc<str>>,
 }
@@ -85,28 +93,34 @@ pub enum Format {
     Json,
     /// For an incoming webhook of Slack.
     Slack,
-    /// For the Events API v2 of PagerDuty. It gets no changes of modes.
+    /// For the Events API v2 of PagerDuty. Such a webhook sends only incidents, and no changes of
+    /// modes.
     PagerDuty,
 }
 
-/// What an administrator says about a webhook.
+/// The settings of a webhook, which an administrator chooses when adding it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     /// Where its messages go.
     pub receiver: Receiver,
-    /// How they are written.
+    /// How its messages are written.
     pub format: Format,
-    /// The circuits whose changes the receiver gets. It cannot select by state or mode.
+    /// Selects the circuits whose changes the receiver gets. The selector must not have a condition
+    /// on the state or the mode of a circuit.
     pub selector: Selector,
-    /// The receiver gets an incident when that has lasted this long, and nothing of shorter ones.
+    /// The *minimum duration*, in milliseconds. The receiver is told of an incident only when it
+    /// has lasted this long. It never hears of a shorter incident.
     #[serde(with = "crate::feature_level::since_8")]
     pub min_duration_ms: u64,
-    /// See [`Settings::resolves_after_ms`]. `None`: the default for its format and minimum.
+    /// How long a circuit must be without an incident before its outage ends, in milliseconds.
+    /// `None`: the administrator has not set it, and [`Settings::resolves_after_ms`] chooses a
+    /// default.
     #[serde(with = "crate::feature_level::since_9")]
     pub resolve_after_ms: Option<u64>,
 }
 
-/// See [`Command::Webhook`](crate::Command::Webhook).
+/// A command that changes one webhook. The log has it as
+/// [`Command::Webhook`](crate::Command::Webhook).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WebhookCommand {
     /// The name of the webhook: 1 to 64 letters, digits, dots, dashes and underscores.
@@ -122,26 +136,28 @@ pub struct WebhookCommand {
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "a command has it in a box")]
 pub enum Action {
-    /// Adds the webhook. It gets the changes from then on. From level 8 on, it also gets the starts
-    /// of the incidents that are going on.
+    /// Adds the webhook. The receiver gets all later changes. From feature level 8 on, it also gets
+    /// the starts of the incidents that are going on.
     Add(Settings),
-    /// Removes it. Succeeds also if it does not exist.
+    /// Removes the webhook. The command succeeds even if the webhook does not exist.
     Remove,
-    /// Stops its deliveries. Changes wait.
+    /// Pauses the deliveries. New changes wait in the backlog.
     Pause,
     /// Ends a pause.
     Resume {
-        /// Replace what is not delivered by a gap. From level 8 on, the end of an incident stays if
-        /// the receiver may have its start, so that no alert stays open. A second drop removes such
-        /// an end too.
+        /// Whether to drop all undelivered changes. The receiver then gets a gap instead.
+        ///
+        /// From feature level 8 on, the end of an incident is not dropped if the receiver may have
+        /// got its start. Otherwise the receiver's alert would stay open. But an end is spared only
+        /// once, so a second command with this flag drops it too.
         drop_backlog: bool,
     },
-    /// Records a step of the leader in a delivery. It has no effect if `id` or `sequence` is
-    /// outdated.
+    /// Records a step that the leader has taken in a delivery. The command has no effect if `id` or
+    /// `sequence` no longer matches the webhook.
     Progress {
-        /// [`Webhook::id`].
+        /// The id of the webhook. A later webhook with the same name has another id.
         id: u64,
-        /// [`Webhook::sequence`], as the leader has read it.
+        /// The number of messages that were sealed, as the leader has read it before this step.
         sequence: u64,
         /// What the leader has done.
         step: Step,
@@ -152,37 +168,39 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Step {
-    /// Makes the next message of the oldest changes.
+    /// Moves the oldest changes of the backlog into the next message.
     Seal,
     /// The receiver has accepted the message.
     Delivered,
     /// The receiver has not accepted the message, for this reason. The leader will try again.
     Failed(Arc<str>),
-    /// The message is done, but the receiver has refused some of its changes for good.
+    /// The leader is done with the message, but the receiver has refused some of its changes. The
+    /// leader does not send these changes again.
     Refused {
-        /// Their number.
+        /// The number of refused changes.
         changes: u64,
         /// The reason of the refusal, if the receiver has accepted nothing since.
         problem: Option<Arc<str>>,
     },
-    /// Scans the circuits. It adds to the backlog the starts of the incidents that have reached the
-    /// minimum duration, and the ends of the outages of recovered circuits. [`Webhook::scan_at`]
-    /// says when it is due.
+    /// Runs a scan. The scan adds two kinds of changes to the backlog: the start of each incident
+    /// that has reached the minimum duration, and the end of each outage whose circuit has been
+    /// without an incident for long enough. [`Webhook::scan_at`] says when the next scan is due.
     ///
-    /// The stored name means that these changes are let go. It has nothing to do with a release of
-    /// Brama.
+    /// The name means that the scan releases changes that were held back. It has nothing to do with
+    /// a version of Brama.
     Release,
     /// The leader has resolved the alerts of some circuits in a sweep. See
     /// [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
     Swept {
-        /// Where the sweep continues. `None`: it has ended.
+        /// The circuit at which the sweep continues. `None`: the sweep has ended.
         next: Option<CircuitId>,
     },
 }
 
 impl Action {
-    /// The name of a field whose value needs more than level 7, the first level with webhooks. A
-    /// cluster at a lower level names it in its refusal.
+    /// The name of a field whose value a cluster at feature level 7 does not support. `None`: the
+    /// action has no such field. If a cluster's level is too low for the action, its error names
+    /// this field.
     pub(crate) fn newer_field(&self) -> Option<&'static str> {
         match self {
             Self::Add(settings) if settings.resolve_after_ms.is_some() => Some("resolve_after_ms"),
@@ -197,7 +215,7 @@ impl Action {
         }
     }
 
-    /// See [`Command::needs`](crate::Command::needs).
+    /// The lowest feature level at which a cluster can apply this action.
     pub(crate) fn needs(&self) -> FeatureLevel {
         match self {
             Self::Add(settings) if settings.resolve_after_ms.is_some() => FeatureLevel::NINTH,
@@ -207,15 +225,16 @@ impl Action {
     }
 }
 
-/// The sealed changes that the leader sends next, in as many requests as it needs. Only the restore
-/// of a backup changes a sealed message.
+/// The sealed changes that the leader sends next. It can split one message into several HTTP
+/// requests. A sealed message does not change, except that the restore of a backup adds a gap to
+/// it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Message {
     /// When it was sealed.
     pub sealed_at: ClusterTime,
-    /// What is missing between the last message and `changes`.
+    /// The changes that were dropped between the last message and this one.
     pub gap: Option<Gap>,
-    /// In their order.
+    /// The changes, the oldest first.
     pub changes: Vec<Arc<Change>>,
 }
 
@@ -260,8 +279,11 @@ impl Webhooks {
 }
 
 impl Settings {
-    /// How long a circuit must be without an incident to end its outage, in milliseconds. `None`:
-    /// the receiver gets each incident.
+    /// How long a circuit must be without an incident before its outage ends, in milliseconds.
+    /// `None`: the webhook forms no outages, so the receiver gets each incident separately.
+    ///
+    /// If the administrator has set no time, a webhook for PagerDuty or with a minimum duration
+    /// uses 30 s, and any other forms no outages. Below feature level 9, no webhook forms outages.
     pub fn resolves_after_ms(&self, level: FeatureLevel) -> Option<u64> {
         let is_pager = self.format == Format::PagerDuty || self.min_duration_ms > 0;
         let wanted = self

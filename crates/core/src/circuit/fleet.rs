@@ -1,30 +1,33 @@
-//! What a circuit stores so that one sick client cannot open it for the whole fleet.
+//! What a circuit stores so that one failing client cannot open it for the whole fleet.
 //!
 //! Five failures in a row can mean that the dependency is down. They can also come from one client
 //! with a broken network, while 99 others succeed. The state machine cannot tell which. So if other
 //! clients have had successes, the circuit does not open at once. It *waits* for up to 450 ms for
-//! the *controller* (`brama-control`), which knows the calls of each client. The controller's
-//! decision is a command in the log. It opens the circuit, or *suspends* the sick client, which
-//! then rejects only its own calls.
+//! the *controller* (`brama-control`), the part of the cluster that knows the calls of each client.
+//! The controller's decision is a command in the Raft log. It opens the circuit, or *suspends* the
+//! failing client, which then rejects only its own calls.
 //!
 //! This file has the stored types, and these modules have the behaviour:
 //!
-//! - [`controlled`]: the wait, suspensions, the grace period after a closing, and who probes first.
+//! - [`controlled`]: the wait, suspensions, the time after a closing, and who probes first.
 //! - [`decisions`]: applies the decisions of the controller.
-//! - [`shedding`]: what an adaptive circuit admits.
-//! - [`worst_clients`] and [`shares`]: the option `min_reporters` for rates.
+//! - [`shedding`]: how many calls an adaptive circuit admits.
+//! - [`worst_clients`] and [`shares`]: keep a few failing clients from opening a circuit by a
+//!   failure rate, if the policy has the option `min_reporters`.
 //!
 //! # Terms
 //!
-//! - A *deciding client* is a Brama library, which admits or rejects calls by itself. A caller of
-//!   the *plain API* asks the cluster about each call instead, and cannot be suspended.
-//! - A *reporter* is whoever has sent a report. A client is known by its *session*, a random
-//!   `u128`.
+//! - A *deciding client* is a Brama library, which admits or rejects calls by itself. A program
+//!   that uses the *plain API* asks the cluster about each call instead, and cannot be suspended.
+//! - A *reporter* is whoever has sent a report, of either kind. A client is known by its *session*,
+//!   the random `u128` under which it reports.
 //! - An adaptive circuit *sheds* calls while it stays closed and admits only a part of them. In a
 //!   *stop*, it admits nearly none.
-//! - At *feature level* 8, the state machine made these judgements itself. A cluster at that level
-//!   still uses [`level_8`].
-//! - The *state hash* lets nodes notice that their states differ.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use. The controller exists from level 9 on. At level 8, the state
+//!   machine judges the clients itself, with the rules in [`level_8`].
+//! - The *state hash* is a hash of the replicated state. Nodes compare it to notice that their
+//!   states differ.
 
 mod controlled;
 mod decisions;
@@ -46,11 +49,13 @@ use crate::limits::SESSION_IDLE_MS;
 use crate::status::shedding::Shedding;
 use crate::types::time::ClusterTime;
 
-/// How many of the last clients with a success a circuit remembers. [`Controlled::has_others`]
-/// looks for two clients besides the reporter, and the reporter can be among the remembered ones.
+/// How many clients a circuit remembers in [`Controlled::callers`]. [`Controlled::has_others`]
+/// looks for two clients besides the reporter. The reporter can be in the list too, so it needs 2 +
+/// 1 places.
 const MAX_CALLERS: usize = 3;
-/// If a caller of the plain API meets a rule, the circuit waits only for clients with a success
-/// within this time, in milliseconds. Clients report about once a second.
+/// If the failures of a program with the plain API meet a rule, the circuit waits only if other
+/// clients have had a success within this time, in milliseconds. Clients report about once a
+/// second.
 const SILENT_MS: u64 = 1500;
 /// The time between two searches for suspended clients that have left, in milliseconds.
 const SWEEP_MS: u64 = 10_000;
@@ -64,7 +69,8 @@ pub(crate) enum FleetState {
     Controlled(Controlled),
 }
 
-/// The state of a fleet that the controller judges.
+/// What a circuit stores of its fleet from feature level 9 on, where the controller judges the
+/// clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Controlled {
     /// The last clients that reported successes, the newest at the end.
@@ -73,26 +79,35 @@ pub(crate) struct Controlled {
     pub(crate) suspended: BTreeMap<u128, Suspended>,
     /// When [`Controlled::sweep`] last looked for suspended clients that have left.
     pub(crate) swept_at: ClusterTime,
+    /// Set while the circuit waits for a decision of the controller.
     pub(crate) wait: Option<Wait>,
+    /// Set for a short time after a probe has closed the circuit.
     pub(crate) grace: Option<Grace>,
-    /// The last open period of this outage in milliseconds, if the controller has chosen it.
+    /// How long the circuit last stayed open, in milliseconds, if the controller and not the policy
+    /// has chosen that time. It is cleared when the circuit closes.
     pub(crate) period_ms: Option<u64>,
-    /// Which clients may probe first. It lasts until the circuit opens again or closes. During a
-    /// stop, it names the clients that may still make all their calls, and lasts until the stop
-    /// ends.
+    /// This field has two uses:
+    ///
+    /// - For an open or half-open circuit, it says which clients may probe first. It lasts until
+    ///   the circuit opens again or closes.
+    /// - During a stop, it names the few clients that are exempt from the stop. It lasts until the
+    ///   stop ends.
     pub(crate) probe_order: Option<ProbeOrder>,
     /// When a deciding client last reported. Only set while the policy is adaptive.
     pub(crate) adaptive_at: Option<ClusterTime>,
-    /// What the closed circuit admits while it sheds calls, and when that ends unless the
-    /// controller renews it.
+    /// How many calls the circuit admits while it sheds calls. The shedding ends at the stored
+    /// time, unless the controller renews it.
     pub(crate) shed: Option<Box<(Shed, ClusterTime)>>,
-    /// Set from a stop until a call succeeds. If nobody calls, `shed` ends and all calls pass
-    /// again, but nothing has shown a recovery. The status then shows this shedding, and the
-    /// incident lasts.
+    /// Keeps the incident of a stop open until the dependency answers again.
+    ///
+    /// If nobody calls during a stop, `shed` ends, and all calls may pass again. But nothing has
+    /// shown a recovery. The status of the circuit then shows this value instead of `shed`, so the
+    /// outage stays visible.
     #[serde(with = "crate::feature_level::since_10")]
     pub(crate) outage: Option<Box<Shedding>>,
-    /// Whether only a success ends `outage`. Otherwise the answer to a wrong request, such as a
-    /// 404, does too. It comes from [`Shed::needs_success`].
+    /// Whether only a success ends `outage`. If this is false, an error that blames the request,
+    /// such as a 404, ends it too, because it shows that the dependency answers. The controller
+    /// chooses this in [`Shed::needs_success`].
     #[serde(with = "crate::feature_level::since_12")]
     pub(crate) needs_success: bool,
     /// Measurements that the controller has stored, so that they outlast a restart.
@@ -103,28 +118,32 @@ pub(crate) struct Controlled {
 /// A client that has reported a success.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Caller {
+    /// The session of the client.
     pub(crate) client: u128,
     pub(crate) succeeded_at: ClusterTime,
     /// Whether more than one of its reports had a success.
     pub(crate) has_repeated: bool,
 }
 
-/// A rule is met, and the closed circuit waits for the controller. It opens at `ends_at` if no
-/// decision comes. The controller sees it as [`Waiting`](crate::controller::decision::Waiting).
+/// A rule for opening is met, and the closed circuit waits for the controller. The circuit opens at
+/// `ends_at` if no decision comes. The controller sees the wait as
+/// [`Waiting`](crate::controller::decision::Waiting).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) began_at: ClusterTime,
     pub(crate) ends_at: ClusterTime,
-    /// The rate or count that is met. `None`: only the failures in a row have reached their limit,
-    /// so a success ends the wait.
+    /// The rule that is met, if it is a rate or a count of the recent calls. `None`: only the rule
+    /// for failures in a row is met, so a success ends the wait.
     pub(crate) window_rule: Option<Box<MetRule>>,
 }
 
-/// The grace period after a probe has closed the circuit. Quick failures arrive before slow
-/// successes then, so the circuit does not open by its counts and rates yet.
+/// The *grace period*, a short time after a probe has closed the circuit. All clients begin to call
+/// again, and their quick failures arrive before their slow successes. The failures would seem
+/// worse than they are, so counts and rates do not open the circuit during this time.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Grace {
     pub(crate) ends_at: ClusterTime,
+    /// Whether a call has succeeded during the grace period.
     pub(crate) has_success: bool,
 }
 
@@ -142,8 +161,9 @@ impl Controlled {
         });
     }
 
-    /// Whether the circuit has a fleet besides this reporter, whose outcomes are worth a wait. That
-    /// needs recent successes of two other clients, or of one other client in more than one report.
+    /// Whether other clients than this reporter use the circuit, so that it is worth waiting for
+    /// their outcomes. That needs recent successes of two other clients. One other client is enough
+    /// if it has had successes in more than one report.
     pub(crate) fn has_others(&self, reporter: Reporter, now: ClusterTime) -> bool {
         let recent_ms = if reporter.decides {
             SESSION_IDLE_MS
@@ -165,7 +185,8 @@ impl Controlled {
         }
     }
 
-    /// A summary for the state hash. The large tables follow from commands, which the hash has.
+    /// The numbers that this state adds to the state hash. The large tables are left out. They
+    /// follow from the applied commands, and the hash includes those.
     pub(crate) fn digest_words(&self) -> [u64; 4] {
         let spare_probes = self
             .probe_order
@@ -182,8 +203,9 @@ impl Controlled {
         ]
     }
 
-    /// A summary of the fields of an adaptive circuit, for the state hash. The limit is left out:
-    /// it follows from commands, which the hash has.
+    /// The numbers that an adaptive circuit adds to the state hash. `None`: it has nothing to add.
+    /// The values of its limit are left out. They follow from the applied commands, and the hash
+    /// includes those.
     pub(crate) fn adaptive_words(&self) -> Option<[u64; 3]> {
         let reported_at = self.adaptive_at.map_or(0, ClusterTime::as_micros);
         let outage = u64::from(self.outage.is_some()) << 63;
@@ -207,7 +229,8 @@ impl Controlled {
 }
 
 impl FleetState {
-    /// When the state changes without a report.
+    /// The next time at which a timer must fire, because a wait, a grace period or the shedding
+    /// ends.
     pub(crate) fn due_at(&self) -> Option<ClusterTime> {
         match self {
             Self::Level8(fleet) => fleet.due_at(),
@@ -273,8 +296,8 @@ impl FleetState {
     }
 }
 
-/// At feature level 8, the state is encoded as a plain `level_8::Fleet`, without the tag of a
-/// variant.
+/// At feature level 8, the state is encoded as a plain `level_8::Fleet`, without the number of the
+/// enum's variant. Older nodes know no other encoding.
 impl Serialize for FleetState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {

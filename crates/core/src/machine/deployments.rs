@@ -1,21 +1,30 @@
 //! Applies the commands by which the policy of a circuit follows the deployments of a service.
 //!
 //! With the client's option `follow_deployment`, each starting process *declares* the policy in its
-//! code. Old and new processes declare in any order, so the one that started last decides. For
-//! example, a process of 10:05 declares `max_attempts` 10. A process of 09:00 then declares 5, and
-//! the circuit keeps 10. If all processes with 10 end, the leader lets the 5 return.
-//! [`crate::policy::deployment`] explains these rules.
+//! code: it sends that policy to the cluster. Old and new processes declare in any order, so the
+//! process that started last decides. For example, a process that started at 10:05 declares
+//! `max_attempts` 10. A process that started at 09:00 then declares 5, and the circuit keeps 10. If
+//! all processes with 10 end, the leader notices that, and the 5 applies again.
+//! [`crate::policy::deployment`] has the types for these rules.
 //!
 //! # Terms
 //!
+//! - The *leader* is the node that the cluster has elected to write its replicated log.
 //! - The [`Declarer`] is what a circuit stores for this: the newest process, and the declared
 //!   policies.
-//! - A *release* is here one declared policy with its processes, and not a release of Brama.
-//! - The [`Standing`] of a process says whether it is the newest of the circuit's service.
-//! - A policy has *lost* if the leader has replaced it by an older one. It does not apply again for
-//!   a new process before that has *settled*, which takes a minute.
-//! - A declaration changes only the [layer](crate::policy::layers) of the code, which is the
-//!   *registered* policy. Values from files and from operators still come first.
+//! - A *release* is one declared policy, with a list of the processes that have declared it. It
+//!   stands for a version of the service, and not of Brama.
+//! - The [`Standing`] of a process says whether it is the newest of the service that the circuit
+//!   follows.
+//! - A policy has *lost* if the leader has replaced it because its processes have ended, or never
+//!   ran for long. A new process with that policy does not bring it back just by starting. The
+//!   process must first *settle*, which means that it runs for a minute. So a short job cannot
+//!   change the policy each time it runs.
+//! - A policy has three [*layers*](crate::policy::layers): values from the code, values from files,
+//!   and values that operators have set by hand. The later ones win. A declaration changes only the
+//!   layer of the code, which is the *registered* policy.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use.
 
 use super::Machine;
 use crate::circuit::controls::Registration;
@@ -31,7 +40,7 @@ impl Machine {
     /// Registers a circuit for a process that follows its deployment. The declared policy replaces
     /// the registered one if the process is the newest.
     pub(super) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
-        // `lists`: the feature level stores each declared policy with its processes.
+        // `lists` is true from feature level 9 on, where a circuit stores its releases.
         let (now, lists) = (self.state.time, self.state.feature_level.remembers_releases());
         let Some(id) = self.circuits.id(&register.name) else {
             let mut declarer = Declarer::new(process, None, now);
@@ -78,7 +87,8 @@ impl Machine {
         } else if let Some(last) =
             last.filter(|last| must_settle || (lists && last.is_older_of_service(process)))
         {
-            // The policy stays. The process is only listed, so that its policy can apply later.
+            // The policy stays. The process is only added to its release, so that its policy can
+            // apply later.
             let mut declarer = Declarer::new(&last.process, Some(&last), now);
             declarer.releases = last.releases_or(&self.circuit_layers(id).code.policy);
             declarer.list(process, &register.policy, false, now);
@@ -120,7 +130,8 @@ impl Machine {
         self.set_layers(id, &layers, change, &caller);
     }
 
-    /// The circuits for which processes have declared several policies. O(n).
+    /// The circuits for which processes have declared several policies. This method reads all
+    /// circuits.
     pub fn rollouts(&self) -> Vec<Rollout> {
         let rollouts = self.circuits.iter().filter_map(|(id, circuit)| {
             let declarer = circuit
@@ -165,22 +176,24 @@ impl Machine {
         Some(self.declarer(name)?.process.service.clone())
     }
 
-    /// Whether a process decides about the registered policy of a circuit.
+    /// Whether a process is the newest of the circuit's service, so that its declaration would
+    /// replace the registered policy.
     pub fn standing(&self, name: &CircuitName, process: &Process) -> Standing {
         let declarer = self.declarer(name);
         declarer.map_or(Standing::Newest, |declarer| declarer.standing_of(process))
     }
 
-    /// Whether a process declares the policy of a [release that has
-    /// lost](crate::policy::deployment::Release::has_lost), and is too young to replace the
-    /// registered one.
+    /// Whether a process declares a policy that [has
+    /// lost](crate::policy::deployment::Release::has_lost), and has not settled yet. Its
+    /// declaration then does not replace the registered policy.
     pub fn must_settle(&self, name: &CircuitName, policy: &Policy, process: &Process) -> bool {
         let declarer = self.declarer(name);
         declarer.is_some_and(|declarer| declarer.must_settle(process, policy, self.state.time))
     }
 
-    /// Whether a declaration for a registered circuit is worth a write at `now`. In a large rollout
-    /// with an unchanged policy, most are not.
+    /// Whether a declaration for a registered circuit is worth an entry in the Raft log at `now`.
+    /// If a deployment starts many processes with an unchanged policy, most of their declarations
+    /// are not.
     pub fn needs_declaration(
         &self,
         name: &CircuitName,
@@ -204,9 +217,12 @@ impl Machine {
             || lacks()
     }
 
-    /// The options in which the registered policy of a circuit differs from `declared`. It leaves
-    /// out an option if the circuit has the value anyway that `declared` would give it, for example
-    /// as a default.
+    /// The options in which the registered policy of a circuit differs from `declared`, and for
+    /// which that makes a difference.
+    ///
+    /// An option is left out if the circuit has the value anyway that `declared` would give it. For
+    /// example, `declared` sets `max_attempts` to 5, and the registered policy does not set it. The
+    /// default is 5 too, so the option is left out.
     pub fn code_differences(&self, name: &CircuitName, declared: &Policy) -> Vec<Field> {
         let Some(circuit) = self.circuit(name) else {
             return Vec::new();
@@ -220,7 +236,8 @@ impl Machine {
             code: declared.clone().into(),
             ..layers
         };
-        // A declared value counts also if another layer hides it.
+        // Compare with the declared values themselves, even where a file or an operator would
+        // overrule them.
         let wanted = replaced.merged().policy.overlaid(declared);
         let wanted = self
             .state

@@ -1,31 +1,39 @@
-//! Lets the policy in a service's code replace the registered one with each deployment.
+//! Lets a new version of a service bring the policy in its code to a circuit.
 //!
 //! Usually only the process that creates a circuit sets its policy. With the client's option
-//! `follow_deployment`, each process *declares* the policy in its code when it starts. But old and
-//! new processes run side by side, and the last one to declare need not be the newest. Suppose that
-//! version 1 of a service has `max_attempts` 5, and version 2 has 10. Three rules choose between
-//! them:
+//! `follow_deployment`, each process *declares* the policy in its code when it starts: it sends
+//! that policy to the cluster. One of the declared policies *applies* to the circuit.
+//!
+//! Old and new processes run side by side, and the last one to declare need not be the newest.
+//! Suppose that version 1 of a service has `max_attempts` 5, and version 2 has 10. Three rules
+//! choose between these two policies:
 //!
 //! 1. **The newest process decides.** A circuit remembers which service has declared its policy,
 //!    and when that process started. Only a newer process of the same service replaces the policy.
-//!    So a late request of version 1 does not undo the 10. A rollback starts new processes too, so
-//!    it works like a rollout.
+//!    So a late request of version 1 does not undo the 10. Going back to version 1 starts new
+//!    processes, so that brings the 5 back.
 //! 2. **A policy needs a running process** (from feature level 9 on). Version 2 can be a canary
-//!    that is aborted. So a circuit also remembers each declared policy with its processes. The
-//!    leader knows which processes run, and
-//!    [decides](crate::controller::decision::Action::FollowRelease) that the 5 returns. The policy
-//!    with 10 has then *lost*.
-//! 3. **A policy that has lost must prove itself** (from level 10 on). A short job that starts
-//!    every minute would take the policy back each time. So that policy waits until one of its
-//!    processes has *settled*: it has lived for [`SETTLED_MS`].
+//!    that is aborted, while the old processes of version 1 keep running. So a circuit also
+//!    remembers each declared policy with its processes. The leader finds out which processes still
+//!    run, and [decides](crate::controller::decision::Action::FollowRelease) that the 5 applies
+//!    again. The policy with 10 has then *lost*.
+//! 3. **A policy that has lost does not return at once** (from feature level 10 on). Suppose that a
+//!    short job with the 10 starts every minute. By rule 1, each run would bring the 10 back. So a
+//!    policy that has lost waits until one of its processes has *settled*, which means that it has
+//!    run for a minute ([`SETTLED_MS`]). It also returns if no other policy has a running process.
 //!
 //! # Terms
 //!
-//! - A [`Release`] is here one declared policy with its processes, and not a release of Brama. The
-//!   name is stored, so it stays.
-//! - The *declarer* is the process whose declaration counts as the newest.
-//! - An *instance* is the name by which a process identifies itself.
-//! - A *confirmation* is a declaration with an unchanged policy.
+//! - A [`Release`] is one declared policy, together with the processes that have declared it. It
+//!   stands for a version of the service, and not of Brama.
+//! - The *declarer* is the newest process whose declaration the circuit has accepted.
+//! - An *instance* is the name by which a process identifies itself. A release *lists* its
+//!   processes by the hashes of these names.
+//! - A *confirmation* is the declaration of a newer process that has the same policy as the
+//!   declarer.
+//! - The *leader* is the node that the cluster has elected to write its replicated log.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use.
 
 use std::sync::Arc;
 
@@ -37,12 +45,14 @@ use crate::policy::Policy;
 use crate::types::ids::{CircuitId, CircuitName, Name};
 use crate::types::time::ClusterTime;
 
-/// How many confirmations a circuit stores at once. After these, it stores one in each interval.
+/// How many confirmations a circuit stores in quick succession. After these, it stores only one in
+/// each [`CONFIRMATION_INTERVAL_MS`].
 ///
-/// A confirmation matters, because an older process with another policy can still declare, and must
-/// not seem to be the newest. But a rollout of 1,000 processes should not cost 1,000 writes for
-/// each circuit.
+/// A stored confirmation moves the start time of the declarer forward. Without it, a process with
+/// another policy that started between the two would pass for the newest. But deploying 1,000
+/// processes should not cost 1,000 writes for each circuit.
 const CONFIRMATIONS: u64 = 16;
+/// The time between two stored confirmations after the first [`CONFIRMATIONS`], in milliseconds.
 const CONFIRMATION_INTERVAL_MS: u64 = 10_000;
 /// A process has settled when it has lived for this long, in milliseconds.
 pub const SETTLED_MS: u64 = 60_000;
@@ -50,17 +60,17 @@ pub const SETTLED_MS: u64 = 60_000;
 pub const MAX_RELEASES: usize = 8;
 /// The most processes that a [`Release`] lists while the circuit has several declared policies.
 const MAX_INSTANCES: usize = 1024;
-/// The most processes that it lists while it is the only one, or when it has just lost.
+/// The most processes that a [`Release`] lists if it is the circuit's only release, or has just
+/// lost.
 const MAX_SAMPLED_INSTANCES: usize = 32;
 
-/// The number by which a [`Release`] lists the process with this [`Process::instance`]. `None`: it
-/// states none.
+/// The hash by which a [`Release`] lists the process with this [`Process::instance`]. `None`: the
+/// name is empty.
 pub fn instance_hash(instance: &str) -> Option<u64> {
     (!instance.is_empty()).then(|| xxh3_64(instance.as_bytes()))
 }
 
-/// A policy that processes of a service have declared for a circuit, with these processes. The name
-/// stands for a release of that service, and not of Brama.
+/// A policy that processes of a service have declared for a circuit, together with these processes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Release {
     /// Unique among the releases of the circuit.
@@ -71,11 +81,11 @@ pub struct Release {
     pub started_at: ClusterTime,
     /// The [hashes](instance_hash) of its processes, the newest at the end.
     pub instances: Vec<u64>,
-    /// Whether it can have processes that `instances` does not list. The leader then counts any
-    /// unlisted client of the service that uses the circuit as one of them.
+    /// Whether `instances` may be incomplete. The leader then counts each client of the service
+    /// that uses the circuit, and that no release lists, as a process of this release.
     pub has_unlisted: bool,
-    /// Whether an older release has taken the policy back from it. Its new processes then do not
-    /// replace the policy before they have settled.
+    /// Whether this release has lost: the leader has replaced its policy by that of another
+    /// release. A new process of this release then does not bring the policy back just by starting.
     #[serde(with = "crate::feature_level::since_10")]
     pub has_lost: bool,
 }
@@ -92,9 +102,11 @@ impl Release {
 /// A process that declares a policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// The program. At most 255 bytes. Empty: it has no name, and any service can take over.
+    /// The name of the service, of at most 255 bytes. If the declarer's service has an empty name,
+    /// a process of any service can replace the policy.
     pub service: Name,
-    /// Identifies its client. At most 255 bytes. Empty: not known.
+    /// The name by which the process identifies itself, of at most 255 bytes. Empty: it is not
+    /// known.
     pub instance: Name,
     /// When it started.
     pub started_at: ClusterTime,
@@ -106,11 +118,12 @@ pub struct Process {
 pub struct Rollout {
     /// The id of the circuit.
     pub circuit: CircuitId,
-    /// The generation of the circuit.
+    /// The number that grows with each change of the circuit's state. The leader's decision about
+    /// the circuit states it.
     pub generation: u64,
     /// The name of the circuit.
     pub name: CircuitName,
-    /// The process that has declared the policy.
+    /// The declarer.
     pub newest: Process,
     /// The declared policies. The last one applies.
     pub releases: Vec<Release>,
@@ -119,24 +132,28 @@ pub struct Rollout {
 /// What the leader has found out about the processes of a [`Rollout`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseChoice {
-    /// The start of [`Rollout::newest`]. If a newer process has declared since, nothing happens.
+    /// When the declarer that the leader has seen was started. If the circuit has another declarer
+    /// by the time this choice is applied, the choice is outdated, and has no effect.
     pub newest_start: ClusterTime,
     /// The id of the release whose policy applies afterwards.
     pub release: u64,
-    /// The ids of the releases to forget. At most [`MAX_RELEASES`].
+    /// The ids of the releases to forget, because they have had no process for a while. At most
+    /// [`MAX_RELEASES`].
     pub ended: Vec<u64>,
 }
 
-/// Whether the declaration of a process replaces the policy that the code has registered.
+/// How a process compares with the declarer. That decides whether its declaration replaces the
+/// policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It does: no newer process of its service has declared.
+    /// The process is the newest of its service, so its declaration replaces the policy.
     Newest,
     /// The process is the declarer already, and only its first declaration counts.
     Repeated,
-    /// A newer process has declared its policy.
+    /// A newer process has declared already, so the policy stays.
     Older,
-    /// The policy follows the deployments of this service.
+    /// The policy follows the deployments of another service, which has this name. So the policy
+    /// stays.
     OtherService(Name),
 }
 
@@ -144,19 +161,20 @@ pub enum Standing {
 /// all declared policies.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Declarer {
+    /// The declarer.
     pub(crate) process: Process,
-    /// Limits the writes for confirmations, like a leaky bucket. Each stored one moves this time
-    /// ahead by one interval. No further one is stored while it is [`CONFIRMATIONS`] intervals
-    /// ahead.
+    /// Limits the writes for confirmations, like a leaky bucket. Each stored confirmation moves
+    /// this time ahead by 10 s. No further one is stored while this time is 16 * 10 = 160 s or more
+    /// in the future.
     pub(crate) busy_until: ClusterTime,
-    /// The release whose policy applies is the last one. Empty below level 9.
+    /// The declared policies. The last one applies. The list is empty below feature level 9.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) releases: Vec<Release>,
 }
 
 impl Declarer {
-    /// Makes `process` the declarer, without releases. `confirmed`: the last declarer, if the
-    /// policy stays the same.
+    /// Makes `process` the declarer, with an empty list of releases. If its declaration is a
+    /// confirmation, `confirmed` is the previous declarer, whose limit on writes continues.
     pub(crate) fn new(process: &Process, confirmed: Option<&Self>, now: ClusterTime) -> Self {
         let busy_until = confirmed.map_or(now, |last| last.busy_until.clamp(now, busy_limit(now)));
         Self {
@@ -169,8 +187,8 @@ impl Declarer {
         }
     }
 
-    /// The releases of the declarer. A declarer that was stored below level 9 has one release, with
-    /// the `registered` policy and any processes.
+    /// The stored releases. A declarer from below feature level 9 has none. The result is then one
+    /// release with the policy `registered`, which applies now, and with unknown processes.
     pub(crate) fn releases_or(&self, registered: &Policy) -> Vec<Release> {
         if !self.releases.is_empty() {
             return self.releases.clone();
@@ -185,8 +203,8 @@ impl Declarer {
         }]
     }
 
-    /// Adds a process to the release with its policy, and creates that release if it is missing.
-    /// `applies`: the release becomes the last one, whose policy applies.
+    /// Adds a process to the release with its policy, and creates that release if it is missing. If
+    /// `applies` is true, the release moves to the end of the list, so that its policy applies.
     pub(crate) fn list(&mut self, process: &Process, policy: &Policy, applies: bool, now: ClusterTime) {
         let found = self
             .releases
@@ -207,8 +225,8 @@ impl Declarer {
             MAX_INSTANCES
         });
         release.has_lost &= !applies;
-        // A release that has lost is typically a job, whose list is full of runs that have ended.
-        // Dropping one of those leaves no running process unlisted.
+        // A full list has dropped its oldest process, which may still run. That is unlikely for a
+        // release that has lost: it is typically a job, and its old runs have ended.
         release.has_unlisted |= (was_full && !release.has_lost) || is_sampled || instance.is_none();
         if applies {
             self.releases[position..].rotate_left(1);
@@ -251,8 +269,9 @@ impl Declarer {
         is_lacking && (has_room || !release.has_unlisted)
     }
 
-    /// Whether a process must settle before its policy applies. One that states no instance need
-    /// not, because the leader cannot see when it has.
+    /// Whether a process declares a policy that has lost, and has not settled yet. Its policy must
+    /// then wait. A process without an instance never waits, because the leader could not see when
+    /// it has settled.
     pub(crate) fn must_settle(&self, process: &Process, policy: &Policy, now: ClusterTime) -> bool {
         self.process.service == process.service
             && !process.instance.is_empty()
@@ -260,20 +279,25 @@ impl Declarer {
             && (self.releases.iter()).any(|release| release.has_lost && *release.policy == *policy)
     }
 
-    /// Makes the release with this id the last one, as the leader has decided, and returns its
-    /// policy. The replaced release has then lost, unless this is a rollback. `None`: the id is
-    /// unknown, or that release applies already.
+    /// Makes the policy of the release with this id apply, as the leader has decided, and returns
+    /// that policy. `None`: the id is unknown, or that release applies already.
+    ///
+    /// The replaced release has then lost, except in a *rollback*. In a rollback, the chosen
+    /// release had lost earlier, and now has newer processes than the replaced one. That happens if
+    /// somebody deploys the chosen version again.
     pub(crate) fn follow(&mut self, id: u64, level: FeatureLevel) -> Option<Arc<Policy>> {
         let (replaced, others) = self.releases.split_last_mut()?;
         let position = others.iter().position(|release| release.id == id)?;
         let chosen = &mut others[position];
-        // A release that has lost and is the newest returns by a rollback. The replaced one can
-        // still have all its processes then.
+        // In a rollback, the chosen release wins because its processes are newer, and not because
+        // those of the replaced release have ended. They can all still run. So the replaced release
+        // keeps its list of processes, and does not count as lost.
         let is_rollback = std::mem::take(&mut chosen.has_lost) && chosen.started_at > replaced.started_at;
         if is_rollback {
             chosen.has_unlisted |= chosen.instances.len() == MAX_INSTANCES;
         } else {
-            // Some stay listed, because they may only have lost their connections.
+            // The processes of the replaced release seem to have ended. The newest ones stay
+            // listed, because they may only have lost their connections.
             replaced.truncate(MAX_SAMPLED_INSTANCES);
             replaced.has_unlisted = false;
             replaced.has_lost = level.remembers_lost_releases();
@@ -307,18 +331,18 @@ impl Declarer {
         }
     }
 
-    /// Whether a process belongs to the service, and a newer one decides.
+    /// Whether a process belongs to the declarer's service, and is older than the declarer.
     pub(crate) fn is_older_of_service(&self, other: &Process) -> bool {
         self.process.service == other.service && self.standing_of(other) == Standing::Older
     }
 
-    /// Whether another process with an unchanged policy is worth a write.
+    /// Whether the limit on writes allows storing another confirmation now.
     pub(crate) fn takes_confirmation(&self, now: ClusterTime) -> bool {
         self.busy_until < busy_limit(now)
     }
 }
 
-/// The `busy_until` from which no confirmation is stored.
+/// No confirmation is stored while `busy_until` is at or after the returned time.
 fn busy_limit(now: ClusterTime) -> ClusterTime {
     now.plus_ms(CONFIRMATIONS * CONFIRMATION_INTERVAL_MS)
 }

@@ -1,21 +1,27 @@
 //! Queues the changes for one [webhook](super), and applies the steps of their delivery.
 //!
-//! A *change* is the start or the end of a circuit's incident, or a new mode. It waits in the
-//! *backlog* until the leader *seals* it into a message. The message stays until the *receiver*,
-//! such as Slack, has accepted it. Then the leader seals the next one.
+//! A webhook tells a *receiver*, such as Slack, about circuits. A *change* is the start or the end
+//! of a circuit's incident, or a new mode. It waits in the *backlog* until the leader *seals* it,
+//! which means that the leader moves it into the next message. The *leader* is the node that the
+//! cluster has elected to write its replicated log. The message stays until the receiver has
+//! accepted it. Then the leader seals the next one.
 //!
-//! A receiver can be down for days, and the backlog is replicated state. So the backlog has at most
-//! 3 MiB, and drops its oldest changes when it is full. The next message then has a [`Gap`], which
-//! says how many are missing.
+//! A receiver can be down for days, and every node must store the backlog. So the backlog has at
+//! most 3 MiB, and drops its oldest changes when it is full. The next message then has a [`Gap`],
+//! which says how many are missing.
 //!
 //! One kind of change must not get lost. Suppose that the receiver got the start of an incident at
 //! 10:00, and went down at 10:01. The incident ends at 10:05. If that end were dropped, the
-//! receiver would show the incident as open for ever. So the end is *kept*: it is shortened, and
-//! moves to a queue of its own, which is sent first.
+//! receiver would show the incident as open for ever. So the end is *kept*: its long texts are
+//! shortened, and it moves to a queue of its own, which is sent first.
 //!
-//! If even an end is lost, or a backup is restored, the gap has a [*notice*](super::Notice). That
-//! tells the receiver to forget all its open incidents. PagerDuty cannot do that, so a [`Sweep`]
-//! resolves its alerts one by one.
+//! That queue can overflow too, and the restore of a backup can also lose ends. The gap then has a
+//! [*notice*](super::Notice), which tells the receiver to forget all its open incidents. PagerDuty
+//! has no such message. So the leader goes through the circuits, and resolves their alerts one by
+//! one. That is a [`Sweep`].
+//!
+//! A parameter `level` is the *feature level*, the version of the rules and of the storage format
+//! that all nodes have agreed to use. Ends are kept from level 8 on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,8 +41,9 @@ const MAX_MESSAGE_BYTES: u64 = 512 * 1024;
 const MAX_BACKLOG_BYTES: u64 = 3 * 1024 * 1024;
 /// The part of the backlog that kept ends can take.
 const MAX_KEPT_BYTES: u64 = MAX_BACKLOG_BYTES - MAX_MESSAGE_BYTES;
-/// The most changes in a message for PagerDuty. It takes one change in a request, and a new leader
-/// repeats the whole message. So the message is short.
+/// The most changes in a message for PagerDuty. PagerDuty takes only one change in each request,
+/// and a new leader repeats all requests of an unfinished message. A short message means few
+/// repeated requests.
 const MAX_PAGERDUTY_CHANGES: usize = 50;
 
 /// A webhook with its backlog. Its clone is O(1).
@@ -44,14 +51,14 @@ const MAX_PAGERDUTY_CHANGES: usize = 50;
 pub struct Webhook {
     /// Its name, which is unique in the cluster.
     pub name: Name,
-    /// The revision of the event that added it. It tells the webhook from an earlier one with the
-    /// same name.
+    /// A number that distinguishes the webhook from an earlier one with the same name. It is the
+    /// number under which the cluster has recorded that the webhook was added.
     pub id: u64,
-    /// What the administrator has said.
+    /// The settings that the administrator has chosen.
     pub settings: Arc<Settings>,
     /// When it was added.
     pub created_at: ClusterTime,
-    /// Whether nothing is sent.
+    /// Whether the deliveries are paused. New changes then wait in the backlog.
     pub is_paused: bool,
     /// The number of messages that were sealed.
     pub sequence: u64,
@@ -63,21 +70,22 @@ pub struct Webhook {
     pub delivered_at: Option<ClusterTime>,
     /// Since when deliveries fail, and the last reason.
     pub failing: Option<(ClusterTime, Arc<str>)>,
-    /// What was dropped before `waiting`.
+    /// The changes that were dropped and are older than those in `waiting`.
     gap: Option<Gap>,
     /// The changes that are in no message yet.
     waiting: Queue,
-    /// The ends that were not dropped with the changes around them, because the receiver may have
-    /// their starts. They are shortened, and come before `gap`.
+    /// The kept ends of incidents. The receiver gets them before `gap`.
     #[serde(with = "crate::feature_level::since_8")]
     kept_ends: Queue,
-    /// The incidents that have not lasted for the minimum duration yet.
+    /// A webhook can have a minimum duration, below which it sends no incident. This field says
+    /// which incidents are still too young to be sent.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) held: Held,
     /// Set while PagerDuty's alerts are resolved after a notice.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) sweep: Option<Sweep>,
-    /// When the outages of the circuits must be examined next.
+    /// A webhook can join incidents that follow each other closely into one *outage*. This field
+    /// says when the leader must next *scan* the circuits for outages whose start or end is due.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) schedule: Schedule,
 }
@@ -156,8 +164,8 @@ impl Webhook {
         }
     }
 
-    /// A time after which nothing was sent. So the receiver cannot have the start of an incident
-    /// that began later. `None`: nothing was sent at all.
+    /// A time such that the receiver has got no change that happened later. So it cannot have the
+    /// start of an incident that began after this time. `None`: nothing was sent at all.
     fn sent_until(&self) -> Option<ClusterTime> {
         let sealed_at = self.message.as_ref().map(|message| message.sealed_at);
         sealed_at.max(self.delivered_at)
@@ -169,7 +177,9 @@ impl Webhook {
         let is_awaited = change
             .incident()
             .is_some_and(|incident| incident.ended_at.is_some() && Some(incident.started_at) <= sent_until);
-        // An end is kept once, so that an administrator can drop one that the receiver refuses.
+        // An end that is shortened has been kept before, and is dropped this time. So an
+        // administrator can get rid of an end that the receiver refuses, by dropping the backlog
+        // twice.
         if level.webhooks_follow_incidents() && is_awaited && !change.is_shortened {
             let end = change.shortened();
             if self.kept_ends.bytes.saturating_add(end.cost_bytes()) <= MAX_KEPT_BYTES {
@@ -195,8 +205,8 @@ impl Webhook {
         }
     }
 
-    /// Pauses the webhook after the restore of a backup, which has lost the time `from..to`. Its
-    /// next message has a notice.
+    /// Pauses the webhook after the restore of a backup. The changes between `from` and `to` are
+    /// lost, because they came after the backup. So the next message has a notice.
     pub(crate) fn restored(&mut self, from: ClusterTime, to: ClusterTime, level: FeatureLevel) {
         self.is_paused = true;
         let lost = Gap {
@@ -212,7 +222,8 @@ impl Webhook {
         }
     }
 
-    /// Applies a step of the leader, except the scans and sweeps, which read the circuits.
+    /// Applies a step of a delivery. The caller applies `Step::Release` and `Step::Swept` itself,
+    /// because these steps need the circuits.
     pub(crate) fn deliver(&mut self, step: &Step, now: ClusterTime) {
         match (step, self.message.clone()) {
             (Step::Seal, None) if self.is_due() => self.seal(now),
@@ -250,8 +261,9 @@ impl Webhook {
                 true => &mut self.waiting,
                 false => &mut self.kept_ends,
             };
-            // A message for PagerDuty has one change of each circuit. A new leader repeats the
-            // message, and a repeated start after its end would page again.
+            // A message for PagerDuty has at most one change of each circuit. A new leader repeats
+            // the whole message. If that had both the start and the end of an incident, the
+            // repeated start would page somebody again.
             let is_second = |next: &Arc<Change>| changes.iter().any(|change| change.name == next.name);
             if is_pagerduty && queue.changes.front().is_some_and(is_second) {
                 break;
@@ -268,7 +280,8 @@ impl Webhook {
         }));
     }
 
-    /// Forgets a message that is done. After one with a notice, it begins the sweep for PagerDuty.
+    /// Removes a message that the leader is done with. If it had a notice and the receiver is
+    /// PagerDuty, a sweep begins.
     fn finish(&mut self, message: &Message, now: ClusterTime) {
         self.message = None;
         let has_notice = message.gap.is_some_and(|gap| gap.notice().is_some());

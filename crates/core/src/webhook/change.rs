@@ -1,19 +1,21 @@
 //! What the messages of a [webhook](super) say: changes of circuits, and gaps where changes are
 //! missing.
 //!
-//! A *receiver*, such as a pager, keeps a list of open *incidents*, the times in which a circuit is
-//! open or otherwise impaired. One [`Change`] starts an incident, and another ends it. A change can
-//! also say that an operator has set a *mode*, such as `forced_open`.
+//! A webhook sends its messages to a *receiver*, such as a pager. The receiver keeps a list of
+//! ongoing *incidents*, the times in which a circuit is open or otherwise impaired. One [`Change`]
+//! starts an incident, and another ends it. A change can also say that an operator has set a
+//! *mode*, such as `forced_open`. Each change comes from an *event*, the cluster's numbered record
+//! of what happened to a circuit.
 //!
-//! Changes get lost if the receiver is down until the webhook's backlog overflows, or if the
-//! cluster is restored from a backup. The next message then has a [`Gap`], such as "120 changes
-//! between 10:00 and 10:20 are missing". There are two cases:
+//! Undelivered changes wait in the webhook's *backlog*. They get lost if the receiver is down until
+//! the backlog overflows, or if the cluster is restored from a backup. The next message then has a
+//! [`Gap`], such as "120 changes between 10:00 and 10:20 are missing". There are two cases:
 //!
-//! - No end is missing that the receiver waits for. Its list stays valid, and it gets the missing
-//!   starts of the incidents that still last.
-//! - Such an end may be missing, so an incident could stay open for ever. The gap then has a
-//!   [`Notice`]: the receiver must empty its list, and gets the starts of all incidents that still
-//!   last.
+//! - The receiver still gets the end of each incident in its list. So the list stays valid. After
+//!   the gap, the receiver also gets the lost starts of the incidents that still last.
+//! - The end of an incident in its list may be lost, so that incident could stay there for ever.
+//!   The gap then has a [`Notice`]: the receiver must empty its list. It then gets the starts of
+//!   all incidents that still last.
 
 use std::sync::Arc;
 
@@ -50,7 +52,8 @@ pub struct Change {
     pub reason: Option<Arc<str>>,
     /// Who caused it, if a command did.
     pub actor: Option<Arc<str>>,
-    /// Whether it comes from [`Change::shortened`].
+    /// Whether [`Change::shortened`] has cut its long texts, so that it takes less room in a full
+    /// backlog.
     #[serde(with = "crate::feature_level::since_8")]
     pub is_shortened: bool,
 }
@@ -64,11 +67,12 @@ pub enum Subject {
     Mode(ModeChange),
 }
 
-/// Changes that were dropped, or the time that a restore has lost.
+/// A period whose changes are missing, because they were dropped, or because they came after a
+/// backup that was then restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
-    /// The number of dropped changes. It lacks those of a time that a restore has lost, which
-    /// nobody knows.
+    /// The number of dropped changes. The changes that a restore has lost are not included, because
+    /// their number is unknown.
     pub missed: u64,
     /// The time of the first missing change, or the start of the lost time.
     pub from: ClusterTime,
@@ -77,7 +81,7 @@ pub struct Gap {
     /// Whether the receiver still gets the end of each incident whose start it has.
     #[serde(with = "crate::feature_level::since_8")]
     pub keeps_ends: bool,
-    /// Whether it includes the time that a restore has lost.
+    /// Whether the restore of a backup has caused all or a part of this gap.
     #[serde(with = "crate::feature_level::since_8")]
     pub has_restore: bool,
 }
@@ -85,14 +89,14 @@ pub struct Gap {
 /// Why a receiver must forget its open incidents. It then gets the starts of those that still last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// The cluster was restored or recovered.
+    /// The cluster was restored from a backup, or recovered from the data of a surviving node.
     Restore,
     /// Ends of incidents may have been dropped.
     Gap,
 }
 
 impl Change {
-    /// The incident that begins or ends with it.
+    /// The incident that begins or ends with this change. `None`: it is a change of the mode.
     pub fn incident(&self) -> Option<&Incident> {
         match &self.subject {
             Subject::Incident(incident) => Some(incident),
@@ -100,7 +104,8 @@ impl Change {
         }
     }
 
-    /// This change with its reasons cut to 64 bytes, and without longer values of metadata.
+    /// A copy of this change with its reasons cut to 64 bytes. Entries of the metadata whose values
+    /// are longer than that are left out.
     #[must_use]
     pub fn shortened(&self) -> Self {
         let short = |text: &Option<Arc<str>>| Some(cut(text.as_ref()?, MAX_SHORT_TEXT_BYTES).into());
@@ -120,8 +125,8 @@ impl Change {
         change
     }
 
-    /// The bytes that the change counts for in a backlog. They are more than the size of its
-    /// encoding.
+    /// The bytes that the change counts for in the size of a backlog. The estimate is always above
+    /// the size of the encoded change.
     pub(crate) fn cost_bytes(&self) -> u64 {
         let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
         let name = self.name.scope.as_ref().map_or(0, |scope| scope.len()) + self.name.identifier.len();
@@ -135,7 +140,7 @@ impl Change {
 }
 
 impl Gap {
-    /// The gap that one change leaves.
+    /// The gap that results if this one change is dropped.
     pub fn of(change: &Change, keeps_ends: bool) -> Self {
         Self {
             missed: 1,
@@ -146,17 +151,18 @@ impl Gap {
         }
     }
 
-    /// Why the receiver must forget its open incidents after this gap. `None`: it need not, because
-    /// it lacks no end of an incident that it has.
+    /// Why the receiver must forget its open incidents after this gap. `None`: it can keep them,
+    /// because it will get the end of each.
     pub fn notice(&self) -> Option<Notice> {
-        // Level 7 stores neither flag. There, only a restore leaves a gap without changes.
+        // A cluster that still uses the storage format of feature level 7 stores neither
+        // `has_restore` nor `keeps_ends`. There, a restore shows as a gap with 0 missed changes.
         if self.has_restore || self.missed == 0 {
             return Some(Notice::Restore);
         }
         (!self.keeps_ends).then_some(Notice::Gap)
     }
 
-    /// The gap that covers both.
+    /// One gap that covers this gap and `other`.
     #[must_use]
     pub fn with(self, other: Option<Self>) -> Self {
         other.map_or(self, |other| Self {

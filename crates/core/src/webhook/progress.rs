@@ -1,22 +1,30 @@
-//! The stored state of the work that a [webhook](super) does later, and not at the event of a
-//! circuit.
+//! Stores the progress of the work that a [webhook](super) cannot do at the moment when a circuit
+//! changes.
 //!
-//! A webhook tells a *receiver* when an *incident* begins and ends, which is a time in which a
-//! circuit is open or otherwise impaired. Three things must wait, and a new leader must be able to
+//! A webhook tells a *receiver*, such as a pager, when an *incident* begins and ends. An incident
+//! is a time in which a circuit is open or otherwise impaired. Each start or end first goes into
+//! the webhook's *backlog*, from which the leader sends it. The *leader* is the node that the
+//! cluster has elected to write its replicated log.
+//!
+//! Three kinds of work happen later. Their progress is replicated, so that a new leader can
 //! continue them:
 //!
-//! - **The minimum duration.** With a minimum of 60 s, an incident that begins at 10:00:00 is sent
-//!   at 10:01:00, if it still lasts. At feature level 8, [`Held`] remembers that such incidents
-//!   wait. At later levels, their outages do.
-//! - **Outages.** A pager must ring once for a circuit that opens and closes ten times. So it gets
-//!   these incidents as one [`Outage`], which ends when the circuit has had no incident for a
-//!   while, by default 30 s. The [`Schedule`] says when an outage next starts or ends.
-//! - **The repair after lost changes.** A [`Sweep`] resolves the alerts that PagerDuty may still
+//! - **Waiting for the minimum duration.** A webhook can leave out short incidents. With a minimum
+//!   of 60 s, an incident that begins at 10:00:00 is sent at 10:01:00, if it still lasts.
+//! - **Joining incidents into outages.** A pager must ring only once for a circuit that opens and
+//!   closes ten times. So the pager gets these incidents as one [`Outage`]. The outage ends when
+//!   the circuit has had no incident for a while, by default 30 s.
+//! - **Repairing after lost changes.** A [`Sweep`] resolves the alerts that PagerDuty may still
 //!   have open.
 //!
-//! No event marks the end of a minimum duration or of an outage. So the leader proposes a *scan*,
-//! which reads the circuits and adds what is due to the webhook's backlog. Stored names call a scan
-//! a *release*, as in [`Step::Release`](super::Step::Release). `machine/webhooks` has the logic.
+//! Nothing happens to a circuit at the moment when a minimum duration or an outage ends. So the
+//! leader runs a *scan* then, which reads the circuits and adds what is due to the backlog. The
+//! [`Schedule`] says when. Stored names call a scan a *release*, as in
+//! [`Step::Release`](super::Step::Release). `machine/webhooks` has the logic.
+//!
+//! The *feature level* is the version of the rules and of the storage format that all nodes of the
+//! cluster have agreed to use. Outages exist from level 9 on, and also handle the minimum duration.
+//! At level 8, [`Held`] handles it.
 
 use std::sync::Arc;
 
@@ -30,32 +38,36 @@ use crate::types::time::ClusterTime;
 /// The shortest time between two scans for a webhook, in milliseconds. Each scan reads all
 /// circuits.
 pub(crate) const SCAN_INTERVAL_MS: u64 = 500;
-/// How long a sweep waits for further circuits, in milliseconds. A restored backup lacks the newest
-/// circuits. They can have alerts too, and their clients register them again.
+/// A sweep also covers the circuits that are registered within this time after its start, in
+/// milliseconds. A restored backup lacks the newest circuits, which can have open alerts too. Their
+/// clients need some time to register them again.
 const SWEEP_MS: u64 = 3_600_000;
 
 /// A series of incidents of one circuit, which one webhook sends as a single incident. The circuit
 /// stores it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Outage {
-    /// [`Webhook::id`](super::Webhook::id).
+    /// The id of the webhook that this outage is for.
     pub(crate) webhook: u64,
-    /// The first incident, whose id and start the outage has for the receiver.
+    /// The first incident of the series. The receiver sees its id and its start as those of the
+    /// whole outage.
     pub(crate) first: Arc<OngoingIncident>,
-    /// The minimum duration counts from this time. PagerDuty gets no page while an operator has set
-    /// a mode, so for it this can be the end of the mode.
+    /// The time from which the minimum duration counts. That is usually the start of the first
+    /// incident. But PagerDuty gets no page while an operator has set a mode. So for PagerDuty,
+    /// this can be the time at which the mode has ended.
     pub(crate) began_at: ClusterTime,
     /// Whether the start has gone into the backlog.
     pub(crate) is_sent: bool,
-    /// Set while the circuit has no incident: the end that the receiver gets unless another
-    /// incident begins soon.
+    /// The end of the last incident, while the circuit has no new one. The receiver gets this
+    /// change as the end of the outage, unless another incident begins soon.
     pub(crate) end: Option<Arc<Change>>,
 }
 
 /// When the outages of a webhook need the next scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Schedule {
-    /// No outage starts or ends earlier, unless its circuit changes.
+    /// The earliest time at which the start or the end of an outage is due to be sent. A change of
+    /// a circuit can bring this time forward. `None`: none is due.
     pub(crate) due_at: Option<ClusterTime>,
     /// When the last scan began.
     pub(crate) released_at: ClusterTime,
@@ -75,13 +87,16 @@ impl Schedule {
     }
 }
 
-/// Says which incidents wait for the minimum duration, by two times instead of a list. Only a
-/// webhook that gets no outages uses it, which from feature level 9 on is one without a minimum.
+/// Says which incidents are held back because they have not reached the minimum duration. It needs
+/// no list of them: all incidents that began after `released_until` are held back.
+///
+/// This matters only at feature level 8. From level 9 on, a webhook with a minimum duration has an
+/// [`Outage`] for each such incident instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Held {
-    /// The incidents that began until this time wait no longer: a scan has found them old enough.
+    /// A scan has found that all incidents that began up to this time are old enough.
     pub(crate) released_until: Option<ClusterTime>,
-    /// No incident that waits began earlier. `None`: none waits.
+    /// No incident that is held back began before this time. `None`: none is held back.
     pub(crate) oldest: Option<ClusterTime>,
 }
 

@@ -1,20 +1,29 @@
-//! Converts registrations that follow a deployment, and tells a program why a circuit does not have
-//! the policy in its code.
+//! Turns a client's registration of a circuit into a command, and tells the program if the circuit
+//! does not have the policy in its code.
 //!
-//! A program *declares* a policy when it registers a circuit. Usually an existing circuit keeps the
-//! policy that it has. With the client's option `follow_deployment`, the newest process of one
-//! service [replaces it](brama_core::policy::deployment). Even then, values from other
-//! [*layers*](brama_core::policy::layers) come first: those of a file, and those that an operator
-//! has set by hand.
+//! A program *declares* a policy when it registers a circuit: it sends the policy in its code.
+//! Usually an existing circuit keeps the policy that it has. With the client's option
+//! `follow_deployment`, the newest process of one service [replaces
+//! it](brama_core::policy::deployment). The policy that the cluster has stored from a program is
+//! the *registered* one.
+//!
+//! The registered policy is only one [*layer*](brama_core::policy::layers) of a circuit's policy.
+//! The values of two other layers overrule it: those of a file, and those that an operator has set
+//! by hand.
 //!
 //! So a developer can change `max_attempts` from 5 to 10, deploy, and see no effect. The response
-//! to the registration then has a *note*, which the client logs. It names each option that differs,
-//! where its value comes from, and what to do:
+//! to the registration then has a *note*, which the client logs. The note has a `kind` that names
+//! the cause for programs. Its text names each option that differs, where its value comes from, and
+//! what to do:
 //!
 //! ```text
 //! the circuit pay has another policy: max_attempts is 5 (registered), and this program
 //! declares 10. An existing circuit keeps its policy. Change it with `brama configure`, or ...
 //! ```
+//!
+//! The *feature level* is the version of the rules and of the storage format that all nodes of the
+//! cluster have agreed to use. A newer option needs a higher level, so a cluster that is not
+//! upgraded yet cannot store it.
 
 use brama_core::command::{Command, Declare};
 use brama_core::limits::MAX_CALLER_BYTES;
@@ -28,8 +37,8 @@ use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Name};
 use super::{clear_command, escaped, field_text, origin};
 use crate::v1;
 
-/// The process that has sent a request at `now`. A request states the age of its process and no
-/// time, so the clock of its machine does not matter.
+/// The process that has sent a request at `now`. The request states how old the process is, and not
+/// when it started. So a wrong clock on its machine does not matter.
 pub fn process(deployment: &v1::Deployment, now: ClusterTime) -> Process {
     let age = deployment.process_age_ms.saturating_mul(1000);
     Process {
@@ -39,7 +48,8 @@ pub fn process(deployment: &v1::Deployment, now: ClusterTime) -> Process {
     }
 }
 
-/// Lets the policy of a `Register` command follow the deployment of a process. Without one, the
+/// Turns a `Register` command into a `Declare` command, whose policy can replace the registered
+/// one. `process` is set if the client has the option `follow_deployment`. If it is `None`, the
 /// command stays as it is.
 pub fn declaration(command: Command, process: Option<Process>) -> Command {
     match (command, process) {
@@ -51,8 +61,9 @@ pub fn declaration(command: Command, process: Option<Process>) -> Command {
     }
 }
 
-/// Says why a circuit does not have the policy of a registration. `None`: it has it, or is not
-/// registered. `process`: set if the registration follows the deployment.
+/// Builds the note that says why a circuit does not have the `declared` policy. `None`: the circuit
+/// has that policy, or is not registered. `process` is set if the client has the option
+/// `follow_deployment`.
 pub fn policy_note(
     machine: &Machine,
     name: &CircuitName,
@@ -63,8 +74,11 @@ pub fn policy_note(
         return None;
     }
     let effective = Settings::from(machine.circuit_config(name)?.1.all_values());
-    // A value can differ for two reasons. The registration was not stored: `refusal` says why, and
-    // `kept` has the options that this affects. Or a file or an operator hides the stored value.
+    // A value can differ for two reasons:
+    //
+    // 1. The cluster has not stored the declared value. `refusal` says why, and `kept` has the
+    //    options that keep their old values.
+    // 2. The cluster has stored it, but a file or an operator overrules it.
     let refusal = why_left_out(machine.feature_level(), declared)
         .or_else(|| why_kept(machine, name, declared, process));
     let kept = (refusal.as_ref()).map_or_else(Vec::new, |_| machine.code_differences(name, declared));
@@ -117,8 +131,8 @@ pub fn policy_note(
     )];
     if !by_hand.is_empty() {
         let options = by_hand.join(",");
-        // `--clear-manual` removes only what was set by hand. A second `--clear` would also remove
-        // the value of this program.
+        // Recommend `--clear-manual` where possible, because it removes only what was set by hand.
+        // If somebody runs `--clear` twice, the second run also removes the value of this program.
         let command = match kind.is_none() && machine.feature_level().audits_layers() {
             true => format!("`brama configure NAME --clear-manual {options}`"),
             false => clear_command(&Target::Circuit(name.clone()), &options),
@@ -148,7 +162,8 @@ pub fn policy_at_level(level: FeatureLevel, policy: &Policy) -> Policy {
     supported
 }
 
-/// Of the options that differ from their built-in values, one with the highest feature level.
+/// The option of `policy` that needs the highest feature level. Options that have their built-in
+/// values do not count. `None`: the policy sets no other option.
 pub fn newest_option(policy: &Policy) -> Option<&'static OptionSpec> {
     let built_in = EffectivePolicy::default().all_values();
     let is_used = |option: &&OptionSpec| {
@@ -159,7 +174,8 @@ pub fn newest_option(policy: &Policy) -> Option<&'static OptionSpec> {
     OPTIONS.iter().filter(is_used).max_by_key(|option| option.level)
 }
 
-/// The kind of a note and its advice, if the cluster's level lacks an option that the policy uses.
+/// The `kind` and the advice for a note, if the cluster's feature level is too low for an option of
+/// the declared policy.
 fn why_left_out(level: FeatureLevel, declared: &Policy) -> Option<(&'static str, String)> {
     let option = newest_option(declared).filter(|option| option.level > level)?;
     let (name, needed) = (option.name, option.level);
@@ -172,7 +188,8 @@ fn why_left_out(level: FeatureLevel, declared: &Policy) -> Option<(&'static str,
     Some(("feature_level", advice))
 }
 
-/// The kind of a note and its advice, if the registration does not replace the registered policy.
+/// The `kind` and the advice for a note, if the declared policy does not replace the registered
+/// one.
 fn why_kept(
     machine: &Machine,
     name: &CircuitName,

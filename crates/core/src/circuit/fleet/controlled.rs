@@ -1,20 +1,22 @@
 //! The rules by which a circuit with many clients keeps one client's trouble from stopping all.
 //!
-//! Whether a client is sick or the dependency is down is a judgement, which the *controller*
-//! (`brama-control`) makes. The state machine gives it the time for that, and enforces its
-//! [decisions](super::decisions). This file has four such mechanisms:
+//! Failures can mean that the dependency is down, or that one client is *sick*, for example because
+//! its network is broken. The *controller* (`brama-control`) judges that. It is the part of the
+//! cluster that watches the calls of each client. The state machine gives it the time to judge, and
+//! enforces its [decisions](super::decisions). This file has four mechanisms for that:
 //!
-//! - **The wait.** If a rule is met while other clients have successes, the circuit waits for a
-//!   decision. Without one, it opens after [`MAX_WAIT_MS`]. If the rule is a *run* of failures in a
-//!   row, a success ends the run and the wait.
-//! - **Suspensions.** A [suspended](super::suspended) client rejects its own calls, and tries one
-//!   after each *pause*. Its failures count for no rule. Its success after a pause ends the
-//!   suspension. So do an operator's mode and a manual closing, but not an opening.
+//! - **The wait.** If a rule for opening is met while other clients have successes, the circuit
+//!   waits for a decision. Without one, it opens after 450 ms ([`MAX_WAIT_MS`]). If the rule is a
+//!   *run*, which means failures in a row, a success ends the run and the wait.
+//! - **Suspensions.** A [suspended](super::suspended) client rejects its own calls for a time, the
+//!   *pause*, and then tries one call. Its failures count for no rule. Its success after a pause
+//!   ends the suspension. An operator also ends it, by setting a mode or by closing the circuit. An
+//!   opening does not end it.
 //! - **The grace period.** After a probe has closed the circuit, quick failures arrive before slow
-//!   successes. So for 1.5 times the duration of the probe, only `retry_after` can open the
-//!   circuit.
+//!   successes. So for 1.5 times the duration of the probe, failures do not open the circuit. The
+//!   exception is a failure that states a time to retry, if the policy honours that.
 //! - **The order of probes.** The probe of a sick client would fail, and keep the circuit open. So
-//!   a half-open circuit gives its permits to healthy clients first.
+//!   a half-open circuit gives its *permits*, the permissions to probe, to healthy clients first.
 //!
 //! For example, client A reports five failures in a row, while B and C have had successes. The
 //! circuit waits. If B then reports a success, the circuit stays closed, and the controller
@@ -22,11 +24,20 @@
 //!
 //! # Terms
 //!
-//! - An *item* is the part of a report for one circuit. It is *late* if its calls began before the
-//!   circuit's last change of state, which raises the *generation*.
-//! - A client *decides* if it is a Brama library, and not a caller of the plain API.
-//! - In a large fleet, only [sampled](crate::command::ReportItem::sampled) calls count for a run.
-//! - Methods that end in `_8` have the frozen rules of feature [level 8](level_8).
+//! - The *generation* of a circuit is a number that grows with each change of its state.
+//! - An *item* is the part of a report for one circuit. It is *late* if its calls began in an
+//!   earlier generation.
+//! - A *reporter* is the sender of a report. It *decides* if it is a Brama library, which admits or
+//!   rejects calls by itself. Other reporters ask the cluster about each call.
+//! - A *caller* is one of the last three clients with a success, which the circuit remembers.
+//! - The *window* has the recent calls of the circuit, for the rules with a rate or a count.
+//! - In a large fleet, only randomly chosen calls count for a run. These are the
+//!   [*sampled*](crate::command::ReportItem::sampled) calls.
+//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
+//!   cluster numbers its events, and that number is the *revision*.
+//! - The *feature level* is the version of the rules and of the storage format that all nodes of
+//!   the cluster have agreed to use. The controller exists from level 9 on. Methods that end in
+//!   `_8` have the older rules of [level 8](level_8).
 
 use std::sync::Arc;
 
@@ -43,13 +54,14 @@ use crate::report::Summary;
 use crate::types::ids::CircuitId;
 use crate::types::time::ClusterTime;
 
-/// The longest wait for a decision, in milliseconds. An opening may be half a second late in all,
-/// and the timer and telling the clients need the rest.
+/// The longest wait for a decision, in milliseconds. The wait must not delay an opening by more
+/// than 500 ms. The other 50 ms are for the timer to fire, and for telling the clients.
 const MAX_WAIT_MS: u64 = 450;
-/// The shortest probes that give a grace period, in milliseconds: in a fleet, and for one client.
-/// The time of a shorter probe is mostly that of the requests to the cluster, and few failures
-/// would fit into its grace period.
+/// A probe gives a grace period only if it took at least this long, in milliseconds. The time of a
+/// shorter probe is mostly that of the requests to the cluster, and few failures would fit into its
+/// grace period.
 const FLEET_GRACE_FROM_MS: u64 = 100;
+/// The same for a circuit with only one client.
 const SINGLE_GRACE_FROM_MS: u64 = 250;
 
 impl Circuit {
@@ -75,7 +87,8 @@ impl Circuit {
         }
     }
 
-    /// Creates the state of a fleet, or converts it after an upgrade.
+    /// Creates the circuit's [`FleetState`] if it has none. After an upgrade from feature level 8,
+    /// it converts the old one.
     fn prepare_fleet(&mut self, rules: Rules<'_>) {
         let fleet = match (self.fleet(), rules.level.has_controller()) {
             (None, true) => FleetState::Controlled(Controlled::default()),
@@ -86,9 +99,11 @@ impl Circuit {
         self.rule_state.get_or_insert_default().fleet = Some(Box::new(fleet));
     }
 
-    /// Learns from an item about its client, also from a late item. A success makes the client a
-    /// recent caller, and can end its suspension. Only the rules of level 8 begin a pause here, and
-    /// return it.
+    /// Learns from an item about its client, even if the item is late. A success makes the client a
+    /// caller, and can end its suspension.
+    ///
+    /// Returns the pause that the item begins for its client. Only the rules of feature level 8 do
+    /// that, so from level 9 on the result is always `None`.
     pub(in crate::circuit) fn follow_client(
         &mut self,
         input: &RuleInput<'_>,
@@ -111,10 +126,13 @@ impl Circuit {
             if decides {
                 fleet.add_caller(id, now);
             }
-            // A success during a pause is that of an earlier call, unless it had a permit.
+            // A success during a pause usually comes from a call that began before the pause, and
+            // proves nothing. The exception is a probe of the half-open circuit, which had a
+            // permit.
             let has_permit = !is_closed && !is_late;
-            // A suspended client reports its own probes as late. The success of one can arrive just
-            // after the next pause has begun, and still counts.
+            // A suspended client marks the call that it tries after a pause as late. The success of
+            // that call can arrive just after the next pause has begun. It still ends the
+            // suspension.
             let is_own_probe = is_late && input.calls.summary.successes > 0;
             if fleet
                 .suspended
@@ -127,8 +145,9 @@ impl Circuit {
         None
     }
 
-    /// Moves the last successes of the remembered clients forward, but not beyond `now`. Clients
-    /// could not report while the cluster was stalled, and must not be forgotten for that.
+    /// Moves the last success of each caller forward by `ms`, but not beyond `now`. This is for a
+    /// time in which the cluster did not work. Clients could not report then, and must not seem to
+    /// have left because of that.
     pub(crate) fn postpone_callers(&mut self, ms: u64, now: ClusterTime) {
         for caller in self
             .controlled_mut()
@@ -171,8 +190,8 @@ impl Circuit {
         Some(pause)
     }
 
-    /// Gives the new pauses of these clients the revision of their event, and their reason. Call it
-    /// after that event was recorded.
+    /// Stores the revision and the reason of the event that has just begun a pause for these
+    /// clients. Call this method after that event was recorded.
     pub(crate) fn on_pause_recorded(&mut self, clients: &[u128], reason: Option<&Arc<str>>) {
         let revision = self.revision;
         for client in clients {
@@ -198,20 +217,23 @@ impl Circuit {
         self.current_wait().is_some_and(|wait| wait.window_rule.is_some())
     }
 
-    /// The last client with a success. It stands for the reporter when a timer finds a rule met.
+    /// The last client with a success. A timer can find that a rule is met, and then there is no
+    /// reporter. This client takes the reporter's place.
     pub(in crate::circuit) fn last_caller(&self) -> Option<Reporter> {
         let id = self.controlled()?.callers.last()?.client;
         Some(Reporter { id, decides: true })
     }
 
-    /// Whether a rule that this reporter meets begins or continues a wait.
+    /// Whether the circuit waits instead of opening at once, if a report of this reporter meets a
+    /// rule.
     pub(in crate::circuit) fn may_wait(&self, reporter: Reporter, now: ClusterTime) -> bool {
         self.controlled().is_some_and(|fleet| {
             fleet.wait.is_some() || fleet.grace.is_some() || fleet.has_others(reporter, now)
         })
     }
 
-    /// Begins a wait, unless one lasts. `window_rule`: `None` for a run of failures.
+    /// Begins a wait, unless the circuit is waiting already. `window_rule` is the rate or count
+    /// that is met, or `None` if a run has met its rule.
     pub(in crate::circuit) fn wait(
         &mut self,
         window_rule: Option<MetRule>,
@@ -234,11 +256,11 @@ impl Circuit {
         wait.window_rule = wait.window_rule.take().or(window_rule.map(Box::new));
     }
 
-    /// Returns the outcomes of an item that count for the runs of failures. If the circuit waits
-    /// because of a run, a success among them ends the wait.
+    /// Returns the outcomes of an item that count for the run. If the circuit waits because of a
+    /// run, a success among them ends the wait.
     ///
-    /// `until_opening`: if a call of the item has met a rule of the window, the outcomes up to that
-    /// call.
+    /// `until_opening` is set if a call in the middle of the item has met a rule of the window. It
+    /// has the item's outcomes up to that call, and the later ones do not count.
     pub(in crate::circuit) fn count_for_wait(
         &mut self,
         input: &RuleInput<'_>,
@@ -262,7 +284,8 @@ impl Circuit {
         summary
     }
 
-    /// Ends the wait, and opens the circuit unless its policy has lost the rule meanwhile.
+    /// Ends the wait, and opens the circuit unless the policy has changed meanwhile and no longer
+    /// has the rule.
     pub(in crate::circuit) fn open_after_wait(
         &mut self,
         rules: Rules<'_>,
@@ -298,8 +321,9 @@ impl Circuit {
 
     /// Ends the grace period if its time is over. Returns whether it still lasts.
     ///
-    /// The window has the failures of the whole period, but only the successes of its end. So it
-    /// begins again, unless nothing has succeeded.
+    /// At the end, the window has too many failures: quick failures have arrived during the whole
+    /// period, and slow successes only near its end. So the window is emptied. If no call has
+    /// succeeded, the failures are real, and the window stays.
     pub(in crate::circuit) fn continue_grace(&mut self, rules: Rules<'_>) -> bool {
         let Some(fleet) = self.controlled_mut() else {
             return false;
@@ -314,7 +338,7 @@ impl Circuit {
     }
 
     /// Until when a client must leave the permits of the half-open circuit to others. `None`: it
-    /// can have one now. `Some(None)`: it gets none in this half-open state.
+    /// can have one now. `Some(None)`: it gets none until the state of the circuit changes.
     pub(crate) fn barred_until(&self, client: u128, now: ClusterTime) -> Option<Option<ClusterTime>> {
         let (State::HalfOpen { .. }, Some(fleet)) = (&self.state, self.controlled()) else {
             return self.barred_until_8(client, now);
@@ -325,9 +349,12 @@ impl Circuit {
         (now < until).then_some(Some(until))
     }
 
-    /// Returns whether a failed probe does not count, because its client is probably sick. That is
-    /// so for a client that had to let others go first, as long as the order has spare probes. Such
-    /// a client then waits for another open period.
+    /// Returns whether a failed probe is *excused*: it does not open the circuit again, because its
+    /// client is probably sick.
+    ///
+    /// A probe is excused if its client had to let others go first. The order of probes allows only
+    /// a certain number of such excuses, its `spare_probes`. The excused client must wait again,
+    /// for as long as the policy would keep the circuit open.
     pub(in crate::circuit) fn excuse_probe(&mut self, reporter: Reporter, rules: Rules<'_>) -> bool {
         let period_ms = rules
             .policy
@@ -347,11 +374,12 @@ impl Circuit {
         true
     }
 
-    /// The length of the open period that begins now, in milliseconds, if the controller chooses
-    /// it. The controller begins an outage with short periods, so that a fleet recovers soon from a
-    /// brief one.
+    /// How long the circuit stays open this time, in milliseconds, if the controller chooses that.
+    /// The controller begins an outage with *short periods*, so that a fleet recovers soon from a
+    /// brief outage. `None`: the policy chooses the time.
     ///
-    /// `None`: the policy decides. If `applies` is false, it does so for the rest of the outage.
+    /// `applies` says whether the controller's period may be used for this opening. If it is false,
+    /// the policy chooses this time and all further ones, until the circuit closes.
     pub(in crate::circuit) fn next_short_period(&mut self, applies: bool) -> Option<u64> {
         let fleet = self.controlled_mut()?;
         let next_ms = fleet.probe_order.take().and_then(|order| order.next_period_ms);
@@ -362,13 +390,13 @@ impl Circuit {
         fleet.period_ms
     }
 
-    /// Whether the controller has chosen the last open period.
+    /// Whether the controller has chosen how long the circuit last stayed open.
     pub(crate) fn has_short_period(&self) -> bool {
         self.controlled().is_some_and(|fleet| fleet.period_ms.is_some())
     }
 
-    /// Ends what belongs to the state that the circuit leaves, such as a wait. `closes`: the next
-    /// state is closed.
+    /// Ends what belongs to the state that the circuit leaves, such as a wait. `closes` says that
+    /// the next state is closed.
     pub(in crate::circuit) fn end_fleet_state(&mut self, closes: bool, now: ClusterTime) {
         let revision = self.revision + 1;
         match self.fleet_mut() {
@@ -381,7 +409,8 @@ impl Circuit {
                 (fleet.wait, fleet.grace, fleet.shed, fleet.outage) = (None, None, None, None);
                 if closes {
                     (fleet.period_ms, fleet.probe_order) = (None, None);
-                    // Clients forget a suspension with its generation, so each gets it again.
+                    // A client forgets its suspension when the generation changes. The new revision
+                    // makes the suspension look new, so the client obeys it again.
                     for suspended in fleet.suspended.values_mut() {
                         suspended.revision = revision;
                         suspended.probe_at = suspended.probe_at.map(|at| at.max(now));
@@ -394,8 +423,8 @@ impl Circuit {
 }
 
 impl Observations {
-    /// Notes a report or another change of a circuit, for the controller to read. Does nothing for
-    /// a circuit that needs no controller.
+    /// Adds an *observation*, a note of a report or of another change of a circuit, which the
+    /// controller reads later. Does nothing for a circuit that needs no controller.
     pub(crate) fn add(
         &mut self,
         id: CircuitId,

@@ -1,20 +1,27 @@
 //! Applies the [decisions](crate::controller::decision) of the controller to a circuit.
 //!
-//! The *controller* (`brama-control`) makes the judgements about a fleet: which client is sick,
-//! whether the circuit opens, and how many calls an adaptive circuit admits. The leader writes each
-//! judgement to the log as an [`Action`], and every node applies it here.
+//! The *controller* (`brama-control`) is the part of the cluster that watches the calls of each
+//! client. It decides which client to suspend, whether the circuit opens, and how many calls an
+//! adaptive circuit admits. Each decision goes into the Raft log as an [`Action`], and every node
+//! applies it here.
 //!
-//! For example, one client has failed five times in a row while others succeed. The circuit has met
-//! a rule, so it [*waits*](super::controlled) for a decision. `Suspend` then lets only that client
-//! reject its calls. `Dismiss` ends the wait and keeps the circuit closed, and `Open` opens it. The
-//! actions that [*shed*](super::shedding) calls keep an adaptive circuit closed, and let it admit
-//! only a part of them.
+//! For example, one client has failed five times in a row while others succeed. That meets a rule
+//! for opening. But the circuit does not open yet, and [*waits*](super::controlled) for a decision:
 //!
-//! The circuit can change between a judgement and its log entry. So each action checks that it
-//! still fits, and otherwise does nothing.
+//! - `Suspend` makes only that client reject its calls, for a time that is its *pause*.
+//! - `Dismiss` ends the wait, and keeps the circuit closed.
+//! - `Open` opens the circuit.
 //!
-//! The functions return the change of the state, if there is one. They put all else that needs an
-//! event into `effect`.
+//! Other actions make an adaptive circuit [*shed*](super::shedding) calls: it stays closed, and
+//! admits only a part of them. In a *stop*, it admits nearly none.
+//!
+//! The circuit can change between a decision and its log entry. So each action checks that it still
+//! fits, and otherwise does nothing.
+//!
+//! The functions return a [`Transition`] if the circuit opens or closes. They write any other
+//! change that the cluster must record, such as a suspension, into the parameter `effect`. The
+//! parameter `rules` has the circuit's policy, the time, and the *feature level*, which is the
+//! version of the rules that all nodes have agreed to use.
 
 use crate::circuit::rules::{MetRule, RuleEffect};
 use crate::circuit::{Circuit, Rules, State, Transition};
@@ -23,8 +30,8 @@ use crate::event::{Cause, DecidingRule, RuleKind};
 use crate::policy::Expiry;
 
 impl Circuit {
-    /// The rule for which the circuit waits, and the times of that wait. `None`: it needs no
-    /// decision.
+    /// The rule for opening that the circuit has met, and the times of the resulting wait. `None`:
+    /// the circuit needs no decision.
     pub(crate) fn waiting(&self, rules: Rules<'_>) -> Option<Waiting> {
         let wait = self.current_wait()?;
         let rule = match &wait.window_rule {
@@ -47,8 +54,9 @@ impl Circuit {
     ) -> Option<Transition> {
         let rules = self.adapted(rules);
         let is_closed = self.state == State::Closed;
-        // An order of probes also applies to a closed circuit that has stopped its fleet. It then
-        // names the clients that may still make all their calls.
+        // `OrderProbes` usually says which clients may probe first, so it needs a circuit that is
+        // not closed. During a stop, the controller uses it for a closed circuit too. It then names
+        // the clients that are exempt from the stop.
         let takes_order = !is_closed || (rules.level.exempts_from_stops() && self.has_trickle());
         let fleet = self.controlled_mut()?;
         match (action, is_closed) {
@@ -80,9 +88,11 @@ impl Circuit {
         None
     }
 
-    /// Ends the incident of a rate limit, because nobody has called since the time that the
-    /// dependency stated. A half-open circuit closes. An open circuit, or one that still sheds
-    /// calls, stays as it is.
+    /// Ends the incident that a rate limit has begun. The dependency has refused calls and stated
+    /// when to try again, as with a 429 and `Retry-After`. That time has passed, but nobody has
+    /// called since.
+    ///
+    /// A half-open circuit closes. An open circuit, or one that still sheds calls, stays as it is.
     fn end_throttling(
         &mut self,
         rules: Rules<'_>,
@@ -101,8 +111,11 @@ impl Circuit {
         None
     }
 
-    /// Ends the wait without an opening, if it is still for the `judged` rule. A window that has
-    /// met the rule begins again, or its old failures would meet the rule again at once.
+    /// Ends the wait without an opening. `judged` is the rule that the controller has looked at. If
+    /// the circuit waits because of another rule by now, nothing happens.
+    ///
+    /// If the rule is a rate or a count, the circuit also empties its *window*, the recent calls
+    /// that such rules look at. Otherwise the old failures would meet the rule again at once.
     fn dismiss(&mut self, judged: RuleKind, rules: Rules<'_>) {
         if self
             .waiting(rules)
@@ -114,8 +127,9 @@ impl Circuit {
         }
     }
 
-    /// Opens the circuit by `rule`, or without one by the rule of the wait. `period_ms`: the open
-    /// period that the controller has chosen.
+    /// Opens the circuit. `rule` is recorded as the cause. If it is `None`, the cause is the rule
+    /// that has begun the wait. `period_ms` is how long the circuit stays open, if the controller
+    /// has chosen that.
     fn open_by_decision(
         &mut self,
         rule: Option<&DecidingRule>,
@@ -123,8 +137,9 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        // A time to retry that the dependency has stated holds for this opening only. Any other
-        // period is stored, so that the controller also chooses the next ones of this outage.
+        // If the dependency has stated the period in a `Retry-After`, it holds for this opening
+        // only. Any other period is stored. While one is stored, the controller and not the policy
+        // also chooses the next periods, until the circuit closes.
         let is_stated =
             rules.level.follows_throttling() && rule.is_some_and(|rule| rule.kind == RuleKind::RetryAfter);
         let stated = period_ms.filter(|_| is_stated).map(Expiry::Ms);

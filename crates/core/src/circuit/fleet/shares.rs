@@ -1,19 +1,23 @@
-//! Remembers what the clients with the most failures have added to a circuit's window of recent
-//! calls.
+//! Remembers which of a circuit's recent calls came from the clients with the most failures.
 //!
-//! With the option `min_reporters`, a rate must reach its threshold even [without the worst
+//! A circuit computes its failure rate from its recent calls, its *window*. With the option
+//! `min_reporters`, the rate must reach its threshold even [without the worst
 //! clients](super::worst_clients). The window has only sums, so this table says whose calls they
 //! are. For example, a window has 100 calls with 60 failures. If the table shows that one client
-//! made 60 calls and all of them failed, the rest of the fleet has no failure.
+//! made 60 calls and all of them failed, the other 40 calls have no failure.
 //!
-//! A *share* is here one client's part of the window. It has nothing to do with a sampling rate. A
-//! *reporter* is the id of a client's session, and a [`Sample`] has numbers of calls, failures and
-//! slow calls. The window has its calls in numbered *buckets*. A share uses the same numbers, so
-//! that its calls expire with the window's.
+//! The table has at most 32 clients ([`MAX_SHARES`]). Any call that is not in the table counts for
+//! the rest of the fleet. That applies to the calls of clients with few failures, and to those that
+//! a client made before it entered the table.
 //!
-//! The table has at most [`MAX_SHARES`] clients. All other calls count for the rest of the fleet:
-//! the calls of clients with few failures, and those that a client made before it entered the
-//! table.
+//! # Terms
+//!
+//! - A *share* is one client's calls in the window.
+//! - A *reporter* is the id under which a client sends its reports.
+//! - A [`Sample`] has three counts: calls, failures and slow calls.
+//! - The window keeps its calls in numbered *buckets*, and drops the oldest bucket as it moves on.
+//! - A *part* of a share has the client's calls in one bucket. It has the number of that bucket, so
+//!   its calls leave the share when they leave the window.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,10 +25,10 @@ use crate::circuit::rules::window::WindowCounts;
 use crate::limits::MAX_REPORTERS;
 use crate::report::Sample;
 
-/// The most clients in the table: twice as many as a rule can leave out.
+/// The most clients in the table. That is twice the largest allowed `min_reporters`.
 const MAX_SHARES: usize = 2 * MAX_REPORTERS as usize;
-/// The most parts of one share. A window of time has fewer buckets than this. In a window of calls,
-/// the oldest parts are merged.
+/// The most parts of one share. A window that covers a time has fewer buckets than this. A window
+/// that covers a number of calls can have more, and the oldest parts are then merged.
 const MAX_PARTS: usize = 16;
 
 /// The shares of one window.
@@ -57,8 +61,9 @@ impl Shares {
         }
     }
 
-    /// Adds an empty share. In a full table, a client with failures replaces the one with the
-    /// fewest.
+    /// Adds an empty share for a client, and returns its position. If the table is full, a client
+    /// with failed or slow calls replaces the client with the fewest of them. Any other client is
+    /// not added, and the result is `None`.
     fn begin(&mut self, reporter: u128, calls: &Sample, window: &WindowCounts) -> Option<usize> {
         let bad = |calls: &Sample| calls.failures.saturating_add(calls.slow);
         if self.0.len() == MAX_SHARES {
@@ -86,7 +91,8 @@ impl Shares {
         })
     }
 
-    /// A summary for the state hash.
+    /// The number that this table adds to the hash of the replicated state. Nodes compare that hash
+    /// to notice that their states differ.
     pub(crate) fn digest_word(&self) -> u64 {
         let newest = self.0.iter().filter_map(|share| share.parts.last());
         newest.fold(0, |word: u64, (_, calls)| {

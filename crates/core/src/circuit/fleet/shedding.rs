@@ -5,10 +5,13 @@
 //! overloaded dependency can answer. In a *stop*, the dependency is down or refuses all calls, and
 //! only a *trickle* passes to look for the recovery.
 //!
-//! The *controller* (`brama-control`) chooses these numbers, and the state machine stores them as a
-//! [`Shed`]. Each has a *lease*: it ends by itself unless the controller renews it. So a lost
-//! controller cannot reject calls for ever. While Brama's own clients report to the circuit, the
-//! controller takes the place of `max_attempts`.
+//! The *controller* (`brama-control`) is the part of the cluster that watches the calls of each
+//! client. It decides how many calls pass, and the state machine stores that decision as a
+//! [`Shed`]. Each decision has a *lease*: it ends after a given time unless the controller renews
+//! it. So calls are not rejected for ever if the controller fails.
+//!
+//! While Brama's client libraries report to an adaptive circuit, failures in a row (`max_attempts`)
+//! do not open it. The controller stops the fleet instead.
 //!
 //! # Silence is no recovery
 //!
@@ -18,11 +21,17 @@
 //! dependency is back. So [`Controlled::outage`] keeps the incident open until a call gets an
 //! answer, perhaps at 06:00.
 //!
-//! A rate limit states its own end. So the controller can also end its incident if nobody calls
-//! after that time.
+//! A dependency with a rate limit is different, because it states when calls may try again
+//! (`retry_after`). The controller can end such an incident after that time, even if nobody calls.
 //!
-//! An operator's *mode*, such as `forced_closed`, hides the shedding from clients. The shedding
-//! goes on underneath it.
+//! # Terms
+//!
+//! - An operator's *mode*, such as `forced_closed`, overrules the shedding for clients. The circuit
+//!   keeps its shedding *underneath* the mode.
+//! - An *event* is the stored record of a change. A function with a parameter `effect` writes there
+//!   what the event must say.
+//! - `rules.level` is the *feature level*, the version of the rules that all nodes of the cluster
+//!   have agreed to use. Methods that end in `_8` have the older rules of level 8.
 
 use super::{Controlled, FleetState};
 use crate::circuit::rule_input::RuleInput;
@@ -34,12 +43,14 @@ use crate::limits::{MAX_LEASE_MS, SESSION_IDLE_MS};
 use crate::status::condition::Signs;
 use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
 
-/// For this long after a success, in milliseconds, a `retry_after` means a quota and no outage.
+/// If a failure with a `retry_after` comes within this time after a success, in milliseconds, the
+/// dependency seems to enforce a quota, and is not down.
 const QUOTA_MS: u64 = 2000;
-/// A failure that is older than this, in milliseconds, is not the reason of an overload.
+/// The event of an overload names the reason of the last failure, unless that failure is older than
+/// this, in milliseconds.
 const OVERLOAD_REASON_MS: u64 = 5000;
 
-/// A change of the shedding that has an event.
+/// A change of the shedding that the cluster records as an event: it has started, changed or ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SheddingChange {
     pub(crate) subkind: EventSubkind,
@@ -61,8 +72,8 @@ impl Circuit {
         self.controlled()?.shed.as_deref().map(|(shed, _)| shed)
     }
 
-    /// The shedding that the status shows, also underneath a mode. After a stop without a recovery,
-    /// it is one that admits all calls.
+    /// The shedding that the status shows, also underneath a mode. If a stop has ended without a
+    /// recovery, the result is still `Some`, but it admits all calls.
     pub(crate) fn shedding(&self) -> Option<Shedding> {
         match self.fleet()? {
             FleetState::Controlled(fleet) => match &fleet.shed {
@@ -82,7 +93,8 @@ impl Circuit {
     }
 
     /// The facts from which the circuit's condition follows, such as `down` or `limited`. The
-    /// caller adds a ramp and recent failures.
+    /// caller must add two more: whether calls have failed recently, and whether the circuit is
+    /// bringing calls back gradually after an opening.
     pub(crate) fn signs(&self) -> Signs {
         let is_limited = self.shedding().is_some();
         let awaits_success = || self.controlled().is_some_and(|fleet| fleet.outage.is_some());
@@ -100,9 +112,9 @@ impl Circuit {
         self.shed()?.limit
     }
 
-    /// Returns the rules with [`Rules::adapts`] set if the controller takes the place of
-    /// `max_attempts`. That needs an adaptive policy, and a recent report of a client that can shed
-    /// calls.
+    /// Returns the rules with [`Rules::adapts`] set if the controller stops the fleet in place of
+    /// an opening by `max_attempts`. That needs an adaptive policy, and a recent report of a client
+    /// that can shed calls.
     pub(in crate::circuit) fn adapted<'a>(&self, rules: Rules<'a>) -> Rules<'a> {
         let reported_at = self.controlled().and_then(|fleet| fleet.adaptive_at);
         let is_used = reported_at.is_some_and(|at| rules.now < at.plus_ms(SESSION_IDLE_MS));
@@ -112,11 +124,11 @@ impl Circuit {
         }
     }
 
-    /// Notes a report item for the adaptive policy. `is_late`: its calls began before the last stop
-    /// or change of state, so they show no recovery.
+    /// Notes one report for this circuit, if its policy is adaptive. `is_late` says that the calls
+    /// began before the last stop or change of state, so they show no recovery.
     ///
-    /// Returns the end of the shedding if the policy is no longer adaptive, or if the incident has
-    /// only waited for this answer.
+    /// Returns the end of the shedding in two cases: the policy is no longer adaptive, or the stop
+    /// is over already and this report has the first answer of the dependency.
     pub(in crate::circuit) fn follow_adaptive(
         &mut self,
         input: &RuleInput<'_>,
@@ -133,7 +145,8 @@ impl Circuit {
         if input.reporter.decides {
             fleet.adaptive_at = Some(rules.now);
         }
-        // `spared` counts wrong requests, such as a 404. They too show that the dependency answers.
+        // `spared` counts the errors that blame the request, such as a 404. They too show that the
+        // dependency answers.
         let has_answer =
             input.ended().summary.successes > 0 || (input.spared(rules) > 0 && !fleet.needs_success);
         (has_answer && !is_late).then(|| self.end_outage())?
@@ -161,8 +174,9 @@ impl Circuit {
                 .is_some_and(|at| rules.now < at.plus_ms(QUOTA_MS))
     }
 
-    /// Applies [`Action::Shed`](crate::controller::decision::Action::Shed). Most changes have no
-    /// event.
+    /// Applies [`Action::Shed`](crate::controller::decision::Action::Shed), which sets how many
+    /// calls pass for the next `lease_ms`. Only the start of the shedding, a new stop and a new
+    /// cause have an event.
     pub(in crate::circuit) fn set_shed(
         &mut self,
         shed: Shed,
@@ -191,8 +205,9 @@ impl Circuit {
             fleet.needs_success = shed.needs_success || (fleet.needs_success && fleet.outage.is_some());
             fleet.outage = Some(Box::new(shed.shedding.lifted()));
         }
-        // A stop replaces the suspensions of single clients. The new generation makes the calls in
-        // flight late, so that their successes do not count as a recovery.
+        // A stop replaces the suspensions of single clients. It also raises the generation, the
+        // number by which a report says in which state its calls began. The calls that are still
+        // running then count as late, so their successes do not count as a recovery.
         if stops {
             fleet.suspended.clear();
             self.generation += 1;
@@ -214,7 +229,9 @@ impl Circuit {
         effect.reason = self.last_reason.clone().filter(|_| !is_outdated);
     }
 
-    /// Applies [`Action::EndShedding`](crate::controller::decision::Action::EndShedding).
+    /// Applies [`Action::EndShedding`](crate::controller::decision::Action::EndShedding), which
+    /// lets all calls pass again. If the dependency has not answered since a stop, the incident
+    /// stays open.
     pub(in crate::circuit) fn end_shedding(
         &mut self,
         rules: Rules<'_>,
@@ -228,7 +245,7 @@ impl Circuit {
         }
     }
 
-    /// Ends the shedding and its outage at once.
+    /// Ends the shedding and its incident, without waiting for an answer of the dependency.
     fn take_shed(&mut self) -> Option<SheddingChange> {
         let fleet = self.controlled_mut()?;
         let (shed, outage) = (fleet.shed.take(), fleet.outage.take());

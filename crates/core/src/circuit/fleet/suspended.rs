@@ -7,10 +7,11 @@
 //!
 //! For example, a client is suspended at 10.0 s with a pause of 1 s. Its probe at 11.0 s fails, and
 //! it gets a pause of 2 s. Then `since` is still 10.0 s, `pause_ms` is 2,000, and `probe_at` is
-//! about 13.0 s.
+//! about 11.0 + 2 = 13.0 s.
 //!
-//! A client that ends says nothing. So its suspension is forgotten when its probe is long overdue.
-//! [`super::controlled`] has the rules that begin and end suspensions.
+//! A client does not tell the cluster when its process exits. So the circuit forgets a suspension
+//! if no probe has come for a long time after the pause. [`super::controlled`] has the rules that
+//! begin and end suspensions.
 
 use std::sync::Arc;
 
@@ -20,14 +21,14 @@ use crate::event::DecidingRule;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::types::time::ClusterTime;
 
-/// A client counts as gone if its probe is overdue by the length of its pause plus this time, in
-/// milliseconds.
+/// A client counts as gone if it has sent no probe by `probe_at + pause_ms + OVERDUE_MS`. All are
+/// in milliseconds.
 const OVERDUE_MS: u64 = 30_000;
 
 /// A suspended client. It rejects its calls, and sends one probe after each pause.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Suspended {
-    /// The rule that its failures have met.
+    /// The rule of the policy that the client's failures have met, such as five failures in a row.
     pub rule: DecidingRule,
     /// The reason of its last failure.
     pub reason: Option<Arc<str>>,
@@ -35,15 +36,17 @@ pub struct Suspended {
     pub since: ClusterTime,
     /// The length of the current pause, in milliseconds.
     pub pause_ms: u64,
-    /// The end of the current pause. `None`: only a manual command ends it.
+    /// The end of the current pause. `None`: only a command of an operator ends it.
     pub probe_at: Option<ClusterTime>,
-    /// The number of the event that began the current pause. It identifies the pause, so a client
-    /// that is told of it twice pauses only once.
+    /// The cluster numbers the changes that it records. This is the number of the change that began
+    /// the current pause. It identifies the pause, so a client that is told of it twice pauses only
+    /// once.
     pub revision: u64,
 }
 
 impl Suspended {
-    /// A suspension with a first pause of this length. `None`: until a manual command.
+    /// A suspension whose first pause takes `pause_ms`. With `None`, the pause lasts until an
+    /// operator ends it.
     pub(crate) fn new(rule: DecidingRule, pause_ms: Option<u64>, now: ClusterTime) -> Self {
         Self {
             rule,
@@ -55,7 +58,7 @@ impl Suspended {
         }
     }
 
-    /// Whether the current pause lasts.
+    /// Whether the client must still reject all its calls at `now`.
     pub fn is_paused(&self, now: ClusterTime) -> bool {
         self.probe_at.is_none_or(|at| now < at)
     }
@@ -65,7 +68,8 @@ impl Suspended {
         self.probe_at > Some(self.since.plus_ms(self.pause_ms))
     }
 
-    /// Whether the client is still there, as far as its reports show.
+    /// Whether the suspension must still be kept. It is not if the client's probe is so late that
+    /// the client seems to be gone.
     pub fn lasts(&self, now: ClusterTime) -> bool {
         self.probe_at
             .is_none_or(|at| now < at.plus_ms(self.pause_ms.saturating_add(OVERDUE_MS)))

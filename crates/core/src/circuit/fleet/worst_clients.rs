@@ -1,5 +1,8 @@
-//! Keeps a few sick clients from opening a circuit by a rate. With the option `min_reporters`, a
-//! rate must still reach its threshold without the worst `min_reporters` - 1 clients.
+//! Keeps a few failing clients from opening a circuit by a rate of failed or slow calls.
+//!
+//! A *reporter* is a client that reports calls. With the option `min_reporters`, a rate must still
+//! reach its threshold when the worst clients are left out. The number of clients that are left out
+//! is `min_reporters - 1`.
 //!
 //! For example, take `min_reporters` 2 and a threshold of 50 %. One busy client makes 60 of the
 //! last 100 calls, and all of them fail. The other 40 calls succeed. The rate is 60 %, but 0 %
@@ -9,9 +12,10 @@
 //! It would not be enough to require failures from `min_reporters` clients. A stray failure of any
 //! other client would then make two reporters, and open the circuit.
 //!
-//! The *window* has the sums of the circuit's recent calls, and the [`Shares`] say what the clients
-//! with the most failures have added to it. A [`Sample`] has numbers of calls, failures and slow
-//! calls.
+//! The *window* has the sums of the circuit's recent calls. The [`Shares`] say how many of these
+//! calls came from each of the clients with the most failures. A [`Sample`] has three counts:
+//! calls, failures and slow calls. A call is *bad* if it counts towards the rate: it has failed, or
+//! it was slow, depending on the rule.
 
 use super::shares::Shares;
 use crate::circuit::Rules;
@@ -22,11 +26,13 @@ use crate::event::RuleKind;
 use crate::policy::Window;
 use crate::report::Sample;
 
-/// Examines a rate that has reached `threshold` in the whole window.
+/// Examines a rate that has reached `threshold` in the whole window. `kind` says whether it is the
+/// rate of failures or of slow calls.
 ///
-/// `None`: the rate is also reached without the worst clients, so the rule is met. Otherwise the
-/// rule is not met, and the result has the sessions of the clients to suspend. These are the worst
-/// clients that have made enough calls, most of them bad. The list can be empty.
+/// Returns `None` if the rate is also reached without the worst clients, so that the rule is met.
+/// Otherwise the rule is not met, and the result has the ids of the clients to suspend. These are
+/// the worst clients that are *sick*: they have made enough calls, and most of those were bad. The
+/// list can be empty.
 pub(in crate::circuit) fn sick_among_worst(
     kind: RuleKind,
     threshold: f64,
@@ -40,7 +46,8 @@ pub(in crate::circuit) fn sick_among_worst(
         _ if policy.slow_as_failure => calls.failures.saturating_add(calls.slow),
         _ => calls.failures,
     };
-    // How far a client lifts the rate above the threshold.
+    // How many more bad calls a client has than the threshold allows for its calls. The clients
+    // with the highest excess are the worst.
     let excess = |calls: &Sample| bad(calls) as f64 - threshold * calls.calls as f64;
     let mut worst: Vec<_> = shares
         .within(window)
@@ -61,7 +68,8 @@ pub(in crate::circuit) fn sick_among_worst(
     let calls = all.calls.saturating_sub(of_worst.calls);
     let failed = bad(&all).saturating_sub(bad(&of_worst));
     let needed = match policy.window {
-        // The worst clients have filled a part of the window.
+        // A window of the last N calls has little room for the other clients if the worst ones have
+        // filled it. So the others need at most `N / (min_reporters + 1)` calls.
         Window::Calls(length) => minimum_calls(rules).min(length.div_ceil(policy.min_reporters + 1).into()),
         Window::Ms(_) => minimum_calls(rules),
     };
