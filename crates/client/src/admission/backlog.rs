@@ -6,10 +6,12 @@
 //!
 //! So the client gives them times one after the other, as if they stood in a queue. This imagined
 //! queue is the *backlog*, and only the time of its end is stored. The cluster supplies three
-//! values: a base time to retry, the *spacing* between two calls, and the longest backlog. For
-//! example, the base time is 1 s and the spacing is 50 ms. Of 100 calls that are rejected together,
-//! the first is told about 1 s, and the last about 6 s. The base time varies at random by up to a
-//! half.
+//! values: a base time to retry, the *spacing* between two calls, and the longest backlog.
+//!
+//! A rejected call is told the base time, plus one spacing for each call ahead of it in the
+//! backlog. For example, the base time is 1 s, the spacing is 50 ms, and 100 calls are rejected
+//! together. The first is told about 1 s. The last is told 1 s + 99 × 50 ms, which is about 6 s.
+//! For each call, the base time is multiplied by a random factor from 0.5 to 1.5.
 //!
 //! The time is only advice. A call that returns earlier is decided as usual.
 
@@ -22,13 +24,14 @@ use super::view::SheddingRejection;
 /// The rejected calls whose time to retry has not come yet.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// When the next rejected call has its turn. `None`: no call is in the backlog.
+    /// When the next rejected call has its turn. If that is `None` or in the past, the backlog is
+    /// empty.
     ends_at: Option<Instant>,
 }
 
 impl Backlog {
-    /// Appends a rejected call, and returns its time to retry. `advice` has the cluster's three
-    /// values.
+    /// Appends a rejected call, and returns its time to retry. `advice` has the base time, the
+    /// spacing and the longest backlog.
     pub(super) fn push(
         &mut self,
         advice: &SheddingRejection,
@@ -39,7 +42,8 @@ impl Backlog {
             return advice.retry_after;
         }
         let ahead = self.ends_at.map(|end| end.saturating_duration_since(now));
-        // Most rejected callers never return. So a backlog that is too long begins again at 0.
+        // Most rejected callers never return, so a long backlog would delay the others for nothing.
+        // A backlog that exceeds the longest one therefore begins again at 0.
         let ahead = ahead
             .filter(|ahead| *ahead <= advice.max_backlog)
             .unwrap_or_default();

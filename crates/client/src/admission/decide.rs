@@ -2,29 +2,37 @@
 //!
 //! Most calls are decided from memory, by [`Gate::try_decide`]. A call that needs something from
 //! the cluster uses [`Gate::poll`], which does no I/O: it tells the caller to wait or to send a
-//! request. For example, a call with a time limit of 200 ms finds the circuit half-open. `poll`
-//! tells it to ask for a permit, and to give up after 50 ms.
+//! request. For example, a call with a timeout of 200 ms finds the circuit half-open. It may wait
+//! for a quarter of its timeout. So `poll` tells it to ask for a permit, and to give up after
+//! 50 ms.
 //!
 //! Terms:
 //!
-//! - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+//! - The *gate* is the object that holds all that one process knows about one circuit. It admits or
+//!   rejects that circuit's calls.
+//! - A *verdict* is the decision about a call: a rejection, or a *ticket*. The ticket has what the
+//!   gate needs to count the end of the admitted call.
+//! - A *registration* is the request that creates a circuit in the cluster, with the policy that
+//!   the program declares.
 //! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
 //!   report them.
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
-//! - A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
-//!   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+//! - A *sibling* is a call that begins together with a probe. Some programs cancel the probe when a
+//!   sibling is rejected, so their siblings wait for the probe instead. A sibling is *overdue* when
+//!   it has waited too long. A few overdue siblings pass without a permit.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
 //!   enough to open the circuit.
 //! - A *suspension* is the cluster's order that this client alone stops calling, because only its
 //!   calls fail.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
-//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - The *offline breaker* is a circuit breaker in this process. It decides during a suspension,
+//!   and while the client is *offline*: it cannot reach a working cluster.
+//! - The *open period* is the time for which a circuit stays open before it admits a probe.
 //! - A *ramp* admits a rising share of the calls after the circuit has closed.
 //! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
 //!   them, or limits how many run at a time.
 //! - A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner*
-//!   call begins inside another call of the same circuit, and shares the slot of that outer call.
+//!   call begins inside another call of the same circuit, and uses the slot of that outer call.
 //!
 //! | state of the circuit | decision |
 //! | --- | --- |
@@ -38,7 +46,9 @@
 //! | unknown: first use | waits for the view, then one of the others |
 //! | offline, or half-open without answers about permits | as [`OnUnreachable`] says |
 //!
-//! A call with a time limit spends only a part of that limit on the wait:
+//! If a call has a timeout, it spends only a part of that time on the wait. The code calls that
+//! timeout the call's `limit`. The *view timeout* and the *acquire timeout* in this table are
+//! settings of the client, by default 250 ms and 1 s.
 //!
 //! | a call waits for | part of its limit | at most | then it is |
 //! | --- | --- | --- | --- |
@@ -47,7 +57,7 @@
 //! | a permit | a quarter | the acquire timeout | rejected |
 //! | the probe of a sibling | a quarter | [`MAX_SIBLING_WAIT`] | overdue, see [`super::probes`] |
 //!
-//! No call waits for the cluster while the latest attempt on every node has failed.
+//! If the client's latest attempt to reach each node has failed, no call waits for the cluster.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -65,10 +75,12 @@ use crate::types::requests::Register;
 
 /// A sibling is overdue at the latest after this time.
 const MAX_SIBLING_WAIT: Duration = Duration::from_secs(30);
-/// The longest wait of an overdue sibling that may not pass, if the call has no time limit.
+/// How long an overdue sibling without a timeout keeps waiting, if enough others have already
+/// passed without a permit.
 const MAX_OVERDUE_WAIT: Duration = Duration::from_secs(120);
-/// After this many failures of its inner calls, an outer call no longer shares its slot. So the
-/// first attempts of a retry loop share it, but a long job does not escape the limit.
+/// After this many failures of its inner calls, an outer call no longer shares its slot. An outer
+/// call can be a loop that retries, and its first attempts should pass. But it can also be a job
+/// that runs for hours, whose calls must obey the limit on running calls.
 const MAX_INNER_FAILURES: u8 = 3;
 
 /// An admitted call, or why the call is rejected.
@@ -92,8 +104,8 @@ enum Need {
     View,
     /// The registration of the circuit, which the cluster does not have.
     Registration,
-    /// The cluster's answer that ends a hold. From the given time on, the client decides without
-    /// it.
+    /// The cluster's answer that ends a hold. If the answer has not come by the given time, the
+    /// client decides as if it were offline.
     Answer(Instant),
     /// A permit of the cluster.
     Permit,
@@ -104,14 +116,16 @@ enum Need {
 /// The wait of one call.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
+    /// When the call began to wait.
     began: Instant,
-    /// When the acquire timeout began. It begins again after a wait for a probe.
+    /// The time from which `acquire_timeout` counts. It counts anew after a wait for a probe.
     since: Instant,
-    /// The time limit of the call, if the client knows it.
+    /// The timeout of the call, if the client knows it.
     limit: Option<Duration>,
     inside: Inside,
     /// Whether the call may still send a registration. It sends at most one.
     may_register: bool,
+    /// Whether the last poll told the call to wait for a probe.
     waits_for_probe: bool,
 }
 
@@ -120,23 +134,24 @@ pub struct Wait {
 pub enum Next {
     /// The call has its verdict.
     Decided(Verdict),
-    /// It fails, because the circuit is not registered and this program cannot register it.
+    /// The call fails, because the circuit is not registered and this program cannot register it.
     NotRegistered,
-    /// It is polled again at this time, after [`Effects::wakes`](super::Effects::wakes), or when
-    /// the last node goes down.
+    /// The call waits, and is polled again at this time. It is polled earlier if the gate sets
+    /// [`Effects::wakes`](super::Effects::wakes), or if the last node becomes unreachable.
     Wait(Instant),
-    /// It asks the cluster for a permit. Each request ends with [`Gate::on_permit`],
+    /// The call asks the cluster for a permit. Each request ends with [`Gate::on_permit`],
     /// [`Gate::on_late_permit`] or [`Gate::on_no_answer`].
     Acquire {
         /// The id for the request.
         permit: PermitId,
-        /// When the call [gives up](Gate::give_up), and leaves the answer to the next one.
+        /// When the call [gives up](Gate::give_up). The request goes on, and the next call gets its
+        /// permit. `None`: the call waits until `deadline`.
         until: Option<Instant>,
         /// When the request ends.
         deadline: Instant,
     },
-    /// It registers the circuit, and is then polled again. If the wait ends before, the report of
-    /// its outcome registers the circuit.
+    /// The call registers the circuit, and is then polled again. If the call stops waiting before
+    /// the registration is done, the report of its outcome registers the circuit.
     Register {
         /// The registration that the program has made.
         register: Arc<Register>,
@@ -148,7 +163,7 @@ pub enum Next {
 }
 
 impl Wait {
-    /// The wait of a call that begins now. `limit`: its time limit, if the client knows it.
+    /// The wait of a call that begins now. `limit` is the call's timeout, if the client knows it.
     pub fn new(limit: Option<Duration>, now: Instant) -> Self {
         Self {
             began: now,
@@ -166,8 +181,8 @@ impl Wait {
         Self { inside, ..self }
     }
 
-    /// Returns when the call has waited for its time limit divided by `divisor`, or `latest` if
-    /// that is earlier.
+    /// Returns the end of this wait. The call waits for its timeout divided by `divisor`, but not
+    /// beyond `latest`.
     fn end(&self, divisor: u32, latest: Instant) -> Instant {
         let end = self
             .limit
@@ -175,7 +190,8 @@ impl Wait {
         end.map_or(latest, |end| end.min(latest))
     }
 
-    /// Returns until when an overdue sibling keeps waiting. `None`: its whole time has passed.
+    /// Returns until when an overdue sibling keeps waiting. `None`: its whole timeout has passed,
+    /// or [`MAX_OVERDUE_WAIT`] if it has no timeout.
     fn overdue_until(&self, now: Instant) -> Option<Instant> {
         let end = self.began.checked_add(self.limit.unwrap_or(MAX_OVERDUE_WAIT));
         Some(end.unwrap_or(now + MAX_OVERDUE_WAIT)).filter(|end| now < *end)
@@ -195,7 +211,8 @@ impl Gate {
         Some(verdict.map(|call| self.give_slot(call, inside, now)))
     }
 
-    /// Decides about a call that can wait. `is_down`: the latest attempt on every node has failed.
+    /// Decides about a call that can wait. `is_down` says that the client's latest attempt to reach
+    /// each node has failed.
     pub fn poll(&mut self, wait: &mut Wait, is_down: bool, now: Instant) -> Next {
         wait.limit = wait.limit.filter(|_| !self.settings.ignores_deadlines);
         if std::mem::take(&mut wait.waits_for_probe) {
@@ -208,8 +225,9 @@ impl Gate {
                 Ok(verdict) => return Next::Decided(self.after_wait(verdict, wait, now)),
                 Err(Need::View) => {
                     self.effects.needs_view = Some(wait.end(10, began + self.settings.view_timeout) - began);
-                    // All calls share this time: a timeout outside may drop each of them before its
-                    // own end.
+                    // This time counts from the first call that has waited, and holds for all
+                    // calls. If each call had its own, the program could cancel each one earlier,
+                    // and the client would never go offline.
                     let give_up_at = *self.first_wait.get_or_insert(now) + self.settings.view_timeout;
                     if is_down || now >= give_up_at {
                         // Until the cluster sends the state, further calls do not wait for it.
@@ -230,7 +248,9 @@ impl Gate {
                         };
                     }
                     None if !self.registration.has_invalid_policy => return Next::NotRegistered,
-                    // A call must not fail because of an election, a policy or a full cluster.
+                    // The registration got no answer or was refused, for example because the
+                    // cluster is full or the policy is invalid. That must not fail the call, so the
+                    // client decides alone.
                     _ => self.offline_decision(began, now),
                 },
                 Err(Need::Answer(_)) if is_down => self.offline_decision(began, now),
@@ -277,15 +297,17 @@ impl Gate {
         })
     }
 
-    /// Notes that the fallback of a rejected call begins, or has failed. `began`: when that call
-    /// began.
+    /// Notes that the program's fallback for a rejected call begins, or has failed. `began` is when
+    /// that call began. A rejection that a fallback answers does not make the program cancel a
+    /// probe.
     #[cfg(feature = "macros")]
     pub(crate) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
         self.probes.on_fallback(began, has_failed);
     }
 
-    /// The cluster has answered the request of a waiting call. `pause`: the shortest time until the
-    /// next request after a refusal.
+    /// Handles the cluster's answer to the request of a call that waits for a permit. If the
+    /// cluster has refused, `pause` is the time that it wants the client to leave before the next
+    /// request.
     pub fn on_permit(
         &mut self,
         admission: Admission,
@@ -304,8 +326,9 @@ impl Gate {
         }
     }
 
-    /// As [`Gate::on_permit`], after the call has given up. The next call gets the permit,
-    /// because a program whose calls cannot wait for a round trip would otherwise never probe.
+    /// Handles an answer about a permit that comes after its call has given up. The gate keeps the
+    /// permit as a *spare* for the next call. Otherwise a program whose calls cannot wait for a
+    /// round trip would never probe.
     pub fn on_late_permit(&mut self, admission: &Admission, pause: Duration, now: Instant) {
         self.end_request(admission, pause, now);
         if let Some((permit, _)) = admission.permit.filter(|_| admission.admitted) {
@@ -323,15 +346,18 @@ impl Gate {
             .on_no_answer(why, self.settings.unreachable_after, now);
         self.effects.wakes = true;
         if why != NoAnswer::NotApplied {
-            // The generation is not known. Without one, the permit is returned in any case.
+            // The client does not know the permit's generation, so it passes 0. The report then has
+            // no generation, and the cluster takes the permit back in any generation.
             self.return_permit(permit, 0, now);
         }
     }
 
-    /// Begins a request for a permit for which no call waits, if a call has asked for one. The
-    /// client sends these while earlier requests get no answer. Returns the permit's id and the
-    /// request's deadline. The request ends with [`Gate::on_late_permit`] or
-    /// [`Gate::on_no_answer`].
+    /// Begins a request for a permit for which no call waits. While requests for permits get no
+    /// answer, the client decides alone, and its calls only ask for such a request in the
+    /// background.
+    ///
+    /// Returns the permit's id and the request's deadline, or `None` if no request is due. The
+    /// request ends with [`Gate::on_late_permit`] or [`Gate::on_no_answer`].
     pub fn request_in_background(&mut self, now: Instant) -> Option<(PermitId, Instant)> {
         (std::mem::take(&mut self.probes.is_wanted) && self.probes.begin_request(1, now)).then(|| {
             (
@@ -361,7 +387,7 @@ impl Gate {
     }
 
     /// Handles the cluster's answer to a request for a permit. Any answer shows that the cluster
-    /// decides again, and a refusal begins a pause.
+    /// works, so the client stops deciding alone. After a refusal, the client pauses its requests.
     fn end_request(&mut self, admission: &Admission, pause: Duration, now: Instant) {
         self.probes.end_request(false, now);
         self.probes.end_unanswered();
@@ -377,8 +403,9 @@ impl Gate {
         }
     }
 
-    /// The ordered checks of "Decide" in docs/internals/protocol.md. `began`: when the call began
-    /// to wait.
+    /// Makes the checks about a call in their order. The first check that applies gives the
+    /// verdict, or says what the call must wait for. `began` is when the call began to wait. The
+    /// checks have the same numbers in all clients, and in docs/internals/protocol.md.
     fn decide(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.view.end_ramp(now);
         // 1. Inside a probe.
@@ -389,7 +416,7 @@ impl Gate {
             // 2. View.
             (Phase::Unknown, _) => Err(Need::View),
             (Phase::NotRegistered, _) => Err(Need::Registration),
-            // 3. Offline breaker. It also obeys a heard mode, and decides after an overdue hold.
+            // 3. Offline breaker. It also decides if the answer that should end a hold is late.
             (Phase::Offline, _) => self.offline_decision(began, now),
             (Phase::HalfOpen, _) if self.probes.is_offline(now) => {
                 if self.probes.may_request(1, now) {
@@ -420,15 +447,15 @@ impl Gate {
         }
     }
 
-    /// Applies a ramp, the share of a shedding, or its limit. `None`: the call passes.
+    /// Applies the ramp or the shedding, if the view has one. `None`: the call passes.
     fn reject_by_load(&mut self, inside: Inside, now: Instant) -> Option<Rejection> {
         if inside != Inside::Nothing && self.view.shedding.is_some() {
             return None;
         }
         let draw = match &self.view.limit {
             Some(limit) if self.load.admits(limit, &mut self.random, now) => return None,
-            // The limit has rejected the call. A draw of 1 is above every share, so
-            // `reject_by_ramp` builds the rejection.
+            // The limit on running calls has rejected the call. `reject_by_ramp` rejects each call
+            // whose draw is 1, so it serves here only to build the rejection.
             Some(_) => 1.0,
             None => self.random.random(),
         };
@@ -439,8 +466,12 @@ impl Gate {
         Some(rejection)
     }
 
-    /// Whether a call of this generation still shares its slot, after `failures` calls inside it
-    /// have failed. A long call would otherwise turn the guard off.
+    /// Whether an outer call still shares its slot with new inner calls. `generation` is the number
+    /// that the circuit's state had at the outer call's admission, and rises with each change of
+    /// the state. `failures` counts the inner calls that have failed.
+    ///
+    /// The sharing must end, because all calls inside a long outer call would otherwise escape
+    /// shedding. While the fleet is stopped, one failure ends it.
     pub fn shares_slot(&self, generation: u64, failures: u8) -> bool {
         let is_down = self
             .view
@@ -470,7 +501,8 @@ impl Gate {
     pub(super) fn prepare_offline_breaker(&mut self, now: Instant) {
         let overdue_at = self.holds.current().map(|hold| hold.until.min(now));
         let hold = self.holds.current().map(|hold| (None, hold.reason.clone()));
-        // If the circuit is closed without a hold, the cluster decides again since a moment ago.
+        // If the circuit is closed and has no hold, the cluster has just taken over again. No
+        // breaker is needed then.
         if self.offline.breaker(now).is_none() && (hold.is_some() || self.phase != Phase::Closed) {
             self.start_offline_breaker(hold, now);
             if let Some(at) = overdue_at {
@@ -489,7 +521,7 @@ impl Gate {
         let has_mode = self.offline.breaker(now).is_some_and(|breaker| breaker.has_mode);
         if !admission.admitted {
             let mut rejection = Rejection::from(admission);
-            // The machine's time means nothing to others.
+            // The offline breaker has a clock of its own, whose times mean nothing to the program.
             rejection.opened_at = None;
             if has_mode {
                 rejection.cause = RejectionCause::Forced;
@@ -503,7 +535,8 @@ impl Gate {
         if admission.state == StateName::Closed
             && self.phase == Phase::Offline
             && !has_mode
-            // Without the cluster, nobody would raise the share of its shedding.
+            // An offline client obeys a ramp, but no shedding. Only the cluster can end a shedding,
+            // so it would last for the whole outage of the cluster.
             && self.view.shedding.is_none()
             && let Some(rejection) = self.view.reject_by_ramp(self.random.random(), now)
         {
@@ -549,7 +582,9 @@ impl Gate {
 
     fn count_rejection(&mut self, rejection: &Rejection, now: Instant) {
         self.counted.rejected += 1;
-        // A ramp and shedding reject the calls of a closed circuit.
+        // A ramp and shedding reject the calls of a closed circuit, and `forced_open` is an
+        // operator's order. The model of a breaker in this process alone, `own`, counts only the
+        // other rejections.
         if rejection.state != StateName::Closed && rejection.cause != RejectionCause::Forced {
             self.own.on_rejection(self.view.rules.offline, now);
         }

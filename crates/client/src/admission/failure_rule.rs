@@ -1,8 +1,9 @@
 //! Finds the rule of the policy that counts a failure.
 //!
 //! The *class* of a failure is a name such as `timeout` or `503`. A policy can give a class its own
-//! rule. For example, it opens the circuit after 3 timeouts in a row, ignores each 404, and opens
-//! after 5 other failures by its general rule.
+//! rule. All other failures count by the policy's *general* rule. For example, a policy opens the
+//! circuit after 3 timeouts in a row, and ignores each 404. Its general rule opens the circuit
+//! after 5 other failures in a row.
 //!
 //! A client reports many outcomes together in one *item*, and the cluster applies one rule to all
 //! failures of an item. So the client begins a new item when the next failure has another rule: two
@@ -19,13 +20,16 @@ use super::view::Rules;
 /// The rule for a failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FailureRule {
-    /// `max_attempts` of the policy, and the rules for the window.
+    /// The policy's general rule: its `max_attempts`, and its thresholds for the rate or the number
+    /// of recent failures.
     General,
-    /// `max_attempts` of the class or the range of statuses with this name.
+    /// The `max_attempts` of the class with this name. The name can also be a range of HTTP
+    /// statuses, such as `5xx`.
     Class(Name),
-    /// The failure is an ignored outcome.
+    /// The policy ignores the failure's class.
     Ignored,
-    /// `honor_retry_after`: the failure opens the circuit at once.
+    /// The dependency has stated a time to retry, and the policy has `honor_retry_after`. So this
+    /// one failure opens the circuit.
     RetryAfter,
 }
 
@@ -46,7 +50,8 @@ impl FailureRule {
         })
     }
 
-    /// Whether an item can have a failure with the rule `next` after one with this rule.
+    /// Whether a failure with the rule `next` may follow one with this rule in the same item. The
+    /// rules must be equal. A failure with a time to retry must be the last failure of its item.
     pub(super) fn allows(&self, next: &Self) -> bool {
         self == next && *self != Self::RetryAfter
     }
@@ -58,6 +63,7 @@ impl FailureRule {
 pub(super) enum Kind {
     Success,
     Failure,
+    /// The call has run for longer than the policy's `slow_call_duration`. It need not have ended.
     Slow,
     Ignored,
 }

@@ -1,15 +1,21 @@
 //! The *gate*: all that one client knows about one circuit. It admits or rejects that circuit's
 //! calls.
 //!
-//! A gate does no I/O and has no clock. Its *owner*, the client or a simulator, calls its methods,
-//! and then does what its [`Effects`] ask for. For example, the fifth failure in a row sets
-//! `Effects::report`, and the owner sends a report at once. This file has the gate's fields and
-//! simple questions about them. The neighbouring modules add the methods that decide and count.
+//! A gate does no I/O and has no clock. Its *owner* is the client or a simulator. The owner calls
+//! the gate's methods, and then does what the gate's [`Effects`] ask for. For example, the fifth
+//! failure in a row sets `Effects::report`, and the owner sends a report at once. This file has the
+//! gate's fields and simple questions about them. The neighbouring modules add the methods that
+//! decide and count.
 //!
 //! Terms:
 //!
-//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
-//!   report them.
+//! - A *view* is the cluster's message about one circuit. It says whether to admit calls, and when
+//!   to report them.
+//! - A *stream* is a lasting request on which a node sends each changed view at once.
+//! - A *revision* is a position in the cluster's log of events. Of two messages, the one with the
+//!   higher revision is newer.
+//! - A *registration* is the request that creates a circuit in the cluster, with the policy that
+//!   the program declares.
 //! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
 //!   to the generation that has admitted it, and only calls of the current one can change the
 //!   state.
@@ -17,17 +23,21 @@
 //!   cluster's permission for one probe.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
 //!   enough to open the circuit.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
-//!   cannot, and during a suspension, in which the cluster stops this client alone.
-//! - A *ramp* admits a rising share of the calls after the circuit has closed.
-//! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
-//!   them, or limits how many run at a time.
-//! - A *regular* report goes to the cluster about once a second. An *early* one goes at once,
-//!   because an outcome can change a decision.
-//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
-//!   only these count for the rule about consecutive failures.
-//! - The *fast path* admits and counts the calls of a healthy circuit without asking the gate, and
-//!   so without its lock.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
+//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
+//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
+//! - A *ramp* admits a rising fraction of the calls after the circuit has closed.
+//! - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
+//!   of the calls, or limits how many run at a time.
+//! - A *regular* report goes to the cluster about once a second. An *early* report goes at once,
+//!   because one of its outcomes can change a decision.
+//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
+//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
+//!   consecutive failures.
+//! - The *fast path* admits and counts the calls of a healthy circuit without asking the gate. So
+//!   these calls need not take the lock that the owner keeps around the gate.
+//! - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
+//!   even if it never ends.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -78,18 +88,22 @@ pub enum OnUnreachable {
 pub struct Settings {
     /// How to decide without the cluster.
     pub on_unreachable: OnUnreachable,
-    /// The longest wait for a permit, or for the end of a hold.
+    /// The longest time that a call waits for a permit, or for the end of a hold.
     pub acquire_timeout: Duration,
     /// The longest wait for the first view.
     pub view_timeout: Duration,
-    /// The time without answers to requests for permits after which the circuit is offline.
+    /// If the requests for permits get no answer for this long, the client decides about this
+    /// circuit as if it were offline.
     pub unreachable_after: Duration,
-    /// A call that is dropped after this time counts as a failure.
+    /// If the program cancels a call that has run for this long, the call counts as a failure.
+    /// Other cancelled calls are ignored.
     pub drop_limit: Option<Duration>,
-    /// Whether the client neither shortens waits nor ignores timeouts. So the tests of programs
-    /// count the same on a busy machine.
+    /// Turns off two rules that depend on timing, so that a program's tests give the same results
+    /// on a busy machine. The client then does not shorten the wait of a call that has a timeout.
+    /// And it does not ignore a timeout because the call has waited long for its admission.
     pub ignores_deadlines: bool,
-    /// Whether the client has no cluster, so that its offline breaker is the circuit.
+    /// Whether the client runs without any cluster, as in tests. The offline breaker then makes all
+    /// decisions.
     pub is_standalone: bool,
 }
 
@@ -107,10 +121,10 @@ impl Default for Settings {
     }
 }
 
-/// What the owner of a circuit must do or count.
+/// What the owner of a gate must do, and the numbers that it adds to its metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Effects {
-    /// Outcomes wait that need an early report.
+    /// Set if an outcome needs an early report. The value says how urgent that report is.
     pub report: Option<Urgency>,
     /// Waiting calls must be [polled](Gate::poll) again.
     pub wakes: bool,
@@ -118,7 +132,7 @@ pub struct Effects {
     pub registers: bool,
     /// A request for a permit waits to be [sent](Gate::request_in_background).
     pub wants_permit: bool,
-    /// A call needs a view, and can wait for this long.
+    /// Set if a call needs a view. The value is the longest time that the call can wait for it.
     pub needs_view: Option<Duration>,
     /// A view has arrived, so the cluster decides.
     pub has_view: bool,
@@ -137,8 +151,11 @@ pub(super) enum Phase {
     Unknown,
     /// The cluster does not have the circuit.
     NotRegistered,
+    /// The view says that the circuit is closed.
     Closed,
+    /// The view says that the circuit is open.
     Open,
+    /// The view says that the circuit is half-open.
     HalfOpen,
     /// The cluster is unreachable: this client decides alone.
     Offline,
@@ -152,6 +169,7 @@ pub struct Gate {
     /// The default policy of the cluster. `None`: it is not known yet.
     pub(crate) defaults: Option<Arc<EffectivePolicy>>,
     pub(super) random: SmallRng,
+    /// What the owner must do. It gathers here until the owner takes it.
     pub(super) effects: Effects,
 
     pub(super) phase: Phase,
@@ -159,52 +177,64 @@ pub struct Gate {
     pub(super) generation: u64,
     /// The newest view.
     pub(super) view: CachedView,
-    /// Whether a stream of `brama.v1.Fleet` has sent a view of the circuit.
+    /// Whether a stream has sent a view of the circuit, and so keeps that view up to date.
     pub(super) is_watched: bool,
     /// When the first call began to wait for a view.
     pub(super) first_wait: Option<Instant>,
     /// The state that calls obey: that of the view, or that of the offline breaker.
     pub(super) obeyed_state: Option<StateName>,
+    /// This client's consecutive failures, and the hold that they may have begun.
     pub(super) holds: Holds,
+    /// This client's running probes, and its requests for permits.
     pub(super) probes: Probes,
+    /// The offline breaker, and whether this client is suspended.
     pub(super) offline: Offline,
     /// An operator's order, such as `forced_open`, from a node that is cut off from the majority.
+    /// The client obeys it only if it finds no working cluster.
     pub(super) heard_mode: HeardMode,
     /// What the calls have shown while the offline breaker decided.
     pub(super) offline_calls: LastOfflineCalls,
-    /// A model that says when a breaker of this process alone would probe.
+    /// A model of a breaker that knows only the calls of this process. The offline breaker can
+    /// probe earlier if that model would.
     pub(super) own: OwnBreaker,
+    /// How the program registers the circuit, and whether the cluster has answered.
     pub(crate) registration: Registration,
 
-    /// How the view wants outcomes reported. Its `next_success` is cleared by that success.
+    /// The view's instructions on when and how to report outcomes. Their flag `next_success` asks
+    /// for an early report of the next success. The gate clears the flag when that success comes.
     pub(super) reporting: v1::Reporting,
     /// Whether a call has failed since the last success, in the current generation.
     pub(super) has_failed: bool,
-    /// Whether the next success can change a decision.
+    /// Whether the next success ends consecutive failures, of this client or of others. Such a
+    /// success can change a decision of the cluster.
     pub(super) success_matters: bool,
     /// Outcomes whose order does not matter, and that are only counted so far.
     pub(super) counted: Counted,
     /// Outcomes that wait for their report, in their order.
     pub(super) pending: PendingOutcomes,
+    /// Chooses the sampled calls.
     pub(super) sampler: Sampler,
-    /// The limit of the node for the share of sampled calls.
+    /// The largest fraction of its calls that this client may sample. The node sets it.
     pub(super) max_share: f64,
     /// The failure rate of this client's own calls.
     pub(super) own_rate: OwnRate,
     /// Counts and limits the running calls of an adaptive circuit.
     pub(super) load: LoadMeter,
-    /// Gives the calls that shedding rejects their times to retry.
+    /// Computes the `retry_after` of the calls that shedding rejects.
     pub(super) backlog: Backlog,
-    /// Gives the calls that are rejected after the open period their times to retry.
+    /// Computes the `retry_after` of the calls that are rejected after the circuit's time to stay
+    /// open has passed, while the fleet waits for a probe.
     pub(super) advice: Advice,
-    /// The pause that [`Gate::ready_in`] states after a rejection.
+    /// How long a consumer of a queue should pause after the last rejection. [`Gate::ready_in`]
+    /// returns the rest of that pause.
     pub(super) backoff: Option<Backoff>,
     /// The running calls that can become slow.
     pub(super) watched_calls: WatchedCalls,
 }
 
 impl Gate {
-    /// A circuit without a view. Equal seeds and inputs give equal results.
+    /// Creates the gate of a circuit that has no view yet. Equal seeds and inputs give equal
+    /// results.
     pub fn new(name: CircuitName, settings: Settings, seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         Self {
@@ -257,14 +287,16 @@ impl Gate {
         deadlines.into_iter().flatten().min()
     }
 
-    /// The longest interval of regular reports. `None`: any interval is good enough.
+    /// The longest interval of regular reports that the view allows. `None`: the view sets no
+    /// bound.
     pub fn report_interval(&self) -> Option<Duration> {
         let ms = self.reporting.every_ms;
         (ms > 0).then(|| Duration::from_millis(ms.into()))
     }
 
-    /// Names the circuit in a request for its view. By the tag of the cached view, the node can
-    /// leave out a view that has not changed.
+    /// Names the circuit in a request for its view. The request has the *tag* of the cached view,
+    /// which is a fingerprint of its content. So the node can leave out a view that has not
+    /// changed.
     pub fn wanted(&self) -> v1::WantedCircuit {
         v1::WantedCircuit {
             name: Some((&self.name).into()),
@@ -274,10 +306,12 @@ impl Gate {
         }
     }
 
-    /// Returns `Some` while all calls pass and nothing measures them. It has their generation, and
-    /// whether the next success can change a decision. The owner may then admit calls
-    /// [by itself](super::Ticket::untimed), and [only count](Gate::add_successes) the successes
-    /// that change none.
+    /// Says whether calls may take the fast path. They may while all calls pass, and none must be
+    /// timed or counted singly. The result is then the generation of new calls, and whether the
+    /// next success can change a decision.
+    ///
+    /// On the fast path, the owner [admits calls](super::Ticket::untimed) by itself. It counts the
+    /// successes that can change no decision, and [adds their number](Gate::add_successes) later.
     pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
         let measures_calls = self.settings.drop_limit.is_some()
             || self.watched_calls.limit.is_some()
@@ -286,7 +320,8 @@ impl Gate {
         (self.allows_all() && !measures_calls).then_some((self.generation, self.success_matters))
     }
 
-    /// Whether the cluster can limit the running calls.
+    /// Whether the circuit counts its running calls, so that the cluster can limit them. Each
+    /// running call then takes one *slot* of that limit.
     pub(crate) fn has_slots(&self) -> bool {
         self.reporting.load
     }
@@ -335,14 +370,18 @@ impl Gate {
         self.is_watched
     }
 
-    /// Whether the cluster decides, and with `needs_stream` also keeps the view up to date.
+    /// Whether the cluster decides about the circuit. With `needs_stream`, a stream must also keep
+    /// the view up to date.
     #[cfg(feature = "testing")]
     pub(crate) fn is_known(&self, needs_stream: bool) -> bool {
         !matches!(self.phase, Phase::Unknown | Phase::Offline) && (!needs_stream || self.is_watched)
     }
 
-    /// Whether the circuit was removed, if a list of all circuits at `revision` lacks it. Somebody
-    /// may then have unregistered it, and this program must not simply register it again.
+    /// Handles a list of all circuits that lacks this one. `revision` is that of the list. Returns
+    /// true if the cluster had the circuit before, and the program has a registration for it.
+    ///
+    /// Somebody may then have unregistered the circuit on purpose. So the client must not simply
+    /// register it again.
     pub(crate) fn is_missing_at(&self, revision: u64) -> bool {
         self.view.state.is_some() && revision >= self.view.revision && self.registration.get().is_some()
     }
@@ -363,7 +402,8 @@ impl Gate {
     }
 }
 
-/// The generation for a report. Without one, the cluster counts outcomes at its current generation.
+/// Turns a generation into the form for a report. 0 means that the client had no view, and becomes
+/// `None`. The cluster counts such outcomes in its current generation.
 pub(super) fn reported(generation: u64) -> Option<u64> {
     (generation > 0).then_some(generation)
 }

@@ -1,30 +1,36 @@
 //! Remembers the operator's order that a client obeys when it finds no working cluster.
 //!
-//! A *mode* is an operator's order for a circuit, such as `forced_open`. A node without a *quorum*
-//! is cut off from the majority of the cluster. It can be far behind, so the client does not obey
-//! its *views*, the messages that say whether to admit calls. But a mode holds until the next
-//! order, so an old one is better than none. A mode from such a node is a *heard* mode.
+//! A *mode* is an operator's order for a circuit, such as `forced_open`. The client learns of it
+//! from a *view*, the message in which a node says whether to admit calls.
+//!
+//! A node without a *quorum* is cut off from the majority of the cluster. It can be far behind, so
+//! the client does not obey its views. But a mode stays valid until it expires or the operator
+//! changes it. So even an old mode is probably right, and the client remembers it. A mode from such
+//! a node is a *heard* mode.
 //!
 //! For example, an operator forces a circuit open, and then two of three nodes fail. A process that
 //! starts now hears the mode from the third node, and rejects its calls.
 //!
-//! Each view has a *revision*, its position in the cluster's log. The client takes the mode, or its
-//! absence, from the view with the highest revision. It obeys a heard mode only if it finds no node
-//! with a quorum.
+//! Each view has a *revision*, its position in the cluster's log. The view with the highest
+//! revision says which mode the circuit has, or that it has none. The client obeys a heard mode
+//! only if it finds no node with a quorum. The *cached* view is the last one from a node with a
+//! quorum.
 //!
-//! The mode takes effect through the *offline breaker*, the circuit breaker in this process that
-//! decides while the cluster cannot.
+//! A client without a working cluster is *offline*, and decides with a circuit breaker in its
+//! process. The mode takes effect through that *offline breaker*. The breaker reads the mode from a
+//! *status*, the full description of the circuit that comes with each view.
 
 use std::time::Instant;
 
 use super::gate::{Gate, Phase};
 use super::view::{CachedView, KnownStatus, View};
 
-/// The mode in a view that can be newer than the cached one.
+/// The last heard mode.
 #[derive(Debug, Default)]
 pub(super) struct HeardMode {
+    /// The revision of the view from which the mode was heard.
     revision: u64,
-    /// `None`: the circuit has no mode.
+    /// The status that has the mode. `None`: the circuit has no mode.
     status: Option<KnownStatus>,
 }
 
@@ -36,7 +42,9 @@ impl Gate {
             return;
         }
         let status = status.filter(|status| status.mode_id().is_some()).map(|status| {
-            // The same mode keeps its end, because the clock of such a node can be behind.
+            // If the client knows this mode already, it keeps the end that it has computed before.
+            // The clock of a node without a quorum can be behind, and would make the mode last too
+            // long.
             let known = self
                 .newest_status()
                 .filter(|known| known.mode_id() == status.mode_id());
@@ -55,7 +63,8 @@ impl Gate {
         }
     }
 
-    /// Gives the offline breaker the mode that holds now.
+    /// Gives the offline breaker the mode that applies now. A heard mode applies only while the
+    /// client has no current view, or is offline.
     pub(super) fn follow_mode(&mut self, now: Instant) {
         let status = match self.phase {
             Phase::Unknown | Phase::Offline => self.newest_status().cloned(),
@@ -108,12 +117,14 @@ mod tests {
         }
     }
 
+    /// Lets the circuit hear the mode of this status from a node without a quorum.
     fn hear(circuit: &mut Test, status: &CircuitStatus) {
         circuit.gate.on_mode(&view(status), circuit.now);
     }
 
     #[test]
     fn a_waiting_call_gets_the_mode_only_when_no_quorum_is_found() {
+        // The wait for a view ends in two ways: it runs out after 1 s, or no node has a quorum.
         let ends: [fn(&mut Test); 2] = [|it| it.pass(1000), |it| it.gate.on_no_quorum(it.now)];
         for end in ends {
             let mut circuit = Test::new(OnUnreachable::default());
@@ -129,6 +140,7 @@ mod tests {
 
     #[test]
     fn the_highest_revision_sets_and_lifts_the_mode_and_nothing_else() {
+        // The two numbers are the generation, which counts changes of the state, and the revision.
         let mut circuit = closed(1, 5);
         circuit.gate.go_offline(circuit.now);
         hear(&mut circuit, &forced_open(4));

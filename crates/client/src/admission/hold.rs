@@ -6,11 +6,12 @@
 //!
 //! For example, the policy opens the circuit after five failures in a row. The fifth failure of
 //! this client begins a hold, and is reported at once. The answer comes 3 ms later and ends the
-//! hold, and the waiting calls obey the new state. If the answer takes longer than the acquire
-//! timeout (1 s by default), the client decides as it does without a cluster.
+//! hold, and the waiting calls obey the new state. If the answer takes longer than the setting
+//! `acquire_timeout` (1 s by default), the client decides as it does without a cluster.
 //!
-//! The cluster says after how many failures a hold begins. Older clusters and the fake one ask for
-//! no holds, because tests that were written for them count calls.
+//! The cluster tells the client after how many failures a hold begins. There are no holds with an
+//! older cluster, or with the fake cluster for programs' tests. The tests that were written for
+//! those count calls, and a hold would change their counts.
 //!
 //! Terms:
 //!
@@ -19,8 +20,10 @@
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
 //!
-//! A *batch* is one request with reports. A client has one batch in flight at a time, so a hold
-//! ends only with the answer to the batch that has its failures.
+//! A *batch* is one request that reports outcomes. It is *in flight* until the cluster answers it,
+//! and only then does the client send the next one. So an earlier batch can be in flight when a
+//! hold begins. Its answer does not end the hold. Only the answer to the batch with the hold's
+//! failures does.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -30,7 +33,8 @@ use brama_core::Name;
 /// The runs of one circuit, and its hold if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    /// The failures of this client since its last success that have begun no hold, by rule.
+    /// One run for each rule. A run is removed when a call succeeds, or when it is long enough to
+    /// begin a hold.
     runs: Vec<OwnRun>,
     current: Option<Hold>,
 }
@@ -41,10 +45,12 @@ pub(super) struct OwnRun {
     /// The name of the rule. `None`: the general rule of the policy.
     class: Option<Name>,
     failures: u32,
-    /// The failures of the run that were not [sampled](super::recorder::sampler). In a large fleet,
-    /// the cluster counts only a random sample of calls for consecutive failures. It counts these
-    /// too if the whole run came in one burst.
+    /// How many failures of the run were not *sampled*. In a large fleet, a client chooses some
+    /// calls at random, and only those sampled calls count for consecutive failures in the cluster.
+    /// If the whole run comes within a few milliseconds, the client reports the other failures as
+    /// sampled too.
     pub(super) unsampled: u64,
+    /// When the first failure of the run was counted.
     pub(super) began: Instant,
 }
 
@@ -59,8 +65,9 @@ pub(super) struct Hold {
 }
 
 impl Holds {
-    /// Counts a failure. Removes and returns its run when that has `limit` failures, unless the
-    /// limit is 0. `class`: the name of its rule, unless that is the general one.
+    /// Adds a failure to the run of its rule. If the run then has `limit` failures, this method
+    /// removes and returns it, and the caller can begin a hold. With a `limit` of 0, nothing is
+    /// counted. `class` is the name of the rule, or `None` for the general rule.
     pub(super) fn count_failure(
         &mut self,
         class: Option<Name>,
@@ -111,7 +118,7 @@ impl Holds {
         }
     }
 
-    /// The batch in flight is done. Returns whether that ends a hold.
+    /// Notes that the cluster has answered the batch in flight. Returns whether that ends a hold.
     pub(super) fn on_answered(&mut self) -> bool {
         self.current.take_if(|hold| hold.is_sent).is_some()
     }

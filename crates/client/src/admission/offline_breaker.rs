@@ -7,27 +7,38 @@
 //!
 //! The breaker is the cluster's state machine, [`Machine`], with a single circuit. So it has the
 //! same policy and the same rules. It begins in the last known state, which it reaches by replaying
-//! failures and openings. For example, the circuit had 2 of the 5 failures that open it. Then 3
-//! more open the breaker. The machine's time runs with the client's clock.
+//! failures and openings. For example, five failures open the circuit, and the cluster had counted
+//! two. Then three more open the breaker. The machine has a clock of its own, which advances with
+//! the client's clock.
 //!
 //! If the cluster has not sent the circuit yet, the breaker uses the policy of the program. Options
 //! that the program does not set have the cluster's defaults.
 //!
 //! Terms:
 //!
-//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
-//!   report them.
+//! - A *view* is the cluster's message about one circuit. It says whether to admit calls, and when
+//!   to report them. It comes with a *status*, the full description of the circuit.
 //! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency. The machine gives
+//!   each probe a *permit*, with which its outcome is reported.
+//! - The *open period* is the time for which a circuit stays open before it admits a probe.
+//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
+//!   to the generation that has admitted it. Only calls of the current generation can change the
+//!   state.
+//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
+//!   look at. It is a time, such as 10 s, or a number of calls.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
 //!   enough to open the circuit.
 //! - A *ramp* admits a rising share of the calls after the circuit has closed.
 //!
-//! A mode that the client has seen lasts until its end. The breaker still counts outcomes then, and
-//! changes its *underlying* state, which calls obey again after the mode.
+//! A mode that the client has seen lasts until its end, also offline. During a mode, the breaker
+//! still counts outcomes, and changes its *underlying* state. Calls obey that state again after the
+//! mode.
 //!
-//! An opening is *inherited* if a view, a hold or a suspension has caused it, and not the breaker's
-//! own count. The pause after its failed probe can be [shorter](super::own_breaker).
+//! An opening is *inherited* if a view, a hold or a suspension has caused it, and not the failures
+//! that the breaker has counted. If a probe fails after such an opening, the next open period can
+//! be shorter than the policy says. The reason is that a breaker with only this client's calls
+//! might probe sooner.
 
 pub(super) mod policy;
 
@@ -53,15 +64,16 @@ use super::outcomes::pending_item::PendingItem;
 use super::outcomes::recorded::Outcomes;
 use super::view::{CachedView, FORCED_OPEN, KnownStatus, ModeId, Ramp, underlying_reason};
 
-/// Programs filter their logs by this released name.
+/// The target of this module's log lines. It has an older name of the module, because programs
+/// filter their logs by it.
 const LOG_TARGET: &str = "brama_client::logic::local_breaker";
 
 /// The Raft term of all commands. The machine needs one, and here it never changes.
 const TERM: u64 = 1;
-/// The most openings in a row that a new breaker replays. A progressive open period grows with each
-/// one, but hardly beyond this number.
+/// The most openings in a row that a new breaker replays. They matter if the policy makes the open
+/// period longer with each opening. After this many, the period hardly grows any more.
 const MAX_OPENINGS: u32 = 16;
-/// The limits for events are low, because the breaker does not use them.
+/// The machine's limits: one circuit, and few events, because the breaker reads no events.
 const LIMITS: Limits = Limits {
     max_circuits: 1,
     max_sessions: 0,
@@ -72,15 +84,21 @@ const LIMITS: Limits = Limits {
 /// The offline breaker, and why it decides.
 #[derive(Debug, Default)]
 pub(super) struct Offline {
-    /// Exists from the first call that is decided offline, after a hold has got no answer in time,
-    /// during a suspension, and while the cluster answers no request for a probe.
+    /// The breaker exists only while it decides:
+    ///
+    /// - while the client is offline, from the first call on;
+    /// - after a hold has got no answer in time;
+    /// - during a suspension;
+    /// - while the cluster answers no request for a probe.
     breaker: Option<Box<OfflineBreaker>>,
     /// Incremented for each breaker, so that an outcome is reported only to the one that admitted
     /// its call.
     pub(super) number: u64,
-    /// Whether the breaker decides although the cluster is reachable.
+    /// Whether this client is suspended. The breaker then decides although the cluster is
+    /// reachable.
     pub(super) is_suspended: bool,
-    /// The revision of the last suspension of this client.
+    /// The position of this client's last suspension in the cluster's log. By it, the client obeys
+    /// each suspension only once.
     pub(super) suspended_at: u64,
 }
 
@@ -95,16 +113,16 @@ pub(super) struct OfflineBreaker {
     started_at: Instant,
     /// The machine's time at `started_at`.
     start_time: ClusterTime,
-    /// The state by the policy. With a mode, calls do not obey it.
+    /// The underlying state. During a mode, calls do not obey it.
     underlying: StateName,
-    /// Whether an operator decides about the calls.
+    /// Whether a mode applies.
     pub(super) has_mode: bool,
-    /// The mode that it was given last, which may have ended.
+    /// The last mode that the breaker was given. That mode may have ended.
     mode_id: Option<ModeId>,
-    /// Whether a view, a hold or a suspension has opened it, and it has not closed since.
+    /// Whether a view, a hold or a suspension has opened the breaker, and it has not closed since.
     is_inherited: bool,
-    /// What the next calls need, while the circuit is closed and has no mode. So they need not ask
-    /// the machine.
+    /// Set while the circuit is closed and has no mode. Calls are then admitted from this copy,
+    /// without asking the machine.
     closed: Option<Closed>,
 }
 
@@ -112,10 +130,10 @@ pub(super) struct OfflineBreaker {
 #[derive(Debug)]
 struct Closed {
     generation: u64,
-    /// A success cannot change a decision: the machine need not count it.
+    /// Whether no success can change a decision now, so that the machine need not count successes.
     skips_successes: bool,
     ramp: Option<Ramp>,
-    /// The next timer of the machine. It can open the circuit.
+    /// When the machine's next timer is due. That timer can open the circuit.
     due_at: Option<ClusterTime>,
 }
 
@@ -129,7 +147,7 @@ pub(super) enum Transition {
 }
 
 impl Offline {
-    /// The breaker, whose methods then act at this time.
+    /// Returns the breaker, if there is one, and sets its clock to `now`.
     pub(super) fn breaker(&mut self, now: Instant) -> Option<&mut OfflineBreaker> {
         let breaker = self.breaker.as_deref_mut()?;
         breaker.now = now;
@@ -151,8 +169,9 @@ impl Offline {
 }
 
 impl OfflineBreaker {
-    /// A breaker that starts with the given state. Its policy is `own` with `defaults`, or that in
-    /// `view` if the program has none.
+    /// Creates a breaker in the state that `view` has. `own` is the program's policy, and
+    /// `defaults` fills its unset options. Without `own`, the breaker uses the policy in `view`, or
+    /// only `defaults` if the view has none.
     pub(super) fn new(
         name: &CircuitName,
         view: &CachedView,
@@ -182,7 +201,9 @@ impl OfflineBreaker {
         breaker.apply(Command::Bootstrap(Box::new(Bootstrap {
             defaults: inherited.map(as_defaults).unwrap_or_default(),
             limits: LIMITS,
-            // A cleanup that stays due would hide the time of the next timer.
+            // The machine has a timer that removes idle circuits, and the breaker never fires it.
+            // Once due, it would stay the next timer, and hide the others. So it is set as late as
+            // possible.
             global_defaults: GlobalOptions {
                 inactive_threshold_ms: Some(MAX_INACTIVE_THRESHOLD_MS),
                 ..GlobalOptions::default()
@@ -190,7 +211,8 @@ impl OfflineBreaker {
             feature_level: FeatureLevel::NEWEST,
             ..Bootstrap::default()
         })));
-        // What is repeated now happened at other times, so it must not count in a window.
+        // The failures that `restore` replays happened earlier, so they must not count in the
+        // window. The rules that use the window are therefore off during the replay.
         breaker.set_policy(&Policy {
             failure_rate_threshold: Some(0.0),
             failure_count_threshold: Some(0),
@@ -212,7 +234,8 @@ impl OfflineBreaker {
             self.register(for_one_reporter(policy)),
             self.register(for_one_reporter(&Policy::default())),
         );
-        // Options that do not fit the defaults are refused, also by the cluster.
+        // The machine refuses options that conflict with the defaults, as the cluster does. If it
+        // has no circuit yet, register one with the defaults alone.
         if self.apply(register).is_none() && self.machine.status(&self.name).is_none() {
             self.apply(without_options);
         }
@@ -251,8 +274,10 @@ impl OfflineBreaker {
         }))
     }
 
-    /// Replaces the breaker's mode by that in `status`. A timed mode can cover earlier modes that
-    /// return after it, so these are set too. Returns whether the mode has changed.
+    /// Replaces the breaker's mode by that in `status`. Returns whether the mode has changed.
+    ///
+    /// When a mode with an end expires, the mode that it has replaced applies again. So those
+    /// earlier modes are set first.
     pub(super) fn follow_mode(&mut self, status: Option<&KnownStatus>) -> bool {
         let id = status.and_then(KnownStatus::mode_id);
         if std::mem::replace(&mut self.mode_id, id) == id {
@@ -308,7 +333,9 @@ impl OfflineBreaker {
         let policy = self.machine.status(&self.name).map(|circuit| circuit.policy);
         if state == StateName::Closed
             && let Some(policy) = policy
-            // The failures can be those of a class.
+            // The status has one count of failures, and does not say of which kinds they were. So
+            // they are replayed only if no class of failures, such as `timeout`, has a count of its
+            // own.
             && !policy.classes.values().any(|rule| *rule != ClassRule::Ignored)
             && !view.rules.classes.values().any(|rule| rule.implied)
         {
@@ -334,7 +361,8 @@ impl OfflineBreaker {
         }
     }
 
-    /// Opens the circuit until `ends_at`, or for the expiry of the policy.
+    /// Opens the circuit for a suspension or a hold. It stays open until `ends_at`, or without that
+    /// for the policy's open period.
     pub(super) fn suspend(&mut self, ends_at: Option<Instant>, reason: Arc<str>) {
         match ends_at {
             Some(at) => self.open_for(at.saturating_duration_since(self.now), Some(reason)),
@@ -344,8 +372,8 @@ impl OfflineBreaker {
         self.update_closed();
     }
 
-    /// Gives the open period that has just begun the length `pause(length)`, if the opening is
-    /// inherited.
+    /// Shortens the open period that has just begun, if the opening is inherited. `pause` gets the
+    /// length of the period, and returns the new length. The period never gets longer.
     pub(super) fn shorten(&mut self, pause: impl FnOnce(Duration) -> Duration) {
         if self.is_inherited
             && !self.has_mode
@@ -360,7 +388,8 @@ impl OfflineBreaker {
         }
     }
 
-    /// What a call would find now. `None`: the circuit is closed, and has no mode.
+    /// The state that a call would find now, with its time to retry. `None`: the circuit is closed,
+    /// and has no mode.
     pub(super) fn unless_closed(&mut self) -> Option<Availability> {
         let now = self.catch_up();
         match self.closed {
@@ -441,7 +470,8 @@ impl OfflineBreaker {
         }
     }
 
-    /// Whether the circuit counts the failures of calls.
+    /// Whether the underlying state is closed. Only then does the breaker count the failures of
+    /// ordinary calls.
     pub(super) fn is_closed(&self) -> bool {
         self.underlying == StateName::Closed
     }
@@ -492,7 +522,8 @@ impl OfflineBreaker {
         let ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
         self.open(Some(Expiry::Ms(ms.max(1))), reason);
         if ms == 0 {
-            // The machine has no shorter period, and the next call must not be rejected.
+            // The machine's shortest open period is 1 ms. Move its clock past that, so that the
+            // next call is not rejected.
             self.start_time = self.start_time.plus_ms(1);
         }
     }
@@ -511,7 +542,9 @@ impl OfflineBreaker {
     fn fire_timers(&mut self) -> bool {
         // Applying a timer may set another one. Three rounds are enough.
         for round in 0..3 {
-            // A burst opens the circuit at its deadline, also if the next call is much later.
+            // When a rule is met, the machine can wait a moment before it opens the circuit. Fire
+            // that timer at the time for which it was set, even if this call is much later. The
+            // open period then counts from that time.
             let now = self.time();
             let deadline = self.machine.next_due().filter(|_| round == 0 && self.is_closed());
             let time = deadline

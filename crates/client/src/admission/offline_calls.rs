@@ -39,7 +39,8 @@ pub(super) struct LastOfflineCalls {
     probe_began: Option<Instant>,
     /// When the last failure ended.
     failure_ended: Option<Instant>,
-    /// The successes from the first such probe on, or since a later failure.
+    /// The successes since the first successful probe, including that probe. A failure resets the
+    /// count.
     successes: u32,
     /// The generation for the item, while the item waits for a report.
     due: Option<u64>,
@@ -56,8 +57,8 @@ impl Gate {
         let counts = is_offline && !self.offline.is_suspended && !has_mode;
         let last = &mut self.offline_calls;
         if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
-            // A remembered probe must not hide a later failure, also if the circuit is online by
-            // now.
+            // If the item is going to state a successful probe, it must also state each later
+            // failure. That includes a failure that ends after the cluster has returned.
             if counts || last.probe_began.is_some() {
                 (last.failure_ended, last.successes) = (Some(now), 0);
             }
@@ -120,7 +121,8 @@ mod tests {
         circuit
     }
 
-    /// The generation and the ages of each such item.
+    /// For each extra item in the next report: its generation, the age of the probe, and the age of
+    /// the failure.
     fn reported(circuit: &mut Test) -> Vec<[Option<u64>; 3]> {
         let items = circuit.take_items().into_iter().filter_map(|item| {
             let calls = item.details?.offline?;

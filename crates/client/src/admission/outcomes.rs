@@ -5,9 +5,9 @@
 //! must tell outcomes apart: for another generation, for a probe, and for a failure that another
 //! rule of the policy counts.
 //!
-//! While the cluster is unreachable, items pile up. Their failures must not open the circuit long
-//! after they happened. So old items become *stale*: they get generation 0, with which the cluster
-//! adds them only to its statistics, the *totals*.
+//! While the cluster is unreachable, the client is *offline*, and items pile up. Their failures
+//! must not open the circuit long after they happened. So old items become *stale*: they get
+//! generation 0. The cluster adds such items only to its statistics, the *totals*.
 //!
 //! Terms:
 //!
@@ -19,9 +19,14 @@
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
 //! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//!   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
-//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
-//!   only these count for the rule about consecutive failures.
+//! code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
+//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
+//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
+//!   consecutive failures.
+//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
+//!   look at. It is a time, such as 10 s, or a number of calls.
+//! - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
+//!   even if it never ends.
 
 pub(crate) mod item_details;
 pub(super) mod pending_item;
@@ -40,12 +45,13 @@ use super::outcomes::pending_item::PendingItem;
 use super::outcomes::recorded::Outcomes;
 use super::recorder::rate_sample::UnreportedCalls;
 
-/// Items that one circuit may have waiting. All outcomes of a generation are one item, and each
-/// probe is an item of its own. So this covers a hundred state changes without contact to the
-/// cluster.
+/// The most items that one circuit may have waiting. Further outcomes are dropped. A generation
+/// usually needs one item, and each probe needs one. So this is enough for about a hundred changes
+/// of the state without contact to the cluster.
 const MAX_ITEMS: usize = 128;
-/// Once this many items wait, failures with different rules share an item. The general rules then
-/// judge them, but none is dropped.
+/// Once this many items wait, failures with different rules share an item, so that none is dropped.
+/// The cluster then counts them by the policy's general rule, and not by the rules of their
+/// classes.
 const MAX_SEPARATE: usize = 64;
 /// No circuit has this generation: the cluster adds its outcomes to the totals only.
 pub(super) const STALE_GENERATION: u64 = 0;
@@ -56,22 +62,25 @@ pub(super) struct PendingOutcomes {
     pub(super) items: VecDeque<PendingItem>,
     /// The rule for the last failure in the last item.
     last_rule: Option<FailureRule>,
-    /// The calls that the next regular report states for the rates. A slow call counts here when it
-    /// becomes slow.
+    /// The calls since the last regular report, which goes out about once a second. The next
+    /// regular report states them all, and the cluster computes its rates from them. A slow call
+    /// counts here when it becomes slow.
     pub(super) unreported_calls: UnreportedCalls,
-    /// The same, but each call counts when it ends.
+    /// The same calls as in `unreported_calls`, but a slow call counts here when it ends.
     pub(super) unreported_results: UnreportedCalls,
-    /// Whether the view asks for the order of the calls.
+    /// Whether the cluster wants the order of the successes and failures within an item. It needs
+    /// that for a window of the last N calls.
     pub(super) keeps_order: bool,
-    /// While offline: when the window of the outcomes that still count began.
+    /// When the current window began, while the client is offline. At its end, the waiting items
+    /// become stale.
     window_began: Option<Instant>,
 }
 
 impl PendingOutcomes {
     /// Marks calls as sampled after they were appended as not sampled.
     pub(super) fn mark_sampled(&mut self, generation: Option<u64>, calls: &Summary) {
-        // The item with the calls may have been sent. So append nothing, which ensures a last item
-        // of this generation.
+        // The item with these calls may have been sent already. Appending an empty outcome ensures
+        // that the last item has this generation, and can take the mark.
         let none = Outcomes {
             is_unsampled: true,
             ..Outcomes::default()
@@ -83,7 +92,8 @@ impl PendingOutcomes {
         }
     }
 
-    /// Appends outcomes of calls without a permit of the cluster. `rule`: for the failures.
+    /// Appends outcomes of calls without a permit of the cluster. `rule` is the rule that counts
+    /// their failures, or `None` if there is no failure.
     pub(super) fn append(
         &mut self,
         generation: Option<u64>,
@@ -91,8 +101,9 @@ impl PendingOutcomes {
         rule: Option<FailureRule>,
         effects: &mut Effects,
     ) {
-        // A rule for a range such as `5xx` needs the name of each status, and an item has room for
-        // only a few names.
+        // The cluster finds a failure's rule by the name of its class, and an item has room for
+        // only a few names. A rule for a range such as `5xx` can cover more classes than that. A
+        // failure whose name does not fit needs a new item.
         let loses_rule = matches!(rule, Some(FailureRule::Class(_) | FailureRule::Ignored))
             && (self.items.back()).is_some_and(|last| !last.can_name(outcomes.class.as_ref()));
         let loses_facts = self
@@ -144,18 +155,18 @@ impl PendingOutcomes {
         }
     }
 
-    /// Marks the outcomes as stale: the dependency has recovered since, so the cluster adds them to
-    /// the totals, and they do not open the circuit. Probes keep their generation, so that their
-    /// permits are returned.
+    /// Makes the waiting outcomes stale, so that they cannot open the circuit. The client does this
+    /// when they are too old, or when the dependency has recovered since. Probes keep their
+    /// generation, so that the cluster takes their permits back.
     pub(super) fn mark_stale(&mut self) {
         for item in self.items.iter_mut().filter(|item| item.permit.is_none()) {
             item.generation = Some(STALE_GENERATION);
         }
     }
 
-    /// Makes the waiting outcomes stale each time that the policy's window of recent calls has
-    /// passed offline. The cluster counts outcomes at the time of their report. So without this,
-    /// the scattered failures of ten minutes would open the circuit together.
+    /// Makes the waiting outcomes stale each time that a whole window has passed while the client
+    /// is offline. The cluster counts outcomes at the time of their report. So without this, the
+    /// scattered failures of ten minutes would open the circuit together.
     pub(super) fn end_window(&mut self, policy: &EffectivePolicy, now: Instant) {
         if policy.failure_count_threshold == 0 && !relevance::has_rate_rules(policy) {
             return;
@@ -216,6 +227,7 @@ mod tests {
     use crate::admission::tests::{start, status, view};
     use crate::admission::view::CachedView;
 
+    /// The waiting outcomes of one circuit, and the policy that gives each failure its rule.
     struct Test {
         pending: PendingOutcomes,
         policy: EffectivePolicy,
@@ -248,12 +260,13 @@ mod tests {
             assert_eq!(effects.dropped, 0);
         }
 
+        /// Adds a failure of this class. An empty name means that it has no class.
         fn fail(&mut self, class: &str) {
             let class = (!class.is_empty()).then(|| Name::new(class));
             self.add(Outcomes::failure("boom", class, None));
         }
 
-        /// The classes of each item, and its failures.
+        /// Takes the waiting items. Returns the classes and the number of failures of each.
         fn items(&mut self) -> Vec<(Vec<String>, u64)> {
             let items = std::mem::take(&mut self.pending.items).into_iter();
             items
@@ -343,7 +356,8 @@ mod tests {
         assert_eq!((items.len(), items[0].0.len(), items[0].1), (1, MAX_CLASSES, 20));
     }
 
-    /// The items after a failure of each of these classes, each in a window of its own.
+    /// Adds one failure for each of these classes, and lets a whole window pass after each. Returns
+    /// the stale items that result.
     fn old_items(classes: impl Iterator<Item = String>) -> Vec<ReportItem> {
         let mut test = Test::new();
         test.policy.failure_count_threshold = 50;
@@ -400,6 +414,7 @@ mod tests {
             .iter()
             .map(|item| item.calls.summary.failures)
             .collect();
+        // The window is 10 s. Only the failures of the last window still count.
         assert_eq!(counts, [590, 10]);
         assert_eq!(test.pending.items[0].generation, Some(STALE_GENERATION));
         assert_eq!(test.pending.items[1].generation, Some(1));

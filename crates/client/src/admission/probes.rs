@@ -8,22 +8,29 @@
 //! doubles the pause after each further one: 20 ms, 40 ms, and so on up to a second.
 //!
 //! A cluster can be reachable and still too slow for permits. If the requests get no answer for
-//! `unreachable_after` (3 s by default), the circuit is *offline*, and the client decides alone.
-//! Its calls then cause requests for which none waits, because the circuit would otherwise stay
-//! half-open in the cluster.
+//! `unreachable_after` (3 s by default), the circuit is *offline*: the client decides about its
+//! calls alone. Those calls still cause requests for permits, but do not wait for them. These
+//! *background* requests are needed, because the cluster cannot close its circuit without a probe.
 //!
-//! Two kinds of programs could never close a circuit, because a rejection ends their probe. The
-//! client notices that once, and then treats the calls beside its probes differently until the
-//! circuit changes its state:
+//! In two kinds of programs, the rejection of another call ends the probe, so the circuit would
+//! never close. Once the client has seen that happen, it treats the calls beside its probes
+//! differently, until the circuit changes its state:
 //!
-//! - `try_join!` cancels the probe when a call that began with it, its [sibling](super::siblings),
-//!   is rejected. So siblings wait for the probe. One that has waited too long is *overdue*.
-//!   [`MAX_OVERDUE`] of those pass without a permit, and the others wait for their whole time
-//!   limit.
-//! - A probe fails when a call that it has moved to another task is rejected. The client cannot
-//!   recognize that call, so it admits all calls while its probe runs.
+//! - The program starts several calls together, as with `try_join!`, and cancels all if one is
+//!   rejected. A call that begins together with a probe is its *sibling*. So siblings wait for the
+//!   probe instead of being rejected. A sibling that has waited too long is *overdue*. The first
+//!   [`MAX_OVERDUE`] overdue siblings pass without a permit. The others keep waiting, and are
+//!   rejected when their timeout has passed.
+//! - The probe makes a call of the same circuit on another task, and fails when that call is
+//!   rejected. The client cannot tell that the call belongs to the probe. So it admits all calls
+//!   while its probe runs, and these *share* the probe's permit.
 //!
-//! A *batch* is one request with reports of outcomes. A client has one in flight at a time.
+//! Terms:
+//!
+//! - A *batch* is one request that reports outcomes. It is *in flight* until the cluster answers
+//!   it, and only then does the client send the next one.
+//! - A *generation* is a number that rises with each change of the circuit's state. A permit is
+//!   valid for one generation.
 
 use std::time::{Duration, Instant};
 
@@ -36,7 +43,7 @@ use super::siblings::{ProbeEnd, SIBLING_AGE, Siblings};
 /// thousand processes that wait for one probe do not keep the cluster busy.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// The siblings of one probe that pass without a permit.
+/// The most overdue siblings of one probe that pass without a permit.
 const MAX_OVERDUE: u8 = 8;
 
 /// Why a request for a permit has no answer.
@@ -46,10 +53,11 @@ pub enum NoAnswer {
     NotApplied,
     /// The request has failed, and the cluster may have granted the permit.
     MayBeApplied,
-    /// The call that has asked was dropped.
+    /// The program has cancelled the call that asked for the permit.
     Cancelled,
 }
 
+/// The probes and the requests for permits of one circuit.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     /// Requests for a permit in progress.
@@ -62,23 +70,25 @@ pub(super) struct Probes {
     pub(super) is_wanted: bool,
     /// The refusals in a row. Each doubles the pause.
     refusals: u32,
+    /// No request for a permit begins before this time.
     paused_until: Option<Instant>,
-    /// A permit whose call has left, with its generation and the time at which it is returned.
+    /// The spare permit, with its generation and the time at which the client gives it back.
     spare: Option<(PermitId, u64, Instant)>,
     /// The probes of this client that run now.
     running: u32,
     /// When the newest probe was admitted.
     admitted_at: Option<Instant>,
-    /// `Some` while the outcome of a probe has no answer from the cluster. The value says whether
-    /// the outcome has been sent.
+    /// `Some` from the end of a probe until the cluster has answered the report of its outcome. The
+    /// value says whether that report has been sent.
     report: Option<bool>,
     /// Whether the client has rejected a call beside its current probes.
     has_rejected: bool,
+    /// Decides whether siblings wait.
     siblings: Siblings,
     /// The overdue siblings that have passed beside the newest probe.
     passed: u8,
-    /// Whether a probe has failed by a rejection of its own circuit. All calls then pass while a
-    /// probe runs.
+    /// Whether a probe has failed because this circuit rejected a call inside it. All calls then
+    /// pass while a probe runs.
     shares_permit: bool,
 }
 
@@ -102,10 +112,13 @@ impl Probes {
         self.requests < max && self.paused_until.is_none_or(|until| until <= now)
     }
 
-    /// A request has ended without an answer.
+    /// Notes that a request has ended without an answer, and sets the time at which the circuit
+    /// goes offline.
     pub(super) fn on_no_answer(&mut self, why: NoAnswer, unreachable_after: Duration, now: Instant) {
         let offline_at = self.asked_at.and_then(|at| at.checked_add(unreachable_after));
-        // One dropped call says nothing about the cluster, but a timeout outside can drop them all.
+        // One cancelled call says nothing about the cluster. But a short timeout in the program can
+        // cancel every call before its answer. So a cancellation counts if no request has been
+        // answered for `unreachable_after`.
         self.offline_at = self
             .offline_at
             .or(offline_at.filter(|at| why != NoAnswer::Cancelled || *at <= now));
@@ -125,6 +138,8 @@ impl Probes {
         (self.asked_at, self.offline_at, self.is_wanted) = (None, None, false);
     }
 
+    /// Notes that a request has ended. If the program has cancelled the only request, that counts
+    /// for the siblings like a cancelled probe.
     pub(super) fn end_request(&mut self, is_cancelled: bool, now: Instant) {
         self.requests = self.requests.saturating_sub(1);
         if is_cancelled && self.requests + self.running == 0 {
@@ -132,8 +147,8 @@ impl Probes {
         }
     }
 
-    /// Begins the pause after a refused permit. `min`: the pause that the cluster asks for.
-    /// `free_in`: when it expects to have a permit again, which limits the pause.
+    /// Begins the pause after a refused permit. The pause is at least `min`, which the cluster asks
+    /// for. But it ends after about `free_in`, when the cluster expects to have a permit again.
     pub(super) fn pause(
         &mut self,
         free_in: Option<Duration>,
@@ -173,7 +188,8 @@ impl Probes {
         self.spare.map(|(_, _, until)| until)
     }
 
-    /// Removes the spare permit if it has this generation. `None`: any generation.
+    /// Takes the spare permit if it has this generation. Without a `generation`, any spare is
+    /// taken.
     pub(super) fn take_spare(&mut self, generation: Option<u64>) -> Option<(PermitId, u64)> {
         let spare = self
             .spare
@@ -198,6 +214,7 @@ impl Probes {
         passes
     }
 
+    /// Notes that a probe has ended in this way.
     pub(super) fn end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
         self.siblings.on_probe_end(end, admitted_at, now);
         self.shares_permit |= end == ProbeEnd::Rejected && self.has_rejected;
@@ -213,28 +230,31 @@ impl Probes {
         self.report = Some(false);
     }
 
-    /// All outcomes so far are in the batch in flight.
+    /// Notes that all outcomes so far are in the batch in flight.
     pub(super) fn on_sent(&mut self) {
         self.report = self.report.map(|_| true);
     }
 
-    /// The batch in flight is done. Returns whether it had the outcome of a probe.
+    /// Notes that the cluster has answered the batch in flight. Returns whether that batch had the
+    /// outcome of a probe.
     pub(super) fn on_answered(&mut self) -> bool {
         self.report.take_if(|is_sent| *is_sent).is_some()
     }
 
-    /// The circuit has another state.
+    /// Notes that the circuit has changed its state. The calls beside probes are then treated as
+    /// usual again.
     pub(super) fn on_transition(&mut self, is_closed: bool) {
         self.siblings.on_transition(is_closed);
         self.shares_permit = false;
     }
 
-    /// Whether all calls count as inside a probe.
+    /// Whether all calls pass now, because they share the permit of a running probe.
     pub(super) fn shares_permit(&self) -> bool {
         self.shares_permit && self.running > 0
     }
 
-    /// Whether a call that began at this time waits for the answer to the report of a probe.
+    /// Whether a call that began at this time is a sibling that must keep waiting. Its probe has
+    /// ended, but the cluster has not answered the report of that probe yet.
     pub(super) fn awaits_report(&self, began: Instant) -> bool {
         self.siblings.wait() && self.report.is_some() && self.was_young_at(began)
     }
@@ -252,7 +272,8 @@ impl Probes {
         false
     }
 
-    /// The fallback of a rejected call that began at this time begins, or has failed.
+    /// Notes that the program's fallback for a rejected call begins, or has failed. `began` is when
+    /// that call began.
     #[cfg(feature = "macros")]
     pub(super) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
         if self.is_sibling(began) {

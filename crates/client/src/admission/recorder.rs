@@ -3,33 +3,44 @@
 //! A report for each call would overload the cluster, and a report each second would open a circuit
 //! late. So most outcomes wait for a *regular* report, about once a second. An outcome that can
 //! change a decision causes an *early* report. For example, 100 successes cause no request. The
-//! failure after them is reported at once, together with them. So is the next success, because it
-//! ends the consecutive failures.
+//! failure after them is reported at once, together with them. The next success is reported at once
+//! too, because it ends the consecutive failures.
 //!
-//! The cluster gets the outcomes of a circuit as one sequence. An outcome that cannot change a
-//! decision may stand anywhere between two others, so it is only [counted](Counted). The recorder
-//! also begins holds, and passes outcomes to the offline breaker.
+//! The cluster gets the outcomes of a circuit in the order in which the calls have ended. But the
+//! exact position of some outcomes does not matter, such as that of a success after a success.
+//! These only raise a [counter](Counted), and are moved into the sequence later. The code here also
+//! begins holds, and passes outcomes to the offline breaker.
 //!
 //! Terms:
 //!
-//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
-//!   report them.
+//! - The *gate* is the object that holds all that one process knows about one circuit. It admits or
+//!   rejects that circuit's calls. Its *owner* is the code that uses it and sends the reports.
+//! - A *view* is the cluster's message about one circuit. It says whether to admit calls, and when
+//!   to report them.
+//! - A *ticket* stands for an admitted call, and has what the client needs to count the call's end.
 //! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
 //!   to the generation that has admitted it, and only calls of the current one can change the
 //!   state.
 //! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
 //!   generation.
-//! - A *batch* is the items of one request. A client has one batch in flight at a time.
+//! - A *batch* is one request that reports outcomes. It is *in flight* until the cluster answers
+//!   it, and only then does the client send the next one.
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
 //! - A *run* is a sequence of consecutive failures of this client that one rule of the policy
 //!   counts.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
 //!   enough to open the circuit.
-//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
-//!   only these count for the rule about consecutive failures.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
-//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
+//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
+//!   consecutive failures. The view's `share` is the fraction of the calls that is sampled.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
+//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
+//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
+//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
+//!   look at. It is a time, such as 10 s, or a number of calls.
+//! - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
+//!   even if it never ends.
 //! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
 
 pub(super) mod own_rate;
@@ -59,15 +70,17 @@ pub(super) struct Counted {
     successes: u64,
     ignored: u64,
     pub(super) rejected: u64,
-    /// Numbers the counted successes. The sampler chooses by this number.
+    /// A serial number for the counted successes. It decides which of them are sampled.
     number: u64,
-    /// The calls since the last regular report, while the view has `every_calls`.
+    /// The calls since the last regular report. They are counted only if the view has
+    /// `every_calls`, which asks for a regular report after that many calls.
     calls: u32,
 }
 
 impl Gate {
-    /// Passes the waiting items to `take`, in order, as long as it says that it has room for
-    /// another one. Returns false if some are left: the caller must come back for them.
+    /// Passes the waiting items to `take`, in order. `take` returns whether it has room for another
+    /// item. This method returns false if items are left, and the caller must then call it again
+    /// for the next batch.
     pub fn take_items(
         &mut self,
         kind: ReportKind,
@@ -118,8 +131,9 @@ impl Gate {
         }
     }
 
-    /// Adds successes that the owner has counted on the [fast path](Gate::fast_path) of
-    /// this generation.
+    /// Adds successes that the owner has counted by itself. It does so on the
+    /// [fast path](Gate::fast_path), where the calls of a healthy circuit do not ask the gate.
+    /// `generation` is the one that has admitted these calls.
     pub(crate) fn add_successes(&mut self, successes: u64, generation: u64, now: Instant) {
         if successes > 0 {
             self.own = OwnBreaker::default();
@@ -131,7 +145,8 @@ impl Gate {
         }
     }
 
-    /// Reports a success early that is counted already, because the sampler has chosen it.
+    /// Marks one success as sampled, and asks for an early report. The success must have been
+    /// counted already.
     pub(crate) fn sample_success(&mut self, generation: u64, now: Instant) {
         self.collect(now);
         self.pending
@@ -153,19 +168,19 @@ impl Gate {
         !self.pending.items.is_empty()
     }
 
-    /// Gives up the items that wait.
+    /// Drops the items that wait, and counts their outcomes as lost.
     pub(crate) fn drop_items(&mut self) {
         let items = self.pending.items.drain(..);
         self.effects.dropped += items.map(|item| item.calls.summary.calls()).sum::<u64>();
     }
 
-    /// Tells the cluster that a permit is not in use.
+    /// Gives an unused permit back to the cluster, by reporting an ignored call with it.
     pub(super) fn return_permit(&mut self, permit: PermitId, generation: u64, now: Instant) {
         let call = Ticket::new(generation, HeldPermit::Cluster(permit), None);
         self.record(call, Outcome::Ignored.into(), now);
     }
 
-    /// Records the outcome of a call behind all that ended before it.
+    /// Records the outcome of a call, after those of all calls that have ended before it.
     pub(super) fn record(&mut self, call: Ticket, outcomes: Outcomes, now: Instant) {
         if outcomes.summary.successes > 0 {
             self.own = OwnBreaker::default();
@@ -200,8 +215,8 @@ impl Gate {
         }
     }
 
-    /// Merely counts an outcome whose position in the sequence does not matter: an ignored call, or
-    /// a success that ends no run. Returns whether the outcome was such a one.
+    /// Only raises a counter if the outcome's position in the sequence does not matter. That is so
+    /// for an ignored call, and for a success that ends no run. Returns whether it has done so.
     fn count(&mut self, call: Ticket, outcomes: &Outcomes, now: Instant) -> bool {
         let is_plain = call.permit == HeldPermit::None;
         if outcomes.summary.ignored > 0 && (is_plain || call.permit.counts_only_in_totals()) {
@@ -222,9 +237,9 @@ impl Gate {
         true
     }
 
-    /// Counts a call for the view's `every_calls`. The cluster can only decide about calls that it
-    /// has, so the client sends a regular report at the latest after that many. This also keeps one
-    /// report of one client from filling the policy's whole window of recent calls.
+    /// Counts a call, and asks for a report after the view's `every_calls` calls. The cluster sets
+    /// that field if the window is a number of calls. It needs the calls in time to decide about
+    /// them. And one large report of one client would fill the whole window.
     fn count_in_window(&mut self) {
         if self.reporting.every_calls > 0 {
             self.counted.calls = self.counted.calls.saturating_add(1);
@@ -286,8 +301,9 @@ impl Gate {
         };
         let kind = Kind::of(&outcomes.summary, rule.as_ref());
         let has_retry_after = rule == Some(FailureRule::RetryAfter);
-        // If the cluster's circuit is closed, the breaker decides because of a suspension or of a
-        // hold without an answer.
+        // The offline breaker can also decide while the cluster is reachable and its circuit is
+        // closed: during a suspension, or after a hold got no answer. `decides_alone` is false
+        // then.
         let decides_alone = self.phase != Phase::Closed;
         let is_closed = self
             .offline
@@ -297,14 +313,16 @@ impl Gate {
             self.pending.end_window(policy, now);
         }
         let for_cluster = if kind == Kind::Slow && self.view.rules.slow_limit.is_none() {
-            // Only the program has this option yet, and perhaps the cluster does not know it.
+            // Only the program's policy has a `slow_call_duration` so far. The cluster may be too
+            // old to know slow calls, so it gets the call as an ignored one.
             Outcome::Ignored.into()
         } else {
             outcomes.clone()
         };
         self.append(reported(call.generation), for_cluster, rule, now);
         if !decides_alone && permit.is_some() {
-            // The cluster answers a failed probe with the next suspension.
+            // This is a probe of a suspended client. If it has failed, the cluster answers with the
+            // next suspension.
             self.announce(Urgency::AtOnce);
         }
         let is_same_breaker = self.offline.number == number;
@@ -342,7 +360,8 @@ impl Gate {
         }
     }
 
-    /// Updates whether the next success matters, and reports at once what can change a decision.
+    /// Notes whether the outcome begins or ends consecutive failures. Asks for an early report if
+    /// the outcome can change a decision of the cluster.
     fn follow_run(&mut self, call: Ticket, kind: Kind) {
         // A mode can reject calls while the circuit is closed by its policy. Calls from before the
         // mode still count for that state.
@@ -369,8 +388,8 @@ impl Gate {
         }
     }
 
-    /// Counts a failure of the current generation that is in an item, and may begin a
-    /// [hold](super::hold).
+    /// Adds a failure to this client's run, and begins a hold if the run is long enough. The
+    /// failure must be of the current generation, and must be in an item already.
     fn count_own_failure(&mut self, failure: Outcomes, is_unsampled: bool, now: Instant) {
         let (rules, class) = (&self.view.rules, failure.class.as_ref());
         let limit = rules
@@ -382,7 +401,8 @@ impl Gate {
         else {
             return;
         };
-        // Failures that come this fast are no stray ones, so they all count as sampled.
+        // If the failures of a run come within `burst_ms` each on average, they are unlikely to be
+        // chance. So they all count as sampled.
         let burst_ms = u128::from(self.reporting.burst_ms) * u128::from(limit);
         if run.unsampled > 0 && now.saturating_duration_since(run.began).as_millis() <= burst_ms {
             self.pending

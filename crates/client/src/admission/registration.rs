@@ -1,27 +1,29 @@
 //! Remembers how this program registers a circuit, and whether the cluster has answered.
 //!
-//! The cluster counts the calls of a circuit only after a client has *registered* it, with the
-//! policy that the program declares. A circuit that the cluster does not have is *missing*. That
-//! has two causes, which need opposite answers:
+//! The cluster counts the calls of a circuit only after a client has *registered* it. A
+//! *registration* is the request that creates the circuit, with the policy that the program
+//! *declares* in its code. A circuit that the cluster does not have is *missing*. That has two
+//! causes, and the client must react to them in opposite ways:
 //!
 //! - The circuit is new, or the cluster has removed it because it was idle. The next call registers
 //!   it. If the cluster refuses, for example because it is full, calls do not try again for 10 s.
-//! - Somebody has *unregistered* it. Then it must stay gone until the program registers it
-//!   explicitly.
+//! - Somebody has *unregistered* the circuit, which deletes it on purpose. Then it must stay gone
+//!   until the program registers it explicitly.
 //!
-//! An existing circuit usually keeps its policy. If the program lets the policy *follow* the
-//! deployment, its first registration replaces the policy that earlier code has declared. The
-//! cluster answers with a *note* if a policy does not apply as declared, and the client logs each
-//! kind of note once.
+//! An existing circuit usually keeps its policy. With the option `follow_deployment`, the policy
+//! *follows* the deployment instead: the first registration of this process replaces the policy
+//! that earlier code has declared. If a declared policy does not apply, the cluster answers with a
+//! *note* that says why. The client logs each kind of note once.
 //!
 //! The program can start while the cluster is unreachable. For example, it registers `payments`
 //! with `max_attempts` 3, and the request times out. The client keeps that registration, and sends
-//! it later. Until then the client decides alone, with its *offline breaker*, which opens after
-//! those 3 failures.
+//! it later. Until then the client decides alone, with a circuit breaker in its process. That
+//! *offline breaker* uses the declared policy, so it opens after 3 failures.
 //!
-//! A registration by the program starts with [`Registration::begin`]. It ends with
+//! An explicit registration by the program starts with [`Registration::begin`]. It ends with
 //! [`Registration::confirm`], [`Registration::refuse`] or [`Registration::abandon`]. The macro
-//! `#[circuit_breaker]` only *offers* a registration, which the client sends when it needs to.
+//! `#[circuit_breaker]` sends no request itself. It only *offers* a registration, which the client
+//! stores. The client sends it when the circuit is missing, or to declare the policy.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,22 +36,25 @@ use crate::types::requests::Register;
 /// Calls do not repeat a registration for this long after the cluster refused it.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
+/// What the client knows about the registration of one circuit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Registration {
-    /// `None`: this program has not registered the circuit, or somebody has unregistered it.
+    /// The request that registers the circuit. `None`: this program has not registered the circuit,
+    /// or somebody has unregistered it.
     register: Option<Arc<Register>>,
-    /// Whether the program has said how it registers the circuit. `#[circuit_breaker]` says it only
-    /// once.
+    /// Whether the program has made or offered a registration. This stays true after the circuit is
+    /// unregistered, so that the macro's next offer does not bring the circuit back.
     is_set: bool,
     declared: Declared,
-    /// Whether the cluster has answered a registration with the `declared` policy. Only the first
-    /// registration follows the deployment, and the first one after the circuit was missing.
+    /// Whether the cluster has answered a registration with the declared policy. A registration
+    /// asks to follow the deployment only while this is false. If the policy follows the
+    /// deployment, this becomes false again when the cluster loses the circuit.
     is_declared: bool,
     /// The kinds of notes that the client has logged.
     noted: Vec<String>,
     answer: Answer,
     /// Whether the client has created the circuit after the program's own request got no answer.
-    /// The program has not learned that yet.
+    /// The program learns of that with its next confirmed registration.
     created_unseen: bool,
     /// Whether this cluster has had the circuit. If it has not, nobody can have unregistered it.
     was_registered: bool,
@@ -66,8 +71,8 @@ enum Declared {
     /// The program has no policy for the circuit.
     #[default]
     Nothing,
-    /// The program has a policy. An existing circuit keeps its own, and the node notes a
-    /// difference.
+    /// The program has a policy, but an existing circuit keeps its own. The cluster sends a note if
+    /// the two differ.
     Policy,
     /// The program's policy replaces the one that earlier code has declared.
     Following,
@@ -81,7 +86,7 @@ enum Answer {
     Known,
     /// The client waits for the answer.
     Awaited,
-    /// The client got no answer, and sends the registration again.
+    /// The request got no answer, so the client sends the registration again.
     Missing,
 }
 
@@ -95,7 +100,8 @@ impl Registration {
         };
     }
 
-    /// The cluster has the circuit. Returns whether the client must now declare its policy.
+    /// Notes that the cluster has the circuit. Returns whether the client must now send a
+    /// registration to declare its policy.
     pub(super) fn on_registered(&mut self) -> bool {
         self.was_registered = true;
         self.must_declare()
@@ -108,7 +114,8 @@ impl Registration {
         is_due && self.was_registered && self.answer == Answer::Known
     }
 
-    /// Another cluster answers, or this one has removed the circuit because it was idle.
+    /// Notes that the circuit is gone, although nobody has unregistered it. The cluster has removed
+    /// it because it was idle, or the cluster itself was replaced.
     pub(super) fn on_removed(&mut self) {
         self.was_registered = false;
         // Follow the deployment again: an older process may register the circuit first, with its
@@ -116,9 +123,10 @@ impl Registration {
         self.is_declared &= self.declared != Declared::Following;
     }
 
-    /// The cluster had the circuit, and does not have it any more.
+    /// Notes that the cluster had the circuit, and does not have it any more.
     pub(super) fn on_missing(&mut self, was_unregistered: bool) {
-        // The program may be registering it again.
+        // While the program waits for an answer, it may be registering the circuit again. That
+        // registration must not be forgotten.
         if was_unregistered && self.answer != Answer::Awaited {
             self.forget();
         } else if !was_unregistered {
@@ -126,19 +134,24 @@ impl Registration {
         }
     }
 
-    /// The policy for the offline breaker. `None`: that of the cluster applies.
+    /// The program's policy, if the offline breaker must use it. `None`: the breaker uses the
+    /// policy that the cluster has sent.
     ///
-    /// `is_known`: the cluster has sent the circuit.
+    /// The program's policy applies in two cases. One is that the cluster has not sent the circuit,
+    /// so `is_known` is false. The other is that an unanswered registration is going to replace the
+    /// circuit's policy.
     pub(super) fn local_policy(&self, is_known: bool) -> Option<&Policy> {
         let register = self.register.as_ref()?;
         let replaces = register.if_exists == IfExists::Update && self.answer != Answer::Known;
-        // The cluster refuses an invalid policy, too.
+        // The cluster would refuse an invalid policy, so the offline breaker does not use it
+        // either.
         let applies = (replaces || !is_known) && register.policy.validate().is_ok();
         applies.then_some(&register.policy)
     }
 
-    /// Remembers how the program registers the circuit, while it waits for the answer. Returns what
-    /// [`Registration::refuse`] restores.
+    /// Stores an explicit registration, for whose answer the program now waits. `follows` says that
+    /// its policy follows the deployment. Returns the earlier state, which [`Registration::refuse`]
+    /// restores.
     pub(crate) fn begin(&mut self, register: Arc<Register>, follows: bool) -> Self {
         let before = self.clone();
         let followed = before.declared == Declared::Following && register.if_exists == IfExists::Keep;
@@ -159,8 +172,8 @@ impl Registration {
         before
     }
 
-    /// The cluster has accepted what the program waits for. Returns whether the client had created
-    /// the circuit before, on behalf of the program.
+    /// Notes that the cluster has accepted the program's registration. Returns whether the client
+    /// had created the circuit before, on behalf of the program.
     pub(crate) fn confirm(&mut self, register: &Arc<Register>) -> bool {
         if self.is_current(register) {
             self.answer = Answer::Known;
@@ -168,7 +181,8 @@ impl Registration {
         std::mem::take(&mut self.created_unseen)
     }
 
-    /// The cluster has refused what the program waits for: the registration before applies again.
+    /// Notes that the cluster has refused the program's registration. The state `before` it applies
+    /// again.
     pub(crate) fn refuse(&mut self, register: &Arc<Register>, before: Self) {
         if self.is_current(register) {
             *self = Self {
@@ -178,26 +192,27 @@ impl Registration {
         }
     }
 
-    /// The program has stopped waiting, so the client sends the registration again later.
+    /// Notes that the program has stopped waiting for the answer. The client sends the registration
+    /// again later.
     pub(crate) fn abandon(&mut self, register: &Arc<Register>) {
         if self.is_current(register) {
             self.answer = Answer::Missing;
         }
     }
 
-    /// Whether the program has neither registered the circuit in another way since, nor
-    /// unregistered it.
+    /// Whether `register` is still the stored registration. It is not if the program has since made
+    /// another one, or if the circuit was unregistered.
     fn is_current(&self, register: &Arc<Register>) -> bool {
         self.get().is_some_and(|current| Arc::ptr_eq(current, register))
     }
 
-    /// Whether the program has said how it registers the circuit.
+    /// Whether the program has made or offered a registration.
     #[cfg(feature = "macros")]
     pub(crate) fn is_set(&self) -> bool {
         self.is_set
     }
 
-    /// Remembers how this program would register the circuit, unless it has said so before.
+    /// Stores the macro's registration, unless the program has made or offered one before.
     #[cfg(feature = "macros")]
     pub(crate) fn offer(&mut self, policy: Option<Policy>) {
         if !self.is_set {
@@ -206,8 +221,9 @@ impl Registration {
         }
     }
 
-    /// Lets the policy follow the deployment, also if the program has used the circuit without
-    /// that choice. Without a policy, that of the earlier use stays.
+    /// Stores the macro's registration with a policy that follows the deployment. This replaces an
+    /// earlier registration that does not follow. If `policy` is `None`, the policy of that earlier
+    /// registration stays.
     #[cfg(feature = "macros")]
     pub(crate) fn offer_to_follow(&mut self, policy: Option<Policy>) {
         let is_unregistered = self.is_set && self.register.is_none();
@@ -221,7 +237,7 @@ impl Registration {
             if_exists: IfExists::Keep,
         };
         if self.answer == Answer::Awaited {
-            // That answer is about the registration which this one replaces.
+            // The awaited answer is for the earlier registration. The new one must still be sent.
             self.answer = Answer::Missing;
         }
         self.set_offer(register, Declared::Following);
@@ -238,15 +254,17 @@ impl Registration {
         self.declared == Declared::Following && !self.is_declared
     }
 
-    /// The cluster has accepted or refused a registration. `followed`: it had the deployment.
+    /// Notes that the cluster has accepted or refused a registration. `followed` says whether that
+    /// registration asked to follow the deployment.
     pub(crate) fn on_declared(&mut self, followed: bool) {
         self.is_declared |= followed || self.declared != Declared::Following;
     }
 
-    /// Returns whether the log needs a note of this kind.
+    /// Returns whether the client must log a note of this kind, and remembers that it has.
     pub(crate) fn take_note(&mut self, kind: &str) -> bool {
         // The note `kept` says that the circuit has kept another policy. Only the first
-        // registration asks to follow, so later ones can get this note without a reason.
+        // registration asks to follow the deployment. A later one can therefore get this note,
+        // which would wrongly suggest that the program does not follow.
         let is_void = kind == "kept" && self.declared == Declared::Following;
         let is_new = !is_void && !self.noted.iter().any(|noted| noted == kind);
         if is_new {
@@ -261,13 +279,14 @@ impl Registration {
         self.register.as_ref()
     }
 
-    /// As [`Registration::get`], if nobody can have unregistered the circuit: this cluster has
-    /// never had it, or has removed it because it was idle.
+    /// The stored registration, but only if nobody can have unregistered the circuit. That is so if
+    /// this cluster has never had the circuit, or has removed it because it was idle.
     pub(crate) fn if_new(&self) -> Option<Arc<Register>> {
         self.get().filter(|_| !self.was_registered).cloned()
     }
 
-    /// The registration that got no answer, or that must still declare the policy.
+    /// The registration that the client must send in the background, because it got no answer or
+    /// must still declare the policy.
     pub(crate) fn unanswered(&self) -> Option<Arc<Register>> {
         self.get()
             .filter(|_| self.answer == Answer::Missing || self.must_declare())
@@ -279,8 +298,8 @@ impl Registration {
         self.created_unseen
     }
 
-    /// The cluster has answered the registration that the client sent again. Returns whether the
-    /// client has created the circuit, now or before.
+    /// Notes that the cluster has answered a registration that the client sent in the background.
+    /// Returns whether the client has created the circuit, now or before.
     pub(crate) fn answered_later(&mut self, created: bool) -> bool {
         if self.answer == Answer::Missing {
             self.answer = Answer::Known;
@@ -289,7 +308,7 @@ impl Registration {
         self.created_unseen
     }
 
-    /// The client has created the circuit, because a call needed it.
+    /// Notes that the client has created the circuit, because a call needed it.
     pub(crate) fn created_for_call(&mut self) {
         self.created_unseen |= self.answer != Answer::Known;
         self.answered_later(false);
@@ -300,7 +319,8 @@ impl Registration {
         self.refused_at.is_some_and(|at| now < at + REFUSED_PAUSE)
     }
 
-    /// The cluster has refused to register the circuit for a call. Returns whether that is news.
+    /// Notes that the cluster has refused the registration that a call has sent. Returns false if
+    /// it had refused another one in the last 10 s.
     pub(crate) fn on_refused(&mut self, now: Instant) -> bool {
         let is_news = !self.was_refused(now);
         self.refused_at = Some(now);

@@ -2,12 +2,15 @@
 //!
 //! A request for each call would overload the cluster. So most outcomes wait for a *regular*
 //! report, by default every 0.75 to 1 s. An outcome that can change a decision, such as a failure,
-//! begins an *early* report. Those are limited too: if calls fail all the time, 8 early reports go
-//! at once, and then one every 15 ms. A client has one batch in flight at a time.
+//! begins an *early* report. Early reports are limited too. If calls fail all the time, a *burst*
+//! of 8 early reports goes without a pause, and then one goes every 15 ms. A client sends a batch
+//! only after the cluster has answered the previous one.
 //!
-//! The cluster can change the regular interval in two ways. The *view* of a circuit, which is the
-//! cluster's message about it, can ask for a *short* interval for that circuit. And the *pace*,
-//! which a node states to all its clients, makes the interval longer in a large fleet.
+//! The cluster can change the regular interval in two ways:
+//!
+//! - Its message about a circuit, the *view*, can ask for a *short* interval for that circuit.
+//! - In a large fleet, a node asks all its clients for a longer interval. That interval is the
+//!   parameter `pace` here, and is 0 if the node asks for none.
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +18,9 @@ use brama_core::command::ReportItem;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// The average time between early reports. A program with constant failures would otherwise send
-/// one in each round trip, and a batch costs the cluster the same for one outcome and for many.
+/// The shortest average time between early reports. Without it, a program with constant failures
+/// would send one in each round trip. That is wasteful, because a batch with one outcome costs the
+/// cluster about as much as a batch with many.
 const EARLY_INTERVAL: Duration = Duration::from_millis(15);
 /// This many early reports may begin without a pause, so that rare outcomes are reported at once.
 const BURST: u32 = 8;
@@ -24,9 +28,10 @@ const BURST: u32 = 8;
 /// How soon the cluster needs an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// The client sends it at once, but the node of a large fleet may delay it for a moment.
+    /// The client sends the outcome at once. The node of a large fleet may hold it for a moment, to
+    /// write it together with other reports.
     Early,
-    /// Nobody may delay it.
+    /// Neither the client nor the node may delay the outcome.
     AtOnce,
 }
 
@@ -49,24 +54,26 @@ pub struct ReportSchedule {
     random: SmallRng,
     /// When the next regular report of all circuits is due. `None`: the time is not chosen yet.
     all_at: Option<Instant>,
-    /// Whether there was a regular report. The first one comes after any part of the interval.
+    /// Whether the client has sent a regular report. The first one comes after a random 0 to 100 %
+    /// of the interval, and later ones after 75 to 100 %.
     has_reported: bool,
     /// When the next report of the circuits with a short interval is due.
     short_at: Option<Instant>,
-    /// When the next early report would begin if all were [`EARLY_INTERVAL`] apart. A burst may run
-    /// ahead of this time.
+    /// When the next early report would begin if all were [`EARLY_INTERVAL`] apart. A report may
+    /// begin up to `BURST - 1` of those intervals before this time, which allows the burst.
     early_at: Option<Instant>,
 }
 
 impl Urgency {
-    /// Whether the node may delay the batch. `pace`: the `report_ms` of its pace.
+    /// Whether the node may delay the batch. Only a node that has set a `pace` does so.
     pub fn can_wait(self, pace: Duration) -> bool {
         self == Self::Early && !pace.is_zero()
     }
 }
 
-/// Whether a batch asks for the views of its circuits. Views cost the node time, and successes that
-/// can wait change none.
+/// Whether a batch asks for the views of its circuits in the response. Views cost the node time. So
+/// a batch asks for none if the node may delay it (`can_wait`) and it has no failure. Such a batch
+/// changes no view.
 pub fn needs_views<'a>(can_wait: bool, mut items: impl Iterator<Item = &'a ReportItem>) -> bool {
     !can_wait || items.any(|item| item.summary.failures > 0)
 }
@@ -84,15 +91,16 @@ impl ReportSchedule {
         }
     }
 
-    /// The interval of regular reports. `pace`: the `report_ms` of the node's pace.
+    /// The interval of regular reports: that of the program, or the node's `pace` if that is
+    /// longer.
     pub fn interval(&self, pace: Duration) -> Duration {
         self.own_interval.max(pace)
     }
 
     /// The next batch and its time. Ask again after each batch, and when an argument changes.
     ///
-    /// `short`: the shortest [interval of a circuit](super::Gate::report_interval).
-    /// `has_early`: a circuit has asked for an early report.
+    /// `short` is the shortest [interval](super::Gate::report_interval) that a view asks for.
+    /// `has_early` says that a circuit has asked for an early report.
     pub fn next(
         &mut self,
         pace: Duration,
@@ -117,14 +125,15 @@ impl ReportSchedule {
             self.short_at.map(|at| (Due::Short, at)),
             has_early.then(|| (Due::Early, early_at.unwrap_or(now))),
         ];
-        // Of those that are due, the rare ones come first: a busy client always has early outcomes.
+        // If several reports are due, the regular ones come first. A busy client always has an
+        // early report due, which would otherwise keep them waiting for ever.
         let earlier = |first: (Due, Instant), next: (Due, Instant)| {
             if next.1.max(now) < first.1 { next } else { first }
         };
         others.into_iter().flatten().fold((Due::All, all_at), earlier)
     }
 
-    /// A batch begins. `short`: as for [`ReportSchedule::next`].
+    /// Notes that a batch begins. `short` is the shortest interval that a view asks for.
     pub fn begin(&mut self, due: Due, short: Option<Duration>, now: Instant) {
         match due {
             Due::All => (self.all_at, self.has_reported) = (None, true),
@@ -133,8 +142,8 @@ impl ReportSchedule {
         }
     }
 
-    /// How long outcomes that cannot change a decision wait this time. The delay is random, so that
-    /// clients that started or reconnected together do not all report at the same time.
+    /// The time until the next regular report. It is random, so that clients that started or
+    /// reconnected together do not all report at the same time.
     fn delay(&mut self, interval: Duration, has_reported: bool) -> Duration {
         let min = if has_reported { 0.75 } else { 0.0 };
         interval.mul_f64(self.random.random_range(min..1.0))

@@ -6,23 +6,27 @@
 //! each probe, and the circuit never closes.
 //!
 //! A call that begins before a probe is 100 ms old is its *sibling*. The cure is that siblings wait
-//! for the probe instead of being rejected. But a busy process always rejects some sibling, and
-//! other programs want their rejections at once. So siblings wait only after evidence:
+//! for the probe instead of being rejected. But most programs want their rejections at once. And a
+//! rejected sibling alone proves nothing, because a busy process always has some call beside a
+//! probe. So siblings wait only after one of these two kinds of evidence:
 //!
-//! - A probe is cancelled within 250 ms of the rejection of a sibling. The client *blames* that
-//!   rejection, and siblings wait from then on. A rejection that a fallback has answered is not
-//!   blamed, because its caller has seen no error.
-//! - A probe is cancelled after such a rejection, but without blame. That is a *late round*. Probes
-//!   that run at the same time are one round. After three rounds, the siblings of one probe wait as
-//!   a *trial*. If that probe succeeds, siblings keep waiting.
+//! - The program cancels a probe within 250 ms after a sibling was rejected. The client *blames*
+//!   the cancellation on that rejection, and siblings wait from then on. A rejection is not blamed
+//!   if the program's fallback has answered it with a value, because the caller has then seen no
+//!   error.
+//! - The program cancels a probe after a sibling was rejected, but the rejection is not blamed, for
+//!   example because it was over 250 ms ago. That is a *late round*. Probes that run at the same
+//!   time count as one round. After three late rounds, the siblings of the next probe wait, as a
+//!   *trial*. If that probe succeeds, siblings keep waiting.
 //!
-//! `try_join!` cancels calls in this way. The waiting ends when the circuit changes its state.
+//! `try_join!` is an example of code that cancels calls in this way. Siblings stop waiting when the
+//! circuit changes its state.
 
 use std::time::{Duration, Instant};
 
 /// A call that begins before a probe has this age is its sibling.
 pub(super) const SIBLING_AGE: Duration = Duration::from_millis(100);
-/// A cancellation within this time of a rejection blames that rejection.
+/// A rejection is blamed if the probe is cancelled within this time after it.
 const BLAME_WINDOW: Duration = Duration::from_millis(250);
 /// After this many late rounds, the next probe is a trial.
 const MAX_LATE_ROUNDS: u8 = 3;
@@ -35,23 +39,25 @@ pub(super) enum ProbeEnd {
     Ignored,
     /// The probe has ended because a half-open circuit has rejected a call inside it.
     Rejected,
-    /// The program has dropped the probe before its end.
+    /// The program has cancelled the probe before its end.
     Cancelled,
-    /// The program has dropped the probe after the `drop_limit`. That counts as a failure, and
-    /// opens the circuit again.
+    /// The program has cancelled the probe after it had run for the circuit's `drop_limit`. Such a
+    /// late cancellation counts as a failure, and opens the circuit again.
     CancelledAsFailure,
 }
 
 /// The rejected siblings of the current probes.
 #[derive(Clone, Copy, Debug)]
 struct Rejections {
-    /// When the last of these calls began, and when it was rejected.
+    /// When the last rejected sibling began.
     began: Instant,
+    /// When the last rejected sibling was rejected.
     at: Instant,
     /// The number of these rejections that no fallback has answered.
     unanswered: u32,
 }
 
+/// The evidence that one circuit has gathered so far.
 #[derive(Debug, Default)]
 pub(super) struct Siblings {
     rejections: Option<Rejections>,
@@ -59,11 +65,12 @@ pub(super) struct Siblings {
     keep_waiting: bool,
     /// The late rounds so far. A trial runs while this is [`MAX_LATE_ROUNDS`].
     late_rounds: u8,
-    /// Probes from before this time belong to a round that has counted.
+    /// When the last late round was counted. A probe that was admitted before this time belongs to
+    /// that round, and does not count again.
     counted_at: Option<Instant>,
     /// The rejection of a call that began before this time is no evidence. Such a call may have
-    /// waited in a failed trial, and is then close to its own time limit. One of them becomes the
-    /// next probe, which that limit cancels.
+    /// waited during a failed trial, and is then close to its own timeout. One of those calls
+    /// becomes the next probe. Its timeout then cancels it, and not the rejection of a sibling.
     unreliable_until: Option<Instant>,
 }
 
@@ -73,7 +80,7 @@ impl Siblings {
         self.keep_waiting || self.late_rounds == MAX_LATE_ROUNDS
     }
 
-    /// A sibling that began at `began` is rejected.
+    /// Notes that a sibling is rejected. `began` is when the sibling began.
     pub(super) fn on_rejection(&mut self, began: Instant, now: Instant) {
         if Some(began) >= self.unreliable_until {
             let earlier = self.rejections.map_or(0, |rejections| rejections.unanswered);
@@ -85,7 +92,8 @@ impl Siblings {
         }
     }
 
-    /// The fallback of a rejected sibling begins, or has failed.
+    /// Notes that the fallback of a rejected sibling begins, or has failed. A rejection counts as
+    /// answered from the start of its fallback, unless that fallback fails.
     #[cfg(feature = "macros")]
     pub(super) fn on_fallback(&mut self, has_failed: bool) {
         if let Some(Rejections { unanswered, .. }) = &mut self.rejections {
@@ -98,7 +106,7 @@ impl Siblings {
         self.rejections = None;
     }
 
-    /// Draws the conclusion from the end of a probe that was admitted at `admitted_at`.
+    /// Updates the evidence with the end of a probe that was admitted at `admitted_at`.
     pub(super) fn on_probe_end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
         let is_new_round = Some(admitted_at) >= self.counted_at;
         let is_blamed = self.rejections.is_some_and(|last| {
@@ -126,8 +134,8 @@ impl Siblings {
         }
     }
 
-    /// Ends the waiting, because the circuit has another state. Only a closing also resets the late
-    /// rounds.
+    /// Ends the waiting, because the circuit has changed its state. If the circuit has closed, the
+    /// late rounds are forgotten too. An opening keeps them.
     pub(super) fn on_transition(&mut self, is_closed: bool) {
         self.keep_waiting = false;
         if is_closed {

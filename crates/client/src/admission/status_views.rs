@@ -4,26 +4,32 @@
 //! when to report them. But older nodes send no views, and the response to a request such as
 //! `Register` has none either. They send these instead:
 //!
-//! - A *status* is the full description of a circuit. A *snapshot* has the statuses of many.
+//! - A *status* is the full description of a circuit. A *snapshot* has the statuses of many
+//!   circuits.
 //! - An *event* is one change, such as an opening.
 //! - A *reply* is the answer to one entry of a report, an *item*. It has the circuit's new state.
 //!
-//! Events and replies change the cached status. [`brama_proto::view`] then makes its view, as on a
-//! node with a small fleet. For example, the event `CircuitOpened` with an expiry in 60 s gives a
-//! view that rejects all calls for 60 s.
+//! The client keeps the last status of each circuit, and applies events and replies to it.
+//! [`brama_proto::view`] then makes a view from that status, with the code that a node uses for a
+//! small fleet. For example, the event `CircuitOpened` with an expiry in 60 s gives a view that
+//! rejects all calls for 60 s.
 //!
 //! Terms:
 //!
+//! - The *gate* is the object that holds all that one process knows about one circuit. It admits or
+//!   rejects that circuit's calls.
 //! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
+//!   to the generation that has admitted it. Only calls of the current generation can change the
 //!   state.
+//! - The *cluster time* is the cluster's own clock, which can differ from that of this process.
 //! - A *revision* is a position in the cluster's log of events. The view with the higher one is
 //!   newer.
 //! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
 //! - A *ramp* admits a rising share of the calls after the circuit has closed.
 //!
-//! During a mode, the policy still changes the *underlying* state, which calls obey again after the
-//! mode. *Shadow* events describe those changes.
+//! During a mode, calls obey the mode. The policy still counts their outcomes, and changes the
+//! *underlying* state. Calls obey that state again after the mode. A *shadow* event describes a
+//! change of the underlying state.
 
 use std::sync::Arc;
 
@@ -42,14 +48,17 @@ use super::view::{View, underlying_reason};
 use crate::base::wire::from_proto;
 
 impl Gate {
-    /// The view after an event. `None`: the event changes nothing. `time`: the cluster time now.
+    /// Returns the view after an event, or `None` if the event changes nothing. `time` is the
+    /// cluster time now.
     pub(crate) fn view_after_event(&self, event: &Event, time: ClusterTime) -> Option<View> {
         let cached = &self.view;
-        // The reply to a later report may have brought a newer generation already. A change of the
-        // mode still applies, because replies have no mode.
+        // The reply to a later report may have brought a newer generation already, and the event is
+        // then out of date. An event that changes the mode still applies, because replies say
+        // nothing about modes.
         let is_known =
             event.generation < cached.generation && event.subkind != Some(EventSubkind::ModeChanged);
-        // A permit of another caller is no reason to ask for one earlier.
+        // `ProbeGranted` says that some client may test the dependency. A new view would end this
+        // client's pause between its own requests for that permission, so none is made.
         if event.revision <= cached.revision || is_known || event.kind == EventKind::ProbeGranted {
             return None;
         }
@@ -67,8 +76,9 @@ impl Gate {
         Some(view)
     }
 
-    /// The view with the state in the reply to a report, if no view has it yet. `reason`: that of
-    /// the item.
+    /// Returns the view after the reply to a report, or `None` if the reply says nothing new.
+    /// `reason` is the text of the last failure in the reported item. If the circuit has opened,
+    /// that text becomes the reason of its rejections.
     pub(crate) fn view_after_reply(
         &self,
         reply: &ItemReply,
@@ -86,8 +96,9 @@ impl Gate {
         };
         let cached = &self.view;
         // The reply can show that the circuit has consecutive failures, perhaps of other clients.
-        // The next success must then be reported at once. A view from a node, which has a tag, says
-        // that by itself.
+        // The next success must then be reported at once, so the client needs a new view. A view
+        // from a node asks for that report by itself. Only such views have a `tag`, which is a
+        // fingerprint of their content.
         let begins_run = cached.tag.is_empty()
             && self.phase == Phase::Closed
             && self.generation == generation
@@ -98,15 +109,16 @@ impl Gate {
         }
         let mut status = self.last_status()?;
         (status.generation, status.failure_count) = (generation, failure_count);
-        // With a mode, calls can obey the same state although the one underneath has changed.
+        // During a mode, a new generation with the same state means that only the underlying state
+        // has changed.
         if generation > cached.generation && !(cached.has_mode && cached.state == Some(state)) {
             enter(&mut status, state, reason, time);
         }
         Some(view_of(status, time))
     }
 
-    /// The cached status, at the revision of its view. Until a snapshot has a new circuit, it has
-    /// the default policy.
+    /// The cached status, with the revision of the cached view. If the client has no status yet,
+    /// this is the status of a closed circuit with the default policy.
     fn last_status(&self) -> Option<CircuitStatus> {
         let status = match &self.view.status {
             Some(status) => CircuitStatus::clone(&status.circuit),
@@ -142,13 +154,15 @@ pub(crate) fn view_of(status: CircuitStatus, time: ClusterTime) -> View {
     View::new(message, Some(status), time)
 }
 
-/// Changes a view so that this client's own failures make no call wait. See [`super::hold`].
+/// Changes a view so that it asks for no holds. In a *hold*, new calls wait for the cluster's
+/// answer after this client's own failures were enough to open the circuit.
 pub(crate) fn remove_holds(view: &mut v1::CircuitView) {
     view.hold_after = 0;
     view.classes.values_mut().for_each(|class| class.hold_after = 0);
 }
 
-/// The view of a circuit that a snapshot at `revision` does not have.
+/// The view of a circuit that the cluster does not have at `revision`. `unregistered` says that
+/// somebody has deleted the circuit on purpose.
 pub(crate) fn missing(revision: u64, unregistered: bool) -> View {
     let message = v1::CircuitView {
         admit: v1::Admit::Missing.into(),
@@ -159,8 +173,8 @@ pub(crate) fn missing(revision: u64, unregistered: bool) -> View {
     View::new(message, None, ClusterTime::ZERO)
 }
 
-/// Changes `status` to a new state of which a reply has told. The open period and the ramp are
-/// estimated from the policy.
+/// Changes `status` to the new state in a reply. A reply does not say when an opening or a ramp
+/// ends, so these times are estimated from the policy.
 fn enter(status: &mut CircuitStatus, state: StateName, reason: Option<&Arc<str>>, now: ClusterTime) {
     (status.state, status.mode, status.changed_at, status.expires_at) = (state, None, now, None);
     if state == StateName::Open {
@@ -173,10 +187,10 @@ fn enter(status: &mut CircuitStatus, state: StateName, reason: Option<&Arc<str>>
     status.ramp_ends_at = (state == StateName::Closed && ramp_ms > 0).then(|| now.plus_ms(ramp_ms));
 }
 
-/// Changes `status` as the event says. `state`: the one that calls obey after the event.
+/// Changes `status` as the event says. `state` is the state that calls obey after the event.
 fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
     use {EventKind as K, EventSubkind as S};
-    // The state that the circuit has by its policy. Calls obey it again when a mode ends.
+    // The underlying state. Without a mode, it is the state that calls obey.
     let mut own = match &status.mode {
         Some(mode) => mode.underlying.clone(),
         None => UnderlyingState {
@@ -222,7 +236,8 @@ fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
             })
         });
         if status.mode.is_none() {
-            // The event may have the reason of the command that ended the mode.
+            // The mode has ended. Prefer the reason of the policy's opening, because the event's
+            // reason may be only the operator's comment on ending the mode.
             status.last_reason = status.last_reason.take().or_else(|| event.reason.clone());
             (own.opened_at, own.expires_at) = (own.opened_at.or(Some(event.time)), event.expires_at);
         }
@@ -245,8 +260,9 @@ fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
     }
 }
 
-/// Whether the event may have changed something that it does not state: the policy, or the modes
-/// that return after a timed one.
+/// Whether the event may have changed something that it does not state, so that the client must
+/// read the status again. That can be the policy. It can also be the earlier modes that apply again
+/// when a mode with an end expires.
 pub(crate) fn changes_policy(event: &Event) -> bool {
     use EventSubkind as S;
     let is_about_calls = matches!(

@@ -7,18 +7,23 @@
 //!
 //! Terms:
 //!
-//! - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
+//! - The *gate* is the object that holds all that one process knows about one circuit. It admits or
+//!   rejects that circuit's calls.
 //! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
 //!   report them.
 //! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
 //!   to the generation that has admitted it, and only calls of the current one can change the
 //!   state.
-//! - A *revision* is a position in the cluster's log of events. The view with the higher one is
-//!   newer.
-//! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
-//!   generation.
-//! - A *regular* report goes to the cluster about once a second. An *early* one goes at once,
-//!   because an outcome can change a decision.
+//! - A *revision* is a position in the cluster's log of events. Of two messages, the one with the
+//!   higher revision is newer.
+//! - A *status* is the cluster's full description of a circuit, with its state and its policy.
+//! - An *event* is the cluster's message about one change of a circuit. A *reply* is its answer to
+//!   a report. The client makes views from statuses, events and replies.
+//! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit.
+//! - A *stream* is a lasting request on which a node sends each changed view at once.
+//! - A *regular* report goes to the cluster about once a second. An *early* report goes at once,
+//!   because one of its outcomes can change a decision. A *ticket* stands for an admitted call
+//!   until its end.
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
@@ -46,11 +51,12 @@ pub(crate) const TIME: ClusterTime = ClusterTime::from_micros(1_000_000);
 /// The id by which the cluster knows the tested client.
 pub(super) const SESSION: u128 = 7;
 
-/// Any time will do.
+/// The time at which a test begins. Its value does not matter.
 pub(super) fn start() -> Instant {
     Instant::now()
 }
 
+/// The gate of one circuit, and the test's clock.
 pub(super) struct Test {
     pub(super) gate: Gate,
     pub(super) now: Instant,
@@ -81,11 +87,13 @@ impl Test {
         self.now = end;
     }
 
+    /// Gives the gate a view, as if it came from `source`.
     pub(super) fn update(&mut self, view: View, source: Source) {
         self.gate.on_view(view, source, [SESSION, 0], self.now);
     }
 
-    /// Applies a view as it comes from a node without holds.
+    /// Applies a view that the client has made itself. As with an older cluster, the view asks for
+    /// no holds.
     fn adapt(&mut self, view: Option<View>) {
         if let Some(mut view) = view {
             status_views::remove_holds(&mut view.message);
@@ -105,6 +113,7 @@ impl Test {
         self.adapt(self.gate.view_after_reply(reply, reason, TIME));
     }
 
+    /// Tells the gate that the cluster does not have the circuit at this revision.
     pub(super) fn on_missing(&mut self, revision: u64) {
         self.adapt(Some(status_views::missing(revision, false)));
     }
@@ -114,16 +123,19 @@ impl Test {
         self.gate.try_decide(Inside::Nothing, self.now)
     }
 
+    /// Begins a call, which must be admitted at once.
     #[track_caller]
     pub(super) fn admit(&mut self) -> Ticket {
         self.decide().unwrap().unwrap()
     }
 
+    /// Begins a call, which must be rejected at once.
     #[track_caller]
     pub(super) fn reject(&mut self) -> Rejection {
         self.decide().unwrap().unwrap_err()
     }
 
+    /// Begins the wait of a call without a timeout. `poll` says what that call does next.
     pub(super) fn wait(&self) -> Wait {
         Wait::new(None, self.now)
     }
@@ -132,7 +144,7 @@ impl Test {
         self.gate.poll(wait, false, self.now)
     }
 
-    /// The cluster grants or refuses a permit.
+    /// Answers a call's request for a permit. The cluster grants `permit`, or refuses with `None`.
     pub(super) fn answer(&mut self, wait: &mut Wait, permit: Option<PermitId>) -> Next {
         self.gate
             .on_permit(self.admission(permit), Duration::ZERO, wait, self.now)
@@ -176,7 +188,7 @@ impl Test {
         self.end(call, outcome);
     }
 
-    /// Whether an early report has become due since the last question.
+    /// Whether the gate has asked for an early report since its requests were last taken.
     pub(super) fn take_urgent(&mut self) -> bool {
         self.gate.take_effects().report.is_some()
     }
@@ -191,15 +203,17 @@ impl Test {
         items
     }
 
+    /// Takes the items of a regular report.
     pub(super) fn take_items(&mut self) -> Vec<ReportItem> {
         self.report(ReportKind::Regular)
     }
 
+    /// What decides about the next call, and the generation.
     pub(super) fn state(&self) -> (Phase, u64) {
         (self.gate.phase, self.gate.generation)
     }
 
-    /// Whether all calls pass, and nothing measures them.
+    /// Whether all calls pass without being timed or counted one by one.
     pub(super) fn is_fast(&self) -> bool {
         self.gate.fast_path().is_some()
     }
@@ -245,17 +259,19 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
     }
 }
 
-/// The view of a node with a small fleet.
+/// The view that a node with a small fleet would send for this status.
 pub(crate) fn view(status: &CircuitStatus) -> View {
     status_views::view_of(status.clone(), TIME)
 }
 
+/// A circuit that the cluster has sent as closed, with the built-in policy.
 pub(super) fn closed(generation: u64, revision: u64) -> Test {
     let mut circuit = Test::new(OnUnreachable::default());
     circuit.on_status(&status(StateName::Closed, generation, revision));
     circuit
 }
 
+/// An event after which the circuit has this state, and `failures` consecutive failures.
 pub(crate) fn event(
     kind: EventKind,
     state: StateName,
@@ -320,7 +336,8 @@ fn outcomes_belong_to_the_generation_of_their_admission() {
         .iter()
         .map(|item| (item.generation, item.summary.successes, item.summary.failures))
         .collect();
-    // The second item has the rejection.
+    // Each entry has the generation, the successes and the failures. The second item has only the
+    // rejected call.
     assert_eq!(
         reported,
         [(Some(1), 1, 0), (Some(2), 0, 0), (Some(3), 1, 0), (Some(1), 1, 1)]
@@ -341,7 +358,8 @@ fn older_messages_of_another_node_are_ignored() {
     // A circuit that is registered again has a higher generation than before.
     circuit.on_event(&event(EventKind::Registration, StateName::Closed, 6, 12, 0));
     assert_eq!(circuit.state(), (Phase::Closed, 6));
-    // The reply to a report arrives before the event, which has more details.
+    // The reply to a report says "open" before the event of the opening arrives. The event then
+    // adds its details.
     let reply = ItemReply::Counted {
         late: false,
         state: StateName::Open,
@@ -408,7 +426,8 @@ fn the_view_decides_and_not_the_policy_in_its_status() {
     let mut streamed = view(&status(StateName::Closed, 1, 1));
     (streamed.message.hold_after, streamed.message.report) = (2, Some(Default::default()));
     circuit.update(streamed, Source::Stream);
-    // The response to a request has the same policy, with 5 attempts.
+    // A status in the response to a request has the same policy, with `max_attempts` 5. The
+    // stream's view still decides, so two failures begin a hold.
     circuit.on_status(&status(StateName::Closed, 1, 2));
     circuit.call(Outcome::Failure);
     assert!(!circuit.take_urgent() && circuit.gate.holds.current().is_none());

@@ -1,17 +1,21 @@
 //! The *ticket* of an admitted call, and how the call's end is counted.
 //!
-//! The gate, which decides about one circuit's calls, gives a ticket with each admission. It gets
-//! the ticket back in [`Gate::end`]. The time between the two can change what the call counts as:
+//! The *gate* is the object that decides about the calls of one circuit. With each admission it
+//! gives out a ticket, which has what the gate needs to count the call's end. It gets the ticket
+//! back in [`Gate::end`]. What happens between the admission and the end can change how the call
+//! counts:
 //!
-//! - A call that passes the policy's `slow_call_duration` is *slow* at that moment, even if it
-//!   never ends. When it ends, its result counts for the failure rules as it would without the
-//!   limit.
-//! - A timeout is not the dependency's fault if the call has *lost its time*: by a wait for its
-//!   admission, or by *stalls*, in which the process did not run. For example, a call times out
-//!   after 2 s. It is a failure after a stall of 0.3 s, and is ignored after one of 1.2 s. Stalls
-//!   do not make a call slow either.
+//! - A call that has run for the policy's `slow_call_duration` is *slow* at that moment, even if it
+//!   never ends. The gate *watches* running calls to notice that. When a slow call ends, it also
+//!   counts as a success or a failure, like any other call.
+//! - A *stall* is a time in which the process did not run. Stalls do not make a call slow.
+//! - A timeout is ignored if the call has *lost its time*, because the dependency is then not at
+//!   fault. That is so if the wait for the admission took over a tenth of the call's whole time, or
+//!   if the wait and the stalls together took over half. For example, a call times out after 2 s.
+//!   After a stall of 0.3 s it is a failure. After a stall of 1.2 s, which is over half, it is
+//!   ignored.
 //! - A stall of 3 s or more is a *pause*, which may have broken the call's connection. A failure
-//!   then counts only in the circuit's statistics, the *totals*.
+//!   then counts only in the *totals*. These are the circuit's statistics, which change no state.
 //!
 //! Terms:
 //!
@@ -24,8 +28,11 @@
 //!   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
 //! - A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner*
 //!   call begins inside another call of the same circuit, and shares the slot of that outer call.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
-//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - The *load* is what an adaptive circuit reports about its calls: how many run, how long the
+//!   last success took, and their timeout.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
+//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
+//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -45,46 +52,51 @@ use crate::outcome::ending::{CallOutcome, Ending};
 /// What is needed to count the outcome of an admitted call.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
+    /// The generation that has admitted the call.
     pub(super) generation: u64,
     pub(super) permit: HeldPermit,
-    /// `None`: nobody has read the clock.
+    /// When the call was admitted. `None`: the client has not read the clock, to save time.
     pub(super) admitted_at: Option<Instant>,
     /// How long the call has waited for the client before its admission.
     waited: Duration,
-    /// The call's number among the [`WatchedCalls`].
+    /// The call's key in [`WatchedCalls`]. `None`: the call cannot become slow.
     number: Option<u64>,
-    /// Set if it is measured for the [load](super::load).
+    /// The call's slot. `None`: the call does not count for the load.
     slot: Option<Slot>,
 }
 
 /// The slot of a call among the running calls.
 #[derive(Clone, Copy, Debug)]
 enum Slot {
-    /// The call counts as running. The number is the period under which the [load](super::load)
-    /// counts it.
+    /// The call counts as running. Running calls are counted by periods of time, so that a call
+    /// that hangs loses its slot. The number is that of the period in which this call began.
     Own(u32),
     /// The call shares the slot of the call inside which it has begun.
     Shared,
-    /// The call has given its slot back after so many microseconds, which are its latency.
+    /// The call goes on, but has given its slot back, as a stream does after its first response.
+    /// The number is the microseconds until then, which count as the call's duration.
     Returned(u32),
 }
 
 /// Which permit an admitted call holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeldPermit {
-    /// The circuit was closed, or [`OnUnreachable::Allow`](super::OnUnreachable::Allow) applied.
+    /// The call has no permit. The circuit was closed, or the client is offline and
+    /// [allows all calls](super::OnUnreachable::Allow).
     None,
     /// The cluster granted it: the call is a probe.
     Cluster(PermitId),
     /// The outcome changes no state: the call is inside a probe, or has run through a pause of
     /// the process.
     TotalsOnly,
-    /// The call is an overdue sibling that has passed. It counts only in the totals. Calls inside
-    /// it pass too, because their rejection would cancel the probe.
+    /// The call is an overdue sibling that has passed without a permit. It counts only in the
+    /// totals. Calls inside it pass too. If one were rejected, the sibling would fail, and the
+    /// program would cancel the probe.
     OverdueSibling,
     /// The offline breaker admitted the call.
     OfflineBreaker {
-        /// Which offline breaker, see [`Offline::number`](super::offline_breaker::Offline::number).
+        /// Says which offline breaker has admitted the call. The gate numbers the breakers that it
+        /// creates.
         number: u64,
         /// The generation of that breaker.
         generation: u64,
@@ -93,16 +105,16 @@ pub(super) enum HeldPermit {
     },
 }
 
-/// The running calls that can become slow. All have the same limit, so they pass it in the order of
-/// their numbers.
+/// The running calls that can become slow, numbered in the order of their admission. The same
+/// `slow_call_duration` applies to all, so they become slow in that order.
 #[derive(Debug, Default)]
 pub(super) struct WatchedCalls {
     /// The `slow_call_duration` in effect.
     pub(super) limit: Option<Duration>,
-    /// A call leaves when it ends or becomes slow.
+    /// The calls by their numbers. A call is removed when it ends or becomes slow.
     calls: BTreeMap<u64, Ticket>,
     next_number: u64,
-    /// When the first call may have passed the limit.
+    /// When the oldest call may have become slow.
     pub(super) check_at: Option<Instant>,
 }
 
@@ -119,7 +131,8 @@ impl HeldPermit {
 }
 
 impl Ticket {
-    /// A call of a closed circuit that its owner has admitted without reading the clock.
+    /// The ticket of a call that the client has admitted to a closed circuit without asking the
+    /// gate, and without reading the clock.
     pub(crate) fn untimed(generation: u64) -> Self {
         Self::new(generation, HeldPermit::None, None)
     }
@@ -144,6 +157,7 @@ impl Ticket {
         }
     }
 
+    /// Returns this ticket for a call that has waited so long for its admission.
     pub(super) fn after(self, waited: Duration) -> Self {
         Self { waited, ..self }
     }
@@ -162,8 +176,8 @@ impl Ticket {
         }
     }
 
-    /// What a call that begins inside this one shares with it. A shared slot is not passed on, so
-    /// that it ends with the call that owns it.
+    /// What a call that begins inside this one shares with it. Only a call with its own slot shares
+    /// that slot. An inner call does not pass it on, so the sharing ends when the outer call ends.
     pub(crate) fn shares(&self) -> Inside {
         match self.slot {
             _ if self.is_probe() || self.permit == HeldPermit::OverdueSibling => Inside::Probe,
@@ -177,8 +191,10 @@ impl Ticket {
         self.admitted_at.map(|at| now.saturating_duration_since(at))
     }
 
-    /// Whether the wait took over a tenth of the whole time, or wait and stalls over half of it.
-    /// The limit for the wait is lower, because the client itself causes it.
+    /// Whether a timeout of this call is not the dependency's fault. That is so if the wait took
+    /// over a tenth of the whole time, or the wait and the stalls together over half of it. The
+    /// bound for the wait is lower, because the client itself causes the wait. A lost time below
+    /// [`MIN_LOST`] never counts.
     fn has_lost_its_time(&self, stalled: Stalled, now: Instant) -> bool {
         let whole = self.waited + self.age(now).unwrap_or(stalled.span);
         let exceeds = |lost: Duration, part| lost >= MIN_LOST && lost > whole / part;
@@ -187,7 +203,7 @@ impl Ticket {
 }
 
 impl WatchedCalls {
-    /// The new limit also applies to the running calls.
+    /// Sets the `slow_call_duration`. The new value also applies to the running calls.
     pub(super) fn set_limit(&mut self, limit: Option<Duration>, now: Instant) {
         if std::mem::replace(&mut self.limit, limit) != limit {
             self.check_at = limit.filter(|_| !self.calls.is_empty()).map(|_| now);
@@ -196,7 +212,7 @@ impl WatchedCalls {
 }
 
 impl Gate {
-    /// Remembers the time limit of a call, for the load in reports.
+    /// Remembers the timeout of a call, for the load in reports.
     pub fn on_time_limit(&mut self, limit: Option<Duration>) {
         self.load.on_time_limit(limit);
     }
@@ -229,7 +245,7 @@ impl Gate {
     }
 
     /// Counts the calls that have become slow, and gives back a permit that no call has taken in
-    /// time. `stalled`: for how long the process has stalled in the given time before now.
+    /// time. `stalled(d)` returns for how long the process has stalled during the last `d`.
     pub fn on_deadline(&mut self, stalled: impl Fn(Duration) -> Duration, now: Instant) {
         if self.probes.spare_until().is_some_and(|until| until <= now) {
             self.return_spare_permit(now);
@@ -257,7 +273,8 @@ impl Gate {
         stalled: impl Fn() -> Stalled,
         now: Instant,
     ) -> Ticket {
-        // A slow call keeps its number, by which its end knows that.
+        // A call that is slow already keeps its number. [`Gate::end`] sees a number that is no
+        // longer watched, and knows by it that the call was slow.
         if !self.end_watch(call, stalled, now) {
             call.number = None;
         }
@@ -300,7 +317,8 @@ impl Gate {
                 Ending::Success => self.load.on_success(latency.unwrap_or(took)),
                 Ending::Failure(failure) => {
                     if failure.class == Some(class::TIMEOUT) {
-                        // The time of a stream says nothing about the time limit of calls.
+                        // A stream can time out long after its first response. Its duration is then
+                        // no good guess for the timeout of calls.
                         if !is_dropped && latency.is_none() {
                             self.load.on_timeout(took);
                         }
@@ -327,7 +345,7 @@ impl Gate {
         }
         let (outcome, mut result) = match ending {
             Ending::Success => (CallOutcome::Success, Outcomes::from(Outcome::Success)),
-            // A slow probe has failed already.
+            // This probe was reported as failed when it became slow.
             Ending::Failure(_) | Ending::Dropped if was_slow && call.is_probe() => {
                 return CallOutcome::Failure;
             }
@@ -356,7 +374,7 @@ impl Gate {
     }
 
     fn ignore(&mut self, call: Ticket, was_slow: bool, now: Instant) -> CallOutcome {
-        // The totals have a slow call already.
+        // A slow call was added to the totals when it became slow, and must not count twice.
         if !was_slow {
             self.record(call, Outcome::Ignored.into(), now);
         }

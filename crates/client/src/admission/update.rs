@@ -1,15 +1,17 @@
-//! Applies the views that the cluster sends, and changes over to the offline breaker and back.
+//! Applies the views that the cluster sends, and switches to the offline breaker and back.
 //!
-//! A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
-//! them. Views come over a stream and in the responses to reports, and from different nodes. So
-//! they can arrive out of order. Each has a *revision*, its position in the cluster's log. For
-//! example, a response says "open" at revision 15, and a slower stream then says "closed" at
+//! A *view* is the cluster's message about one circuit. It says whether to admit calls, and when to
+//! report them. Views come from different nodes, and in two ways: in the responses to reports, and
+//! over a *stream*, a lasting request on which a node sends each change. So views can arrive out of
+//! order. Each has a *revision*, its position in the cluster's log, and the higher revision wins.
+//! For example, a response says "open" at revision 15, and a slower stream then says "closed" at
 //! revision 14. The circuit stays open.
 //!
-//! The *offline breaker* is a circuit breaker in this process. It decides while the client cannot
-//! reach the cluster, and during a *suspension*. A suspension stops this client alone, because the
-//! cluster has found that only its calls fail. It opens the offline breaker for a stated time. It
-//! ends when a probe of that breaker succeeds, or with another generation or a mode.
+//! The *offline breaker* is a circuit breaker in this process. It decides while the client is
+//! *offline*, which means that it cannot reach a working cluster. It also decides during a
+//! *suspension*: the cluster stops this client alone, because only its calls fail. A suspension
+//! opens the offline breaker for a time that the cluster states. The suspension ends when a probe
+//! of that breaker succeeds, when the circuit's state changes, or when an operator sets a mode.
 //!
 //! Terms:
 //!
@@ -25,9 +27,14 @@
 //!   them, or limits how many run at a time.
 //! - A *session* is the random id under which a client reports. The cluster tells clients apart by
 //!   it.
-//! - The *own breaker* is a model that says when a breaker of this process alone would probe.
-//!
-//! The *pace* is what a node asks of all its clients, so that a large fleet does not overload it.
+//! - A *status* is the cluster's full description of a circuit, with its state and its policy.
+//! - The *rules* of a view are what the client must know of the policy, such as the number of
+//!   failures that begins a hold.
+//! - A *ramp* admits a rising fraction of the calls after the circuit has closed.
+//! - The *own breaker* is a model of a breaker that knows only the calls of this process. It
+//!   decides about no call. The offline breaker can probe earlier if that model would.
+//! - The *pace* is a set of values with which a node slows down all its clients, so that a large
+//!   fleet does not overload it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -52,25 +59,29 @@ use crate::outcome::secrets::fitting_reason;
 pub enum Source {
     /// The stream of `Fleet.Watch`.
     Stream,
-    /// The response to `Fleet.Sync`.
+    /// The response to `Fleet.Sync`, the request with which the client reports and asks for views.
     Sync,
-    /// The client has made it from a message without a view.
+    /// The client has made the view itself, from a message of the cluster that has none.
     Adapter,
 }
 
 impl Gate {
-    /// Replaces the cached view, unless that is newer: nodes can be behind each other.
-    /// `sessions`: the client's current session and the one before it, or 0.
+    /// Applies a view. It replaces the cached view, unless the cached one is newer.
+    ///
+    /// `sessions` has the client's current session and the one before it, or 0 for none. A
+    /// suspension in the view applies to this client if it names one of them.
     pub fn on_view(&mut self, view: View, source: Source, sessions: [u128; 2], now: Instant) {
         let (mut new, view) = (CachedView::of(&view, now), view.message);
         let cached = &self.view;
         if source == Source::Sync && self.phase == Phase::Offline && new.generation <= cached.generation {
-            // No stream keeps this view up to date, and the offline breaker knows as much.
+            // The client stays offline. The view has no newer state than the offline breaker began
+            // with, and no stream would keep the view up to date.
             return;
         }
         let is_missing = new.state.is_none();
         if is_missing {
-            // Calls in progress still end by the last rules.
+            // The circuit is not registered any more. Its running calls still count by the last
+            // rules.
             (new.generation, new.rules) = (cached.generation, cached.rules.clone());
         }
         let is_older = new.revision < cached.revision || new.generation < cached.generation;
@@ -83,7 +94,7 @@ impl Gate {
         self.is_watched |= source == Source::Stream;
         let follows_stream = self.is_watched && cached.state.is_some();
         if is_older {
-            // Setting the cached view again ends the offline state.
+            // Keep the cached view, but apply it again below, because that ends the offline state.
             let older = std::mem::replace(&mut new, cached.clone());
             if source == Source::Stream && older.has_rules_of(cached) {
                 new.rules = older.rules;
@@ -91,11 +102,14 @@ impl Gate {
         } else if source == Source::Adapter && follows_stream && new.has_rules_of(cached) {
             new.rules = cached.rules.clone();
         }
-        // Only a node's view says what the rejections of a shedding state, so keep that part.
+        // Only a node's view has the `retry_after` and the reason for calls that shedding rejects.
+        // So a view that the client has made keeps these from the cached view.
         if source == Source::Adapter && new.shedding.is_some() && new.generation == cached.generation {
             new.shedding_rejection.clone_from(&cached.shedding_rejection);
         }
-        // A stream sends a view when a permit may be free again, and `Sync` also without a change.
+        // After a refused permit, the client pauses its requests. A new view ends that pause,
+        // because a permit may be free again. But a response to `Sync` also repeats unchanged
+        // views, so it ends the pause only if the state has changed.
         if source != Source::Sync || (new.state, new.generation) != (cached.state, cached.generation) {
             self.probes.end_pause();
         }
@@ -120,8 +134,8 @@ impl Gate {
         }
     }
 
-    /// Limits the share of calls that are sampled for a report at once, as the `max_share` of the
-    /// node's pace says.
+    /// Sets the largest fraction of its calls that the client may *sample*. Sampled calls are
+    /// chosen at random and reported at once. `max_share` comes from the node's pace.
     pub fn set_max_share(&mut self, max_share: f64) {
         self.max_share = max_share;
         self.sampler
@@ -129,8 +143,11 @@ impl Gate {
     }
 
     /// Delays the first request for a permit, after a stream has said that the circuit is
-    /// half-open. A whole fleet learns that at once, and only one client gets the permit. So the
-    /// clients of a crowded node ask at random times. `spread`: that of the node's pace.
+    /// half-open. The whole fleet learns that at once, and only one client gets the permit. So the
+    /// clients of a node with many clients ask at random times.
+    ///
+    /// `spread` comes from the node's pace. If it is at least 100 ms, the delay is up to twice as
+    /// long as `spread`.
     pub fn spread_permit_requests(&mut self, spread: Duration, now: Instant) {
         if spread >= Duration::from_millis(100) {
             self.probes
@@ -151,7 +168,8 @@ impl Gate {
         }
     }
 
-    /// The process was paused, so the view is out of date: calls wait for the next one.
+    /// Handles a long time in which the process did not run. The view may be out of date, so calls
+    /// wait for the next one.
     pub(crate) fn await_view(&mut self, now: Instant) {
         self.end_own_runs();
         if self.phase != Phase::Offline {
@@ -165,8 +183,9 @@ impl Gate {
         self.is_watched = false;
     }
 
-    /// Handles a replaced cluster, as after a restore. Its revisions have nothing to do with the
-    /// known ones, so its next view counts as newer. Until then the cached state decides.
+    /// Handles a cluster that was replaced, for example by a restore from a backup. The new
+    /// cluster's revisions have nothing to do with the known ones, so its next view counts as
+    /// newer. Until that view comes, the cached one decides.
     pub(crate) fn accept_any_revision(&mut self) {
         self.registration.on_removed();
         self.defaults = None;
@@ -178,7 +197,8 @@ impl Gate {
         ) = (0, 0, 0);
     }
 
-    /// Changes how the program registers the circuit. The offline breaker follows its policy.
+    /// Applies `change` to the program's registration, the request that creates the circuit with a
+    /// policy. If that changes the policy for the offline breaker, the breaker gets the new one.
     pub(crate) fn change_registration<T>(
         &mut self,
         change: impl FnOnce(&mut Registration) -> T,
@@ -196,11 +216,13 @@ impl Gate {
         result
     }
 
-    /// The policy for the offline breaker. `None`: that of the cluster applies.
+    /// The program's policy, if the offline breaker must use it. `None`: the breaker uses the
+    /// policy that the cluster has sent.
     fn declared_policy(&self) -> Option<Policy> {
         let own = self.registration.local_policy(self.view.state.is_some())?;
         Some(match self.settings.is_standalone {
-            // The offline breaker ignores `adaptive`.
+            // A standalone client runs without any cluster. It ignores `adaptive`, so its policy
+            // needs no adaptation.
             true => own.clone(),
             false => as_declared(own, self.defaults.as_deref()),
         })
@@ -219,8 +241,9 @@ impl Gate {
         OfflineBreaker::new(&self.name, &CachedView::default(), None, None, 0, now).check(policy)
     }
 
-    /// Creates the offline breaker with the last known state. `opening`: its end and its reason, if
-    /// the breaker begins open.
+    /// Creates the offline breaker with the last known state. With `opening`, the breaker begins
+    /// open. That pair has the end of the opening and its reason. Without an end, the policy says
+    /// how long the breaker stays open.
     pub(super) fn start_offline_breaker(
         &mut self,
         opening: Option<(Option<Instant>, Arc<str>)>,
@@ -238,8 +261,8 @@ impl Gate {
         self.follow_mode(now);
     }
 
-    /// Lets an open period of the offline breaker end when a breaker of this client would probe.
-    /// `began`: from when the period counts.
+    /// Shortens the time for which the offline breaker stays open, if the own breaker would probe
+    /// earlier. That time counts from `began`.
     pub(super) fn follow_own_breaker(&mut self, began: Instant, now: Instant) {
         if let Some((breaker, rules)) = self.offline.breaker(now).zip(self.view.rules.offline) {
             let passed = now.saturating_duration_since(began);
@@ -247,8 +270,10 @@ impl Gate {
         }
     }
 
-    /// Stops the calls of this client, unless it has obeyed this suspension or a later one: the
-    /// stream can be behind the responses to reports. Then probes decide, as for any open circuit.
+    /// Obeys a suspension: opens the offline breaker, whose probes then decide when calls resume.
+    ///
+    /// Does nothing if the client has already obeyed this suspension or a later one. The stream can
+    /// bring a suspension that the response to a report has brought before.
     fn suspend(&mut self, suspension: &v1::Suspension, now: Instant) {
         if self.phase != Phase::Closed || suspension.revision <= self.offline.suspended_at {
             return;
@@ -272,9 +297,11 @@ impl Gate {
         self.follow_mode(now);
     }
 
-    /// Lets the cached view decide, and ends the holds, suspensions and pauses that it makes
-    /// obsolete. The caller must `collect` first, so that counted outcomes keep their old
-    /// generation.
+    /// Lets the cached view decide. Ends a hold, a suspension and the pauses after rejections, if
+    /// the view makes them obsolete.
+    ///
+    /// The caller must call `collect` first. Some outcomes are only counted so far, and `collect`
+    /// files them under the old generation, before this method changes it.
     fn obey_view(&mut self, now: Instant) {
         self.view.end_ramp(now);
         self.pending.end_offline();

@@ -1,16 +1,18 @@
 //! The view of a circuit: what the cluster tells a client to do.
 //!
 //! The rules of a policy run in the cluster. A client gets only their result, the *view*. Its field
-//! `admit` says what to do with a call: `all` admits it, `none` rejects it, `ask` needs the
-//! cluster's permit, and `missing` means that the circuit is not registered. The view also says
-//! when to report outcomes, and how to decide if the cluster becomes unreachable.
+//! `admit` says what to do with a call. `all` admits the call, and `none` rejects it. With `ask`,
+//! the circuit is half-open, and the call needs a *permit*: the cluster's permission to test the
+//! dependency. `missing` means that the circuit is not registered. The view also says when to
+//! report outcomes, and how to decide if the cluster becomes unreachable.
 //!
-//! A view has durations, because the clocks of machines differ. For example, it says `none` with a
-//! `retry_after_ms` of 40,000. The client turns that into a time of its own clock, 40 s after the
-//! view's arrival.
+//! A view states durations instead of points in time, because the clocks of machines differ. For
+//! example, it says `none` with a `retry_after_ms` of 40,000. The client turns that into a time of
+//! its own clock, 40 s after the view's arrival.
 //!
 //! [`View`] is the message as it arrives, and [`CachedView`] is the form from which calls are
-//! decided. The Rust client also gets the circuit's full *status* with each view.
+//! decided. With each view, the Rust client also gets the circuit's *status*. That is the full
+//! description of the circuit, with its policy.
 //!
 //! Terms:
 //!
@@ -19,14 +21,16 @@
 //!   state.
 //! - A *revision* is a position in the cluster's log of events. The view with the higher one is
 //!   newer.
+//! - The *cluster time* is the cluster's own clock, which can differ from that of this process.
 //! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
 //! - A *ramp* admits a rising share of the calls after the circuit has closed.
 //! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
 //!   them, or limits how many run at a time.
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
-//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
+//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
+//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,22 +52,23 @@ use crate::types::error::Error;
 /// The reason of a rejection if the operator gave none.
 pub(super) const FORCED_OPEN: &str = "the circuit is forced open";
 
-/// Tells the modes of a circuit apart: the mode, its beginning and its end.
+/// Identifies one order of an operator: the mode, the time at which it was set, and its end.
 pub(super) type ModeId = (Mode, ClusterTime, Option<ClusterTime>);
 
-/// A view that has arrived now, or that the client has made for an older node.
+/// A view that has just arrived. For an older node that sends no views, the client makes them from
+/// that node's other messages.
 #[derive(Clone, Debug)]
 pub struct View {
     /// The message of the view, without its status.
     pub(crate) message: v1::CircuitView,
-    /// `None`: the circuit is not registered.
+    /// The status that came with the view. `None`: the circuit is not registered.
     pub(super) status: Option<Arc<CircuitStatus>>,
     /// The cluster time at its arrival.
     pub(super) time: ClusterTime,
 }
 
-/// The status that came with a view. It is for the offline breaker, and for what programs are
-/// shown.
+/// The status that came with a view. The client uses it to start the offline breaker, and to answer
+/// the program's questions about the circuit.
 #[derive(Clone, Debug)]
 pub(super) struct KnownStatus {
     pub(super) circuit: Arc<CircuitStatus>,
@@ -78,7 +83,7 @@ pub(super) struct KnownStatus {
 pub(crate) struct Ramp {
     began_at: ClusterTime,
     ends_at: ClusterTime,
-    /// The share at the beginning.
+    /// The share of the calls that is admitted at the beginning.
     min: f64,
 }
 
@@ -90,56 +95,63 @@ pub(super) struct CachedView {
     pub(super) generation: u64,
     /// The view includes all events up to this revision.
     pub(super) revision: u64,
-    /// Identifies the view's content, so that a node need not send it again. Empty if the client
-    /// has made the view itself.
+    /// A fingerprint of the view's content. The client sends it back, so that a node need not
+    /// repeat an unchanged view. Empty if the client has made the view itself.
     pub(super) tag: String,
     /// Why the circuit is not closed.
     pub(super) reason: Option<Arc<str>>,
-    /// When the circuit becomes half-open or the mode ends that keeps it open. `None` if it is not
-    /// open, or stays open until somebody closes it.
+    /// When the circuit stops being open: it becomes half-open, or the mode `forced_open` ends.
+    /// `None` if the circuit is not open, or stays open until somebody closes it.
     pub(super) retry_at: Option<Instant>,
     /// The ramp, and the time at which its view arrived.
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
-    /// Why the cluster sheds calls. `ramp` then has the admitted share, because nodes state it in
-    /// that form too.
+    /// Why the cluster sheds calls. `None`: it does not. During shedding, the field `ramp` has the
+    /// share of the calls that is admitted, because nodes also state that share as a ramp.
     pub(super) shedding: Option<Arc<str>>,
+    /// What to tell the callers whose calls shedding rejects.
     pub(super) shedding_rejection: Option<SheddingRejection>,
-    /// The limit on running calls. It replaces the share of the shedding.
+    /// The limit on running calls. If it is set, it decides instead of the share in `ramp`.
     pub(super) limit: Option<v1::RunningLimit>,
-    /// Whether an operator decides about the calls.
+    /// Whether the circuit has a mode.
     pub(super) has_mode: bool,
     pub(super) rules: Rules,
     pub(super) status: Option<KnownStatus>,
 }
 
-/// What the rejections of a shedding say. See [`v1::ViewRejection`].
+/// What the cluster wants the client to tell a caller whose call shedding rejects.
 #[derive(Clone, Debug)]
 pub(super) struct SheddingRejection {
     /// Whether the fleet is stopped, so that only a trickle of calls passes.
     pub(super) is_down: bool,
+    /// The base time after which the caller should retry.
     pub(super) retry_after: Duration,
-    /// The time between the retries of two rejected calls. See [`super::backlog`].
+    /// Each further rejected call is told to retry this much later, so that the calls do not all
+    /// return together.
     pub(super) spacing: Duration,
+    /// The longest delay to which `spacing` may add up. Beyond it, the delay begins again at 0.
     pub(super) max_backlog: Duration,
+    /// The reason of the last failure. It becomes the reason of the rejection.
     last_failure: Option<Arc<str>>,
 }
 
 /// The parts of a view that follow from the policy and the mode.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rules {
-    /// After this many failures in a row of this client, its calls wait for the cluster's answer.
-    /// See [`super::hold`]. 0: never.
+    /// After this many failures in a row of this client, its new calls wait until the cluster has
+    /// answered the report of those failures. 0: calls never wait for that.
     pub(super) hold_after: u32,
     /// A call that takes longer is slow.
     pub(super) slow_limit: Option<Duration>,
+    /// The rules for single classes of failures, by the name of the class.
     pub(super) classes: BTreeMap<String, v1::ViewClass>,
-    /// The thresholds and the open period for a breaker in this process.
-    /// [`super::recorder::own_rate`] and [`super::own_breaker`] use them.
+    /// The thresholds that open a breaker in this process, and how long it stays open. The client
+    /// uses them to notice that its own calls have reached the failure rate, and to time the probes
+    /// of the offline breaker.
     pub(super) offline: Option<v1::OfflineRules>,
 }
 
 impl View {
-    /// Checks a view of a node. `time`: the cluster time now.
+    /// Validates a view that a node has sent. `time` is the cluster time now.
     ///
     /// # Errors
     /// [`Error::Protocol`] if the view is invalid, or has no status.
@@ -153,7 +165,8 @@ impl View {
         Ok(Self::new(message, status, time))
     }
 
-    /// A view with its status in the form of the core.
+    /// Makes a view from a message, and from a status that is already converted to the types of
+    /// `brama_core`.
     pub fn new(message: v1::CircuitView, status: Option<CircuitStatus>, time: ClusterTime) -> Self {
         let status = status.map(|mut status| {
             // The metadata can be large, and nothing here reads it.
@@ -169,13 +182,13 @@ impl View {
 }
 
 impl KnownStatus {
-    /// `None`: the circuit has no mode.
+    /// Identifies the circuit's mode. `None`: the circuit has no mode.
     pub(super) fn mode_id(&self) -> Option<ModeId> {
         let mode = self.circuit.mode.as_ref()?;
         Some((mode.mode, mode.set_at, mode.ends_at))
     }
 
-    /// When it is `time`, by this process's clock.
+    /// Converts a cluster time into a time of this process's clock.
     pub(super) fn instant(&self, time: ClusterTime) -> Instant {
         let at = self.arrived_at.checked_add(time.since(self.time));
         at.and_then(|at| at.checked_sub(self.time.since(time)))
@@ -184,7 +197,7 @@ impl KnownStatus {
 }
 
 impl Ramp {
-    /// The ramp of a circuit in a state machine.
+    /// The ramp that a status describes. `None`: the circuit has no ramp.
     pub(crate) fn of(status: &CircuitStatus) -> Option<Self> {
         Some(Self {
             began_at: status.changed_at,
@@ -193,8 +206,8 @@ impl Ramp {
         })
     }
 
-    /// Returns the rejection if a call at `now` is not in the share. `draw`: a random number from 0
-    /// to less than 1.
+    /// Returns the rejection if the ramp does not admit a call at `now`. `draw` is a random number
+    /// from 0 to less than 1. The call is admitted if `draw` is below the ramp's current share.
     pub(crate) fn reject(self, draw: f64, now: ClusterTime, generation: u64) -> Option<Admission> {
         (draw >= ramp::share(self.began_at, self.ends_at, self.min, now)).then(|| Admission {
             admitted: false,
@@ -223,14 +236,17 @@ impl Rules {
         class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
     }
 
-    /// Whether failures of this class must not open the offline breaker. They are wrong requests,
-    /// such as a 404 of an adaptive circuit, and no rule of the user counts them.
+    /// Whether failures of this class must not open the offline breaker. That is so for the wrong
+    /// requests of an adaptive circuit, such as a 404. The cluster marks their rules as `implied`,
+    /// because no user has set them. If the policy opens the circuit at a failure rate, no class is
+    /// spared.
     pub(super) fn spares(&self, class: Option<&Name>) -> bool {
         self.class(class).is_some_and(|rule| rule.implied)
             && self.offline.is_none_or(|rules| rules.rate == 0.0)
     }
 
-    /// The name of a class's rule. All statuses of a range share it, and so have one count.
+    /// The name of the rule for a class. HTTP statuses such as 502 and 503 can share the rule of
+    /// their range, `5xx`, and are then counted together.
     pub(super) fn rule_name(&self, class: Option<&Name>) -> Option<Name> {
         let class = class?;
         let (name, _) = class_entry(&self.classes, class, true)?;
@@ -290,7 +306,7 @@ impl CachedView {
         }
     }
 
-    /// `None`: the circuit is not registered, or not known yet.
+    /// The circuit's policy. `None`: the circuit is not registered, or not known yet.
     pub(super) fn policy(&self) -> Option<&EffectivePolicy> {
         Some(&self.status.as_ref()?.circuit.policy)
     }
@@ -300,13 +316,15 @@ impl CachedView {
         self.policy().map_or(1, |policy| policy.half_open_max_probes)
     }
 
-    /// Whether a node would send the same [`Rules`] with both.
+    /// Whether both views have the same policy, and either both or neither have a mode. A node then
+    /// sends the same [`Rules`] with both.
     pub(super) fn has_rules_of(&self, other: &Self) -> bool {
         self.has_mode == other.has_mode && self.policy() == other.policy()
     }
 
-    /// Whether the outcomes of calls can change the circuit. They cannot if a mode lets calls pass
-    /// while the circuit is open by its policy. Only the status shows that case.
+    /// Whether the outcomes of calls can change the circuit. They cannot while the policy has
+    /// opened the circuit underneath a mode. The view's `admit` shows only the effect of the mode,
+    /// so this method reads the status.
     pub(super) fn counts_outcomes(&self) -> bool {
         let status = self.status.as_ref().filter(|_| self.has_mode);
         status.is_none_or(|status| status.circuit.underlying_state() != StateName::Open)
@@ -319,7 +337,8 @@ impl CachedView {
             state,
             reason: self.reason.clone(),
             retry_after: match self.state {
-                // The opening may have ended by this clock: the cluster decides when it does.
+                // By this process's clock, the time to stay open may be over. But only the cluster
+                // ends it, so the time to retry is never 0.
                 Some(StateName::Open) => self
                     .retry_at
                     .map(|at| at.saturating_duration_since(now).max(SOON)),
@@ -336,7 +355,7 @@ impl CachedView {
         }
     }
 
-    /// The ramp unless it has ended, with the time since it began.
+    /// Returns the ramp and the time since it began. `None`: there is no ramp, or it has ended.
     pub(super) fn running_ramp(&self, now: Instant) -> Option<(Ramp, ClusterTime)> {
         let (ramp, arrived_at) = self.ramp?;
         let age_ms = u64::try_from(now.saturating_duration_since(arrived_at).as_millis()).unwrap_or(u64::MAX);
@@ -354,8 +373,8 @@ impl CachedView {
         self.ramp = self.ramp.filter(|_| self.running_ramp(now).is_some());
     }
 
-    /// Returns the rejection if a ramp or a shedding does not admit the call. `draw`: as for
-    /// [`Ramp::reject`].
+    /// Returns the rejection if a ramp or shedding does not admit the call. `draw` is a random
+    /// number. The call is admitted if `draw` is below the admitted share.
     pub(super) fn reject_by_ramp(&self, draw: f64, now: Instant) -> Option<Rejection> {
         let (ramp, now) = self.running_ramp(now)?;
         let mut rejection = Rejection::from(ramp.reject(draw, now, self.generation)?);
@@ -376,8 +395,8 @@ pub(super) fn after_ms(ms: Option<u64>, now: Instant) -> Option<Instant> {
     now.checked_add(Duration::from_millis(ms?))
 }
 
-/// Why the circuit was last opened, whatever its mode is. With `forced_open`, a node sends the
-/// reason of the mode in its place.
+/// Why the policy last opened the circuit. During `forced_open`, the status can have the operator's
+/// reason in the same field. That reason is not returned.
 pub(super) fn underlying_reason(status: &CircuitStatus) -> Option<Arc<str>> {
     let forced_open = status.mode.as_ref().filter(|mode| mode.mode == Mode::ForcedOpen);
     let is_of_mode = forced_open.is_some_and(|mode| mode.reason == status.last_reason);
@@ -396,6 +415,8 @@ mod tests {
             ends_at: at(1000),
             min: 0.1,
         };
+        // The share is the part of the ramp's time that has passed, but at least `min`. Each pair
+        // has a time, and how many of 1,000 calls are then admitted.
         for (ms, expected) in [(0, 100), (250, 250), (700, 700), (999, 999), (1000, 1000)] {
             let draws = (0..1000).map(|n| (f64::from(n) + 0.5) / 1000.0);
             assert_eq!(

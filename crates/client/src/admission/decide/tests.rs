@@ -3,23 +3,30 @@
 //! Each test drives one circuit with a clock that it moves: `pass(100)` lets 100 ms go by. The test
 //! plays the cluster. `closed(1, 1)` is a closed circuit, and `status(state, 3, 3)` is a new state
 //! from the cluster. Their numbers are the generation, which rises with each change of the state,
-//! and the revision, which orders the cluster's messages.
+//! and the revision, which orders the cluster's messages. `admit` and `reject` begin a call, and
+//! assert that decision. `poll` says what a waiting call does next. A *verdict* is the final
+//! decision about a call.
 //!
 //! Terms:
 //!
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
-//! - A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
-//!   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
+//! - A *sibling* is a call that begins before a probe is 100 ms old. Siblings are rejected at
+//!   first. If the program cancels a probe within 250 ms after such a rejection, later siblings
+//!   wait for their probe instead.
+//! - A sibling is *overdue* when it has waited for a quarter of its timeout. The first 8 overdue
+//!   siblings of a probe pass without a permit. They get generation 0, with which a call counts
+//!   only in the statistics.
+//! - A *late round* is a probe that the program cancels more than 250 ms after the rejection of a
+//!   sibling. After three late rounds, the siblings of the next probe wait, as a trial.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
 //!   enough to open the circuit.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
-//!   cannot, and during a suspension, in which the cluster stops this client alone.
-//! - *Advice* is the time to retry of a call that is rejected after the open period. It grows while
-//!   callers keep returning.
-//!
-//! A *late round* is a probe that is cancelled more than 250 ms after the rejection of a sibling.
-//! `siblings.rs` has the rules.
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
+//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
+//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
+//! - *Advice* is the time to retry of a call that is rejected after the *open period*, the time for
+//!   which the circuit stays open. It is 0.5 s plus twice the time since the first such rejection,
+//!   and at most 20 s. A random factor from 1 to 1.5 is then applied.
 
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
@@ -70,7 +77,8 @@ fn other_call(circuit: &mut Test, wait: &mut Wait) -> Next {
     }
 }
 
-/// Reports the waiting outcomes, and lets each pause after a refused permit end.
+/// Reports the waiting outcomes. Then lets 2 s go by, so that the client's pause after a refused
+/// permit is over.
 fn report(circuit: &mut Test) {
     circuit.take_items();
     circuit.gate.on_batch_done();
@@ -138,6 +146,7 @@ fn a_held_call_is_decided_when_an_empty_cluster_answers() {
         "the call is held"
     );
 
+    // The cluster is replaced by one that does not have the circuit.
     circuit.gate.take_effects();
     circuit.gate.accept_any_revision();
     circuit.on_missing(1);
@@ -154,6 +163,7 @@ fn a_late_permit_goes_to_the_next_call_or_back_to_the_cluster() {
         circuit
             .gate
             .on_late_permit(&circuit.admission(Some(permit)), Duration::ZERO, circuit.now);
+        // The client keeps a permit whose call has left for 1 s, and then gives it back.
         circuit.pass(if is_taken { 999 } else { 1000 });
         assert_eq!(
             circuit.decide().is_some_and(|call| call.unwrap().is_probe()),
@@ -171,7 +181,8 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         if is_offline {
             circuit.gate.go_offline(circuit.now);
         }
-        // Only the second of these rejections is that of a sibling.
+        // A call that begins 100 ms after the probe is no sibling, but one after 99 ms is. So only
+        // the second cancelled probe makes siblings wait.
         for age_ms in [100, 99] {
             let cancelled = probe(&mut circuit);
             circuit.pass(age_ms);
@@ -189,6 +200,8 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         for wait in [&mut sibling, &mut hasty] {
             assert!(matches!(other_call(&mut circuit, wait), Next::Wait(_)));
         }
+        // `hasty` has a timeout of 4 s, so it is overdue after 1 s. Eight such calls pass. The
+        // ninth waits, and is rejected when its timeout has passed.
         circuit.pass(1000);
         for mut overdue in [hasty; 8] {
             let passed = verdict(other_call(&mut circuit, &mut overdue)).unwrap();
@@ -214,7 +227,8 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
     }
 }
 
-/// A probe runs beside other calls, and ends after `ms`. Returns how many of them have waited.
+/// Runs one probe beside `siblings` other calls, and ends it after `ms`. Returns how many of the
+/// other calls have waited.
 fn round(circuit: &mut Test, siblings: usize, ms: u64, ending: Ending<Outcomes>) -> usize {
     let (call, wait) = (probe(circuit), circuit.wait());
     let waiting = (0..siblings)
@@ -233,6 +247,8 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
         if is_offline {
             circuit.gate.go_offline(circuit.now);
         }
+        // The first three probes are late rounds, so the fourth is a trial, whose siblings wait.
+        // The trial fails. The fifth probe is cancelled within 250 ms, so all later siblings wait.
         let waiting =
             [251, 700, 700, 700, 250, 700, 700].map(|ms| round(&mut circuit, siblings, ms, Ending::Dropped));
         assert_eq!(waiting, [0, 0, 0, siblings, 0, siblings, siblings]);
@@ -249,7 +265,7 @@ fn late_rounds_count_across_openings_but_not_closings() {
             circuit.on_status(&status(between, generation, generation));
             circuit.on_status(&status(StateName::HalfOpen, generation + 1, generation + 1));
         }
-        // The circuit can need several successes.
+        // A policy can need several successful probes. So siblings keep waiting after the first.
         for _ in 0..2 {
             assert_eq!(round(&mut circuit, 2, 400, Ending::Success), waiting);
         }
@@ -269,6 +285,9 @@ fn advice_grows_after_the_open_period_and_delays_no_admission() {
         assert!((500..750).contains(&ms(circuit.reject())));
         circuit.on_status(&status(StateName::HalfOpen, generation + 1, generation + 1));
         probe(&mut circuit);
+        // Each pair has the time that passes, and the least advice after it. For example, the
+        // second rejection here is 2 s after the first one of all: 0.5 + 2 × 2 = 4.5 s. The last
+        // one comes over a second after all advised times, so the advice begins again.
         for (pause, least) in [
             (500, 1500),
             (1500, 4500),
@@ -316,7 +335,8 @@ fn offline_an_adaptive_circuit_opens_for_no_404() {
 #[test]
 fn all_calls_pass_beside_a_probe_once_one_has_failed_by_its_own_circuit() {
     let mut circuit = half_open();
-    // The first time, another circuit has rejected a call inside the probe.
+    // Both probes fail because a call inside them is rejected. The first time, another circuit has
+    // rejected that call, which changes nothing. The second time, this circuit has.
     for is_own in [false, true] {
         let outer = probe(&mut circuit);
         assert!(circuit.decide().is_none());
@@ -347,6 +367,8 @@ fn miss_answer(circuit: &mut Test, why: NoAnswer) {
 fn a_circuit_is_offline_while_its_requests_get_no_answer() {
     let (mut circuit, half_open) = (closed(1, 1), status(StateName::HalfOpen, 2, 2));
     circuit.on_status(&half_open);
+    // After 3 s without an answer, the offline breaker decides. Calls then only ask for requests in
+    // the background, which are at least a second apart.
     (0..3).for_each(|_| miss_answer(&mut circuit, NoAnswer::NotApplied));
     circuit.call(Outcome::Failure);
     assert!(!circuit.gate.take_effects().wants_permit, "it pauses");
@@ -373,6 +395,8 @@ fn a_circuit_is_offline_while_its_requests_get_no_answer() {
 fn dropped_requests_count_as_unanswered_only_if_they_go_on() {
     let mut circuit = closed(1, 1);
     circuit.on_status(&status(StateName::HalfOpen, 2, 2));
+    // One cancelled request does not make the circuit offline. A second one does, because no
+    // request has been answered for over 3 s by then.
     miss_answer(&mut circuit, NoAnswer::Cancelled);
     circuit.pass(5000);
     miss_answer(&mut circuit, NoAnswer::Cancelled);

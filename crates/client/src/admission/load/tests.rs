@@ -1,11 +1,20 @@
 //! Tests of the limit on the running calls of an adaptive circuit, and of the load that it reports.
 //!
-//! Under a *limit*, each running call takes one *slot*: with a limit of 3 and one running call, two
-//! more pass. An *inner* call begins inside another call of the circuit, and shares its slot. The
-//! *load* is what a report tells the cluster: the running calls, the duration of the last success,
-//! and the timeout. Calls on the *fast path* are not measured.
+//! Under a *limit*, each running call takes one *slot*. With a limit of 3 and one running call, two
+//! more calls pass. An *inner* call begins inside another call of the circuit, and shares the slot
+//! of that outer call.
 //!
-//! Each test drives one circuit with a clock that it moves: `pass(10)` lets 10 ms go by.
+//! The *load* is what a report tells the cluster: the number of running calls, the duration of the
+//! last success, and the timeout of calls. If the client knows no timeout, it guesses one from the
+//! duration of the last call that timed out.
+//!
+//! A call is *quick* if it ends within 100 µs. After `QUICK_CALLS` quick calls in a row, calls take
+//! the *fast path*, on which they are neither timed nor counted as running. `is_fast` says whether
+//! they do.
+//!
+//! Each test drives one circuit with a clock that it moves: `pass(10)` lets 10 ms go by. `admit`
+//! and `reject` begin a call, and assert that decision. An admitted call is a `Ticket`, and runs
+//! until the test ends it.
 
 use brama_core::circuit::StateName;
 use brama_core::report::Outcome;
@@ -16,14 +25,16 @@ use crate::admission::tests::{TIME, Test, closed, status};
 use crate::admission::{Inside, Next, Ticket};
 use crate::outcome::ending::Ending;
 
+/// A closed, adaptive circuit without a limit.
 fn adaptive() -> Test {
     let mut circuit = closed(1, 1);
     set_limit(&mut circuit, None);
     circuit
 }
 
-/// Sends the circuit a limit: the running calls, and the calls a second (0 for any number). Its
-/// `max_call_ms` is one second, after which a call can lose its slot.
+/// Sends the circuit a limit, or `None` for no limit. The pair has the number of slots, and the
+/// calls a second (0 for any number). A call that has run for a second can lose its slot, because
+/// `max_call_ms` is 1000.
 fn set_limit(circuit: &mut Test, limit: Option<(f64, f64)>) {
     let mut status = status(StateName::Closed, 1, 1);
     status.policy.adaptive = true;
@@ -67,6 +78,7 @@ fn a_limit_counts_the_calls_from_before_it_and_any_end_frees_a_slot() {
     circuit.finish(earlier, Ending::Dropped);
     circuit.end(calls[0], Outcome::Failure);
     assert_eq!(fill(&mut circuit).len(), 2);
+    // A client that has lost the cluster obeys no limit.
     circuit.gate.go_offline(circuit.now);
     assert_eq!(fill(&mut circuit).len(), 100);
 }
@@ -82,6 +94,7 @@ fn a_call_that_never_ends_gives_its_slot_back_once() {
             circuit.pass(*ms);
         }
         assert_eq!(fill(&mut circuit).len(), 2);
+        // This call has lost its slot already, so its end frees none.
         circuit.end(abandoned[0], Outcome::Success);
         circuit.reject();
     }
@@ -124,6 +137,7 @@ fn a_rate_admits_its_calls_however_often_the_program_asks() {
         circuit.pass(10);
         admitted += fill(&mut circuit).len();
     }
+    // The rate gives 8 calls in this second, and the token bucket began with one token.
     assert!((8..=9).contains(&admitted), "{admitted}");
 }
 
@@ -163,6 +177,8 @@ fn quick_calls_take_the_fast_path_until_the_next_report() {
 fn a_stream_is_neither_latency_nor_a_running_call() {
     let mut circuit = adaptive();
     let [mut stream, _other] = [(); 2].map(|()| circuit.admit());
+    // A streamed response arrives after 30 ms. `stop_timing` then frees the call's slot, and fixes
+    // its duration. A second `stop_timing`, a minute later, changes nothing.
     for ms in [30, 60_000] {
         circuit.pass(ms);
         stream = circuit.gate.stop_timing(stream, Default::default, circuit.now);

@@ -5,9 +5,11 @@
 //!
 //! - A policy can demand failures from several clients, its *reporters*. With a `min_reporters` of
 //!   2, one process could never open the circuit. So the value becomes 1.
-//! - An adaptive circuit relies on the cluster's judgement. Alone, it gets a short, fixed open
-//!   period.
-//! - The cluster fills unset options from its defaults, which a new machine does not have.
+//! - For an adaptive circuit, the cluster decides when calls stop and resume. One process cannot do
+//!   that. So its breaker gets a short, fixed *open period*, the time for which it stays open. The
+//!   names here call that period its *own pause*.
+//! - The cluster fills unset options from its defaults. A new state machine does not have these
+//!   defaults, so the client must supply the values.
 //!
 //! A [`Policy`] has only the options that somebody has set. An [`EffectivePolicy`] has a value for
 //! each option.
@@ -26,8 +28,9 @@ pub(in crate::admission) fn for_one_reporter(policy: &Policy) -> Policy {
 
 /// Returns a policy that sets every option, so that it needs no defaults.
 pub(in crate::admission) fn without_inheritance(policy: &EffectivePolicy) -> Policy {
-    // Older clusters (feature level 1) accept an `initial_expiry` above `max_expiry`. The machine
-    // here does not.
+    // The *feature level* is the version of the rules that all nodes of a cluster have agreed to
+    // use. At level 1, a cluster accepts an `initial_expiry` above `max_expiry`. The state machine
+    // here uses the newest level, and would refuse that.
     let max = policy.max_expiry_ms.unwrap_or(u64::MAX);
     let own = Policy {
         initial_expiry_ms: policy.initial_expiry_ms.map(|initial| initial.min(max)),
@@ -36,8 +39,9 @@ pub(in crate::admission) fn without_inheritance(policy: &EffectivePolicy) -> Pol
     for_one_reporter(&with_own_pause(own, policy))
 }
 
-/// Returns the policy that the program has declared. If it is adaptive, also through the cluster's
-/// `defaults`, it gets the open period that a node would send.
+/// Returns `own`, the policy that the program has declared, in the form for the offline breaker.
+/// The circuit can be adaptive by `own` or by the cluster's `defaults`. It then gets the short open
+/// period that a node would send.
 pub(in crate::admission) fn as_declared(own: &Policy, defaults: Option<&EffectivePolicy>) -> Policy {
     let defaults = defaults.map(as_defaults).unwrap_or_default();
     let effective = EffectivePolicy::resolve_values(FeatureLevel::NEWEST, &[own, &defaults]);
@@ -55,8 +59,10 @@ fn with_own_pause(mut own: Policy, effective: &EffectivePolicy) -> Policy {
 
 /// Turns the cluster's default policy into the defaults of the machine.
 ///
-/// The first and the longest open period of the progressive strategy are left unset if they only
-/// follow from `expiry`. They then follow from the circuit's own `expiry`, which can differ.
+/// With the progressive strategy, the open period grows from `initial_expiry` to `max_expiry`. If
+/// nobody sets these two options, they are computed from `expiry`. This function leaves them unset
+/// if they have the computed values. The machine then computes them from the circuit's own
+/// `expiry`, which can differ from the default one.
 pub(in crate::admission) fn as_defaults(policy: &EffectivePolicy) -> Policy {
     let expiry_ms = match policy.expiry {
         Expiry::Ms(ms) => Some(ms),

@@ -1,10 +1,23 @@
 //! Tests of the offline breaker, the circuit breaker in this process that decides while the cluster
 //! cannot.
 //!
-//! Most tests build a breaker from the last status that the cluster has sent. `acquire` asks for
-//! the admission of a call, and `report` counts its outcome. A test lets time pass by adding to
-//! `breaker.now`. A call that gets a *permit* is a *probe*: it tests the dependency while the
-//! breaker is half-open. "Degraded mode" is the time in which the breaker decides.
+//! Most tests build a breaker from a *status*, the cluster's last description of the circuit's
+//! state and policy. `acquire` asks for the admission of a call, and `report` counts its outcome. A
+//! test lets time pass by adding to `breaker.now`.
+//!
+//! Terms:
+//!
+//! - A *probe* is a call that tests the dependency while the breaker is half-open. `acquire` gives
+//!   it a *permit*, which the test passes back to `report`.
+//! - A *generation* is a number that rises with each change of the breaker's state. A call is
+//!   reported with the generation that has admitted it. Only calls of the current generation can
+//!   change the state.
+//! - The *machine* is the cluster's state machine, which the breaker runs for its one circuit. The
+//!   machine's *revision* rises with each event that it records.
+//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
+//!   look at. It is a time, such as 10 s, or a number of calls.
+//! - A *ramp* admits a rising fraction of the calls after the circuit has closed.
+//! - *Degraded mode* is the time in which the offline breaker decides.
 
 use brama_core::report::Outcome;
 
@@ -53,6 +66,7 @@ fn a_circuit_without_failures_for_days_still_opens() {
     assert_eq!(breaker.state(), StateName::Open);
 }
 
+/// Three failures open the breaker. The cluster had counted two, so one more is enough.
 #[test]
 fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
     let closed = CircuitStatus {
@@ -95,6 +109,7 @@ fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
 fn an_opening_keeps_its_remaining_time() {
     let open = CircuitStatus {
         openings_in_a_row: 1,
+        // The cluster's clock is at 1 s in these tests, so 60 ms of the opening are left.
         expires_at: Some(ClusterTime::from_micros(1_060_000)),
         last_reason: Some("open for long".into()),
         ..known(StateName::Open, quick())
@@ -121,6 +136,9 @@ fn an_opening_keeps_its_remaining_time() {
     assert!(probe.admitted && probe.permit.is_some());
 }
 
+/// The *feature level* is the version of the rules that all nodes of a cluster have agreed to use.
+/// At level 1, a cluster accepts an `initial_expiry` above `max_expiry`. Later levels refuse that,
+/// but the breaker must still work with such a policy.
 #[test]
 fn it_accepts_a_policy_of_feature_level_1() {
     let policy = EffectivePolicy {
@@ -136,6 +154,8 @@ fn it_accepts_a_policy_of_feature_level_1() {
     }
 }
 
+/// A success is irrelevant if no failure precedes it and no rule counts successes. The breaker does
+/// not pass it to the machine. The built-in policy opens the circuit after five failures.
 #[test]
 fn irrelevant_successes_are_skipped_and_an_unknown_circuit_has_the_built_in_policy() {
     let mut breaker = OfflineBreaker::new(
@@ -208,13 +228,16 @@ fn calls_until_open(breaker: &mut OfflineBreaker, outcomes: impl IntoIterator<It
 
 #[test]
 fn it_has_all_rules_of_the_cluster() {
+    // Makes a breaker in which only the rule that `change` sets can open the circuit.
     let only = |change: &dyn Fn(&mut EffectivePolicy)| {
         let mut policy = quick();
         policy.max_attempts = u32::MAX;
         (policy.expiry, policy.max_expiry_ms) = (Expiry::Ms(5000), Some(5000));
-        // At the start of a window of time, rates decide nothing.
+        // A window of time must have run for a while before a rate can open the circuit. This test
+        // lets no time pass, so it uses a window of calls.
         policy.window = Window::Calls(100);
-        // One process cannot have two reporters.
+        // This asks for failures from two clients, which the policy calls reporters. The breaker
+        // has only one client, so it must ignore the option.
         policy.min_reporters = 2;
         change(&mut policy);
         offline_breaker(&known(StateName::Closed, policy))
@@ -224,13 +247,16 @@ fn it_has_all_rules_of_the_cluster() {
         outcomes.map(Outcomes::from)
     };
     let slow = || std::iter::repeat_with(|| Outcomes::slow(Duration::from_secs(1)));
+    // A rate needs 20 calls by default.
     let mut rate = only(&|policy| policy.failure_rate_threshold = 0.5);
     assert_eq!(calls_until_open(&mut rate, every_second_fails()), 20);
+    // Every second call fails, so the 7th failure is the 14th call.
     let mut count = only(&|policy| policy.failure_count_threshold = 7);
     assert_eq!(calls_until_open(&mut count, every_second_fails()), 14);
     let mut slow_rate = only(&|policy| policy.slow_call_duration_ms = 1000);
     assert_eq!(slow_rate.slow_call_duration(), Some(Duration::from_secs(1)));
     assert_eq!(calls_until_open(&mut slow_rate, slow()), 20);
+    // Failures of the class `timeout` have their own count. The third one is the fifth call.
     let mut class = only(&|policy| {
         policy.classes.insert("timeout".into(), ClassRule::MaxAttempts(3));
     });
@@ -239,6 +265,7 @@ fn it_has_all_rules_of_the_cluster() {
     let then_successes = std::iter::repeat_with(|| Outcome::Success.into());
     let outcomes = failures.into_iter().chain(then_successes);
     assert_eq!(calls_until_open(&mut class, outcomes), 5);
+    // One failure that states a time to retry opens the circuit for that time.
     let mut retry_after = only(&|policy| policy.honor_retry_after = true);
     let asks = Outcomes::failure("busy", None, Some(Duration::from_secs(4)));
     assert_eq!(
@@ -249,6 +276,8 @@ fn it_has_all_rules_of_the_cluster() {
     assert!((3000..=4000).contains(&rejected.retry_after_ms.unwrap()));
 }
 
+/// The cluster had counted 45 failures in a row, so 5 more reach `max_attempts`. If the 45 counted
+/// in the window, they would exceed its threshold of 20 at once.
 #[test]
 fn failures_before_degraded_mode_count_in_no_window() {
     let policy = EffectivePolicy {
@@ -284,7 +313,9 @@ fn half_open_options_and_the_ramp_apply() {
     let probe = breaker.acquire().unwrap();
     let permit = probe.permit.map(|(id, _)| id);
     breaker.report(Outcome::Failure.into(), probe.generation, permit);
+    // One failed probe is not enough, because `half_open_failures` is 2.
     assert_eq!(breaker.state(), StateName::HalfOpen);
+    // After 40 ms in half-open, the breaker closes. Its ramp begins with 0.1 % of the calls.
     breaker.now += Duration::from_millis(50);
     let admitted = (0..1000).filter(|_| breaker.acquire().unwrap().admitted).count();
     assert_eq!(breaker.state(), StateName::Closed);

@@ -2,14 +2,17 @@
 //!
 //! An *item* is one entry of a report to the cluster. Its *summary* counts successes and failures,
 //! and two summaries can always be added. Its *details* say more, such as the *classes* of the
-//! failures (`timeout`, `503`) and the *order* of the calls. Items are joined only if the cluster
-//! then decides as it would for both. For example, two items with one timeout each become one with
-//! two timeouts. A timeout and a 503 stay apart, because the policy can have different rules for
-//! them.
+//! failures (`timeout`, `503`) and the *order* of the calls.
+//!
+//! Two items are joined only if the cluster decides the same for the joined item as for the two.
+//! For example, two items with one timeout each become one item with two timeouts. A timeout and a
+//! 503 stay apart, because the policy can have different rules for them. An item with any detail
+//! other than classes and order, such as a time to retry, is never joined.
 //!
 //! The order is a list of *runs*, which are calls in a row with the same outcome. A run is encoded
-//! as 4 times its length, plus 1 for failures. So one failure and two successes are `[5, 8]`. An
-//! item leaves the order out if its summary determines it.
+//! as 4 times its length, plus 1 if its calls have failed. So one failure is 4 × 1 + 1 = 5, two
+//! successes are 4 × 2 = 8, and both together are `[5, 8]`. An item leaves the order out if its
+//! summary determines it, for example if all its calls have succeeded.
 
 use brama_core::Name;
 use brama_core::command::ReportItem;
@@ -19,10 +22,11 @@ use brama_core::report::{Order, ReportDetails, Sample, Summary};
 /// The class of the failures of an item.
 #[derive(PartialEq)]
 enum Failures<'a> {
-    /// There are none.
+    /// The item has no failures.
     None,
-    /// All have this class, or none has one.
+    /// All failures have this class. `None`: no failure has a class.
     Same(Option<&'a Name>),
+    /// The failures do not all have the same class.
     Different,
 }
 
@@ -82,9 +86,11 @@ fn failures(item: &ReportItem) -> Failures<'_> {
     }
 }
 
-/// Returns the order of the calls of two consecutive summaries. Each comes with its stated order,
-/// which can be empty. The result is empty if the joined summary determines the order, if the order
-/// is not known, or if it has too many runs.
+/// Returns the order of the calls in two summaries, of which `later` follows `earlier`. Each
+/// summary comes with the order that its item states, which can be empty.
+///
+/// The result is empty in three cases: the joined summary determines the order, the order is not
+/// known, or it has too many runs.
 pub(crate) fn joined_order(earlier: (Order, &Summary), later: (Order, &Summary)) -> Order {
     if earlier.1.then(later.1).sample().is_run() {
         return Order::default();
@@ -100,7 +106,8 @@ pub(crate) fn joined_order(earlier: (Order, &Summary), later: (Order, &Summary))
     order
 }
 
-/// The order of the calls of a summary: the stated one, or the one that the summary determines.
+/// The order of the calls in a summary. That is `stated` unless it is empty, and otherwise the
+/// order that the summary determines. `None`: the order is not known.
 pub(crate) fn known_order(stated: Order, summary: &Summary) -> Option<Order> {
     if !stated.is_empty() {
         return Some(stated);
@@ -125,6 +132,7 @@ mod tests {
         Item::of(CircuitName::new(None, "a").unwrap(), outcome)
     }
 
+    /// The classes of the joined item, with their counts. `None`: the items stay apart.
     fn classes(earlier: &Item, later: &Item) -> Option<Vec<(Name, u64)>> {
         let details = joined(&earlier.0, &later.0)?;
         Some(details.map(|details| details.classes).unwrap_or_default())
@@ -157,6 +165,7 @@ mod tests {
             [5, 8, 5, 4, 9]
         );
 
+        // The detail `sample` has the calls that count for failure rates. Such an item stays apart.
         let mut early = item(Failure);
         early.0.details.get_or_insert_default().sample = Some(Sample::default());
         assert_eq!(

@@ -15,15 +15,19 @@
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
 //! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//!   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
+//! code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
 //! - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
 //!   it never ends.
-//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
-//!   only these count for the rule about consecutive failures.
+//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
+//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
+//!   consecutive failures.
+//! - A *summary* has the numbers of successes, failures and other outcomes of a sequence of calls.
 //!
 //! A *stale* item is too old to change the state, and counts only in the circuit's statistics, the
-//! *totals*. An item's `sample` is not about sampled calls: it has the calls that count for
-//! [failure rates](crate::admission::recorder::rate_sample).
+//! *totals*.
+//!
+//! Two fields have similar names and are unrelated. `sampled` has the sampled calls. `sample` has
+//! the calls from which the cluster computes failure rates, and nothing in it is chosen at random.
 
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
@@ -38,16 +42,21 @@ use crate::outcome::secrets::Reason;
 /// Outcomes of calls that were admitted in the same generation.
 #[derive(Debug, Default)]
 pub(in crate::admission) struct PendingItem {
+    /// `None`: the client did not know the generation, so the cluster uses its current one.
     pub(in crate::admission) generation: Option<u64>,
     /// Set if the item has the outcome of a probe.
     pub(in crate::admission) permit: Option<PermitId>,
-    /// Counts each call once. A slow call counts here as slow, and its end does not.
+    /// Counts each call once. A slow call counts here as slow, and not as a success or a failure.
     pub(in crate::admission) calls: CallResults,
-    /// Counts each call by how it ends. Without slow calls, this equals `calls` and is not sent.
+    /// Counts each call as the success or failure in which it ends, also a slow call. Without slow
+    /// calls, this equals `calls` and is not sent.
     pub(in crate::admission) results: CallResults,
-    /// The sampled calls. `None`: all results count for consecutive failures.
+    /// The summary of the sampled calls. `None`: the client does not sample, so all calls count for
+    /// consecutive failures.
     pub(in crate::admission) sampled: Option<Summary>,
+    /// The text of the last failure.
     reason: Option<Reason>,
+    /// The longest time to retry that the dependency has stated.
     retry_after_ms: Option<u64>,
     /// The failures, grouped by class and facts. The group of the newest failure comes last.
     facts: Vec<Group<Facts>>,
@@ -68,7 +77,8 @@ impl PendingItem {
         item
     }
 
-    /// Appends outcomes. `keeps_order`: whether the policy has a window of calls.
+    /// Appends outcomes. With `keeps_order`, the item also lists the order of its successes and
+    /// failures. The cluster needs that if the policy looks at the last N calls.
     pub(in crate::admission) fn add(&mut self, outcomes: Outcomes, keeps_order: bool) {
         let has_failures = self.results.summary.failures > 0;
         if outcomes.is_unsampled {
@@ -79,7 +89,8 @@ impl PendingItem {
         if !outcomes.ends_slow_call {
             add(&mut self.calls, &outcomes, keeps_order);
         }
-        // A slow probe has failed, and its result is not reported.
+        // An ordinary slow call enters `results` later, when it ends. A probe counts as failed as
+        // soon as it is slow, and its end is never reported. So it enters `results` now.
         if outcomes.summary.slow == 0 || self.permit.is_some() {
             add(&mut self.results, &outcomes, keeps_order);
         }
@@ -97,8 +108,9 @@ impl PendingItem {
         self.retry_after_ms = self.retry_after_ms.max(outcomes.retry_after_ms);
     }
 
-    /// Appends a stale item to this stale one. The totals need no order, so it is dropped. Classes
-    /// and facts stay as far as they fit, because they say whether a failure was a wrong request.
+    /// Appends a stale item to this stale one. The totals do not need the order of the calls, so
+    /// the order is dropped. Classes and facts stay as far as they fit, because they say whether a
+    /// failure was a wrong request.
     pub(in crate::admission) fn add_stale(&mut self, later: Self) {
         for (own, later) in [(&mut self.calls, later.calls), (&mut self.results, later.results)] {
             *own = CallResults {
@@ -142,7 +154,7 @@ impl PendingItem {
         self.results.classes.iter().any(|(known, _)| Some(known) == class)
     }
 
-    /// Whether the cluster accepts the item with these outcomes added.
+    /// Whether all counts stay within the cluster's bound if these outcomes are added.
     pub(in crate::admission) fn has_room(&self, added: &Summary) -> bool {
         [&self.calls, &self.results].into_iter().all(|own| {
             let sum = own.summary.then(added);
@@ -151,7 +163,7 @@ impl PendingItem {
         })
     }
 
-    /// Whether the item can name the class of another failure.
+    /// Whether the item lists this class already, or has room to list it.
     pub(in crate::admission) fn can_name(&self, class: Option<&Name>) -> bool {
         self.results.classes.len() < MAX_CLASSES || self.names(class)
     }
@@ -162,8 +174,8 @@ impl PendingItem {
         self.facts.len() >= MAX_FACTS && outcomes.facts.as_deref().is_some_and(is_new)
     }
 
-    /// The index of the group with this class and these facts. Durations and times to retry may
-    /// differ in their lengths.
+    /// The index of the group with this class and these facts. Two failures belong to one group
+    /// even if their durations or their times to retry differ.
     fn group_of(&self, class: Option<&Name>, facts: &Facts) -> Option<usize> {
         let flags = |facts: &Facts| {
             (
@@ -185,6 +197,8 @@ impl PendingItem {
         })
     }
 
+    /// Whether the item has its calls for failure rates already. No outcome may be added after
+    /// that.
     pub(in crate::admission) fn has_sample(&self) -> bool {
         self.calls.sample.is_some() || self.results.sample.is_some()
     }
@@ -223,7 +237,8 @@ fn add(calls: &mut CallResults, outcomes: &Outcomes, keeps_order: bool) {
     }
 }
 
-/// Failures whose class does not fit still count, without a class.
+/// Adds failures to the count of their class. If the list of classes is full, the failures still
+/// count in the summary, but without a class.
 fn add_class(calls: &mut CallResults, class: &Name, failures: u64) {
     if let Some((_, sum)) = calls.classes.iter_mut().find(|(known, _)| known == class) {
         *sum += failures;

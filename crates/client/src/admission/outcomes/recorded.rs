@@ -1,19 +1,20 @@
 //! The outcome of a call, in the form in which the client records it for its next report.
 //!
-//! A value usually stands for one call. For example, a failure has the reason "HTTP 503", the class
-//! `503`, and a time to retry of 2 s. A value can also stand for many calls that need no details,
-//! such as 1,000 successes.
+//! An [`Outcomes`] usually stands for one call. For example, a failure has the reason "HTTP 503",
+//! the class `503`, and a time to retry of 2 s. One value can also stand for many calls that need
+//! no details, such as 1,000 successes.
 //!
 //! Terms:
 //!
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
 //! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//!   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
+//! code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
 //! - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
 //!   it never ends.
-//! - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
-//!   only these count for the rule about consecutive failures.
+//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
+//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
+//!   consecutive failures.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use brama_core::report::{Outcome, Summary};
 
 use crate::outcome::secrets::{Reason, fitting_reason};
 
-/// Outcomes of calls, with what the last failed call says.
+/// The outcomes of one or more calls, with the details of the last failure.
 #[derive(Clone, Debug, Default)]
 pub struct Outcomes {
     /// The numbers of successes, failures and other outcomes.
@@ -34,12 +35,12 @@ pub struct Outcomes {
     pub(crate) facts: Option<Box<Facts>>,
     /// The time to retry that the dependency has stated, as in `Retry-After`.
     pub(crate) retry_after_ms: Option<u64>,
-    /// The failure has no class, but its text may be that of a timeout.
+    /// Whether the failure has no class, but an error text that may be that of a timeout.
     pub(crate) may_be_timeout: bool,
-    /// This is the result of a call that was counted as slow before.
+    /// Whether this is the end of a call that has already been counted as slow.
     pub(crate) ends_slow_call: bool,
-    /// The client samples calls, and has not sampled these. See
-    /// [`crate::admission::recorder::sampler`].
+    /// Whether these calls do not count as sampled, although the client samples calls. False if the
+    /// client does not sample at all.
     pub(crate) is_unsampled: bool,
 }
 
@@ -69,7 +70,7 @@ impl Outcomes {
         }
     }
 
-    /// A call that takes longer than this limit.
+    /// A call that has become slow. `limit` is the policy's `slow_call_duration`.
     pub(in crate::admission) fn slow(limit: Duration) -> Self {
         let summary = Summary {
             slow: 1,

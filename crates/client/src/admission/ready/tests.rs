@@ -1,13 +1,15 @@
 //! Tests of `ready_in`, which tells a consumer of a queue how long to pause before its next call.
 //!
-//! An open circuit answers with the rest of its open period, which is 5 s in these tests. A
-//! half-open circuit admits some calls, and so does a *stop*, in which an adaptive circuit lets
-//! only a trickle through. They answer 0 until they reject a call, which begins a *backoff* of 0.5
-//! to 5 s.
+//! An open circuit answers with the rest of its *open period*, the time for which it stays open.
+//! That period is 5 s in these tests. A half-open circuit admits some calls. So does an adaptive
+//! circuit during a *stop*, in which it lets only a trickle through. In both cases, `ready_in` is 0
+//! until the circuit rejects a call. The rejection begins a pause, the *backoff*. It lasts for the
+//! rejection's `retry_after`, but at least 0.5 s and at most 5 s.
 //!
 //! Each test drives one circuit with a clock that it moves: `pass(1000)` lets a second go by. The
 //! numbers in `closed(1, 1)` and `status(state, 2, 2)` are the generation, which rises with each
-//! change of the state, and the revision, which orders the cluster's messages.
+//! change of the state, and the revision, which orders the cluster's messages. `admit` and `reject`
+//! begin a call, and assert that decision.
 //!
 //! Terms:
 //!
@@ -16,9 +18,11 @@
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-//!   enough to open the circuit.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
-//!   cannot, and during a suspension, in which the cluster stops this client alone.
+//! enough to open the circuit. It is *overdue* if that answer has not come after 1 s.
+//!
+//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
+//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
+//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
 
 use brama_core::report::Outcome;
 use brama_proto::v1;
@@ -31,8 +35,8 @@ fn ready_ms(circuit: &mut Test) -> u128 {
     circuit.gate.ready_in(circuit.now).as_millis()
 }
 
-/// Sends a view that admits one running call. With `down` it is a stop, and otherwise the limit of
-/// an overload.
+/// Sends a view that admits one running call. With `down`, the view is that of a stop. Otherwise it
+/// is that of a limit, with which an adaptive circuit protects an overloaded dependency.
 fn limit(circuit: &mut Test, down: bool, retry_after_ms: u64) {
     let mut view = view(&status(StateName::Closed, 1, 1));
     view.message.report.get_or_insert_default().load = true;
@@ -64,12 +68,14 @@ fn an_open_circuit_is_asked_again_until_a_view_ends_it() {
     circuit.pass(1000);
     assert_eq!(ready_ms(&mut circuit), 4000);
     circuit.pass(4000);
+    // The open period is over, but no view has said so. The consumer asks again after 0.5 s.
     assert_eq!(ready_ms(&mut circuit), 500);
     circuit.on_status(&status(StateName::HalfOpen, 3, 3));
     assert_eq!(ready_ms(&mut circuit), 0);
     let mut for_ever = status(StateName::Open, 4, 4);
     for_ever.expires_at = None;
     circuit.on_status(&for_ever);
+    // An opening without an end gives the longest pause.
     assert_eq!(ready_ms(&mut circuit), 5000);
     assert!(circuit.take_items().is_empty(), "a question is no call");
 }
@@ -112,6 +118,7 @@ fn a_refused_permit_pauses_until_the_next_generation() {
     assert!(matches!(circuit.poll(&mut wait), Next::Acquire { .. }));
     assert!(matches!(circuit.answer(&mut wait, None), Next::Decided(Err(_))));
     circuit.on_status(&status(StateName::HalfOpen, 3, 4));
+    // The first call that gets no permit is told to retry after 0.5 to 0.75 s.
     assert!((500..=750).contains(&ready_ms(&mut circuit)));
     circuit.on_status(&status(StateName::HalfOpen, 5, 5));
     assert_eq!(ready_ms(&mut circuit), 0);
@@ -125,6 +132,7 @@ fn without_answers_about_permits_an_open_breaker_pauses_only_for_the_backoff() {
     let Next::Acquire { permit, .. } = circuit.poll(&mut wait) else {
         panic!("the call asks for no permit");
     };
+    // After 3 s without an answer, the offline breaker decides. Its probe fails, so it opens.
     circuit.pass(3000);
     circuit
         .gate

@@ -1,12 +1,14 @@
 //! Reports the calls for rates in such a way that the timing of reports does not distort a rate.
 //!
 //! A client reports failures at once, in *early* reports. Successes can wait for the *regular*
-//! report, about once a second. A rate over all that has arrived in the cluster would therefore be
-//! too high.
+//! report, about once a second. If the cluster computed a failure rate from all calls that it has
+//! received, that rate would therefore be too high.
 //!
-//! So each entry of a report, an *item*, can have a field `sample`, and rates then count only that.
-//! The items of an early report have an empty sample. The next regular report has a sample with all
-//! calls since the previous regular one. For example (S is a success, F a failure):
+//! So each entry of a report, an *item*, can have a field `sample`. The item's *summary* has the
+//! numbers of its own successes and failures. But if the item has a sample, rates count the sample
+//! instead of the summary. The items of an early report have an empty sample. The next regular
+//! report has a sample with all calls since the previous regular report. For example (S is a
+//! success, F a failure):
 //!
 //! | report | its calls | its sample |
 //! | --- | --- | --- |
@@ -14,8 +16,7 @@
 //! | early | S F | empty |
 //! | regular | S S | 7 calls, of which 2 have failed |
 //!
-//! This sample is complete. It has nothing to do with the calls that `sampler.rs` chooses at
-//! random.
+//! Despite its name, this sample has every call. Nothing in it is chosen at random.
 //!
 //! Terms:
 //!
@@ -27,8 +28,9 @@
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
 //!
-//! An item counts a slow call twice: in `calls` when it becomes slow, and in `results` when it
-//! ends. Each of the two has its own sample.
+//! A call is *slow* once it has run for the policy's `slow_call_duration`. An item counts such a
+//! call twice: in its field `calls` when the call becomes slow, and in its field `results` when the
+//! call ends. Each of these two fields has its own sample.
 
 use std::collections::VecDeque;
 
@@ -44,7 +46,7 @@ use crate::admission::view::{CachedView, Rules};
 /// Why the outcomes of a circuit are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportKind {
-    /// Some of them can change a decision.
+    /// One of the outcomes can change a decision of the cluster.
     Early,
     /// The report interval has passed, or somebody waits until everything is reported.
     Regular,
@@ -55,12 +57,14 @@ pub enum ReportKind {
 pub(in crate::admission) struct UnreportedCalls {
     generation: Option<u64>,
     calls: Summary,
-    /// The sequence of their outcomes, for a window of the last N calls. See [`joined_order`].
+    /// The order of their successes and failures. The cluster needs it if the policy looks at the
+    /// last N calls.
     order: Order,
 }
 
 impl PendingOutcomes {
-    /// Adds the samples for a report of all items. `generation`: the current one of the circuit.
+    /// Gives the waiting items their samples, before they are reported. `generation` is the
+    /// circuit's current one.
     pub(in crate::admission) fn add_samples(
         &mut self,
         kind: ReportKind,
@@ -76,9 +80,11 @@ impl PendingOutcomes {
         };
         self.unreported_calls
             .add_samples(items, |item| &mut item.calls, report);
-        // A rule for a number of failures needs no samples of the results. They would move its
-        // failures within a window of calls, only because the policy also has a limit for slow
-        // calls. The view's fields do not show this case, so the client reads the policy.
+        // If the policy opens at a number of failures and not at a failure rate, `results` gets no
+        // samples. Such a policy has samples only for its rate of slow calls. With samples in
+        // `results`, the cluster would count failures at the next regular report, and so at another
+        // position among the last N calls. Only the policy shows this case, so the client reads it
+        // here.
         let only_counts = view
             .policy()
             .is_some_and(|policy| policy.failure_rate_threshold == 0.0 && policy.failure_count_threshold > 0);
@@ -95,13 +101,14 @@ struct SampledReport<'a> {
     kind: ReportKind,
     generation: Option<u64>,
     rules: &'a Rules,
+    /// Whether the sample must list the order of its calls.
     needs_order: bool,
 }
 
 impl UnreportedCalls {
-    /// Moves the calls of the items into `self`, and leaves empty samples. In a regular report, the
-    /// last item then gets all of them as its sample. `counted` selects the `calls` or the
-    /// `results` of an item.
+    /// Adds the calls of the items to `self`, and gives those items empty samples. In a regular
+    /// report, the last item then gets all calls in `self` as its sample. `counted` selects the
+    /// `calls` or the `results` of an item.
     fn add_samples(
         &mut self,
         items: &mut VecDeque<PendingItem>,
@@ -110,14 +117,15 @@ impl UnreportedCalls {
     ) {
         let generation = report.generation;
         if self.generation != generation {
-            // The rates begin again.
+            // The state has changed, so the earlier calls no longer count for a rate.
             *self = Self {
                 generation,
                 ..Self::default()
             };
         }
-        // Two kinds of items get no sample. Probes count for no rate. Outcomes without a generation
-        // count when they arrive, because the cluster takes them for current ones.
+        // Two kinds of items get no sample. Probes count for no rate. And an item has no generation
+        // if the client did not know it. The cluster counts such an item in its current generation,
+        // as soon as it arrives.
         for item in items
             .iter_mut()
             .filter(|item| item.permit.is_none() && item.generation.is_some())
@@ -140,7 +148,8 @@ impl UnreportedCalls {
         if report.kind == ReportKind::Early || sample.calls == 0 {
             return;
         }
-        // The item of an earlier regular report can still wait, with its own sample.
+        // The sample needs an item that has none yet. The last item can be left over from an
+        // earlier regular report, and then has its own sample.
         let is_free = items.back_mut().is_some_and(|item| {
             item.permit.is_none()
                 && item.generation == generation
@@ -168,7 +177,8 @@ impl UnreportedCalls {
     }
 }
 
-/// Calls as the rates count them: without failures of ignored classes.
+/// Returns the order and the summary of the calls that count for rates. If all failures have
+/// classes that the policy ignores, the failures are left out.
 fn for_rates(calls: &CallResults, rules: &Rules) -> (Order, Summary) {
     let is_ignored = |(class, _): &&(Name, u64)| rules.class(Some(class)).is_some_and(|rule| rule.ignored);
     let ignored: u64 = calls
@@ -204,7 +214,8 @@ mod tests {
     use crate::admission::outcomes::recorded::Outcomes;
     use crate::admission::tests::{Test, closed, status};
 
-    /// (summary's successes and failures, the sample's calls and failures) of each item.
+    /// For each item of a report: the successes and failures in its summary, and the calls and
+    /// failures in its sample.
     type Reported = Vec<((u64, u64), Option<(u64, u64)>)>;
 
     fn report(circuit: &mut Test, kind: ReportKind) -> Reported {
@@ -246,6 +257,8 @@ mod tests {
             report(&mut circuit, ReportKind::Regular),
             [((2, 0), Some((7, 2)))]
         );
+        // No early report came before this one. Its sample would equal its summary, and is left
+        // out.
         make_calls(&mut circuit, &[Success, Failure, Success]);
         assert_eq!(report(&mut circuit, ReportKind::Regular), [((2, 1), None)]);
 
@@ -278,7 +291,8 @@ mod tests {
         let mut circuit = with_policy(|policy| policy.failure_rate_threshold = 0.5);
         let mut taken = 0;
         for kind in [ReportKind::Early, ReportKind::Regular] {
-            // The item of an earlier generation fills the batch.
+            // A request has room for only one item here, and an item of another generation takes
+            // it.
             circuit
                 .gate
                 .pending
@@ -335,6 +349,8 @@ mod tests {
                 .gate
                 .report_interval()
         };
+        // With a rate, regular reports come ten times in the time over which the rate is computed,
+        // which is the policy's `window`.
         assert_eq!(interval(Window::Ms(1000), 0.5), Some(Duration::from_millis(100)));
         assert_eq!(
             interval(Window::Ms(60_000), 0.5),

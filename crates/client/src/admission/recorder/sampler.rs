@@ -1,13 +1,14 @@
 //! Samples the calls that count for consecutive failures in a large fleet.
 //!
-//! A large fleet cannot report every call at once. If it reported only its failures at once, stray
-//! ones would look consecutive. For example, a fleet makes 10,000 calls a second, and 1 % of them
-//! fail. These failures would arrive ahead of the successes between them, and five in a row open
-//! the circuit.
+//! A large fleet cannot report every call at once. If it reported only its failures at once,
+//! scattered failures would look consecutive. For example, a fleet makes 10,000 calls a second, and
+//! 1 % of them fail. These failures would reach the cluster ahead of the successes between them.
+//! The cluster would see five failures in a row, and open the circuit.
 //!
-//! So the client *samples* a random *share* of its calls, and reports sampled successes as fast as
-//! sampled failures. Only these count for consecutive failures. The cluster chooses the share. With
-//! 0.01, it gets about 100 calls a second at once, of which one has failed.
+//! So the client *samples* its calls: it chooses a fraction of them at random, and reports these at
+//! once, whether they succeed or fail. Only sampled calls count for consecutive failures. The
+//! cluster sets the fraction, which is the *share*. With a share of 0.01, the fleet of the example
+//! samples 10,000 × 0.01 = 100 calls a second. About one of those has failed.
 
 use rand::Rng;
 
@@ -15,6 +16,7 @@ use rand::Rng;
 /// in for random numbers.
 const STEP: u32 = 0x9e37_79b9;
 
+/// Decides which calls of one circuit are sampled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sampler {
     /// The share of sampled calls, times 2^32.
@@ -33,14 +35,15 @@ impl Sampler {
         self.threshold = (share * f64::from(u32::MAX)) as u32;
     }
 
-    /// Whether the success with this number is sampled. Much faster than a random number.
+    /// Whether a success is sampled. `number` is its serial number among the successes. This is
+    /// much faster than drawing a random number.
     #[inline]
     pub(crate) fn samples_nth(self, number: u64) -> bool {
         (number as u32).wrapping_mul(STEP).wrapping_add(self.phase) < self.threshold
     }
 
-    /// Whether a call is sampled, with the probability `factor` times the share. The cluster can
-    /// ask for a higher factor for failures.
+    /// Whether a call is sampled, with the probability `factor` times the share. The factor is 1
+    /// for a success. For a failure, the cluster can ask for a higher factor.
     pub(in crate::admission) fn samples(self, factor: f64, random: &mut impl Rng) -> bool {
         f64::from(random.random::<u32>()) < f64::from(self.threshold) * factor
     }

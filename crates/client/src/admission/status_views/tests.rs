@@ -1,12 +1,25 @@
-//! Tests of modes, for a client that learns of them from events and replies instead of views.
+//! Tests of how a client follows an operator's modes if the cluster sends it no views.
 //!
-//! A *mode* is an operator's order, such as `forced_open`, and calls obey it. The policy still
-//! changes the state *underneath*, which applies again after the mode. A *shadow* event describes
-//! such a change. A *reply* is the cluster's answer to a report, and can overtake an event.
+//! A *view* is the message in which a node tells a client whether to admit calls. Older nodes send
+//! none, so the client derives its views from two other messages. An *event* describes one change
+//! of the circuit. A *reply* is the cluster's answer to a report of outcomes, and has the circuit's
+//! state. A reply can arrive before an earlier event.
 //!
-//! The numbers in `closed(4, 10)` and in the events are the generation, which rises with each
-//! change of the state, and the revision, which orders the events. `take_urgent` says whether the
-//! client wants to report at once. `is_fast` says whether all calls pass without any check.
+//! A *mode* is an operator's order, such as `forced_open`, and calls obey it. During a mode, the
+//! policy still counts outcomes, and opens and closes the circuit *underneath*. Calls obey that
+//! state again after the mode. A *shadow* event describes a change of the state underneath.
+//!
+//! The tests use these terms and helpers:
+//!
+//! - The *generation* is a number that rises with each change of the state. The *revision* is a
+//!   number that orders the events. `closed(4, 10)` is a closed circuit with generation 4 and
+//!   revision 10. The events take the same two numbers.
+//! - A *ramp* admits a rising fraction of the calls after the circuit has closed.
+//! - A *probe* is a call that a half-open circuit admits to test the dependency.
+//! - `admit` and `reject` begin a call, and assert that decision. `pass(100)` lets 100 ms go by.
+//! - `take_urgent` says whether the client wants to report at once, and `take_items` returns the
+//!   entries of that report.
+//! - `is_fast` says whether all calls pass without any check.
 
 use std::time::Duration;
 
@@ -17,7 +30,8 @@ use super::*;
 use crate::admission::tests::{Test, closed, status};
 use crate::admission::view::FORCED_OPEN;
 
-/// Sets a mode, or ends it. `state`: the one that clients obey since.
+/// The event that sets a mode for an hour. `Mode::Normal` ends the mode instead. `state` is the
+/// state that calls obey after the event.
 fn set_mode(mode: Mode, state: StateName, generation: u64, revision: u64) -> Event {
     let kind = match state {
         StateName::Open => EventKind::CircuitOpened,
@@ -40,7 +54,8 @@ fn set_mode(mode: Mode, state: StateName, generation: u64, revision: u64) -> Eve
     }
 }
 
-/// A transition underneath. `state`: the one that clients obey.
+/// The event for a change of the state underneath, which `subkind` names. `state` is the state that
+/// calls obey, and the mode determines it.
 fn shadow(subkind: EventSubkind, state: StateName, generation: u64, revision: u64) -> Event {
     Event {
         subkind: Some(subkind),
@@ -48,6 +63,8 @@ fn shadow(subkind: EventSubkind, state: StateName, generation: u64, revision: u6
     }
 }
 
+/// An event whose reason is "event" and its revision, so that a test can see which event has given
+/// a rejection its reason.
 fn event(kind: EventKind, state: StateName, generation: u64, revision: u64) -> Event {
     Event {
         revision,
@@ -61,7 +78,7 @@ fn event(kind: EventKind, state: StateName, generation: u64, revision: u64) -> E
     }
 }
 
-/// What decides about calls, their generation, and the reason that a rejection would give.
+/// Returns the state that calls obey, the generation, and the reason that a rejection would give.
 fn shown(circuit: &Test) -> (Phase, u64, Option<Arc<str>>) {
     let gate = &circuit.gate;
     (gate.phase, gate.generation, gate.view.reason.clone())
@@ -78,12 +95,13 @@ fn calls_obey_the_mode_and_outcomes_count_underneath() {
     let items = circuit.take_items();
     assert_eq!((items[0].generation, items[0].summary.failures), (Some(4), 1));
 
-    // Calls still obey the mode.
+    // The circuit opens underneath. Rejections keep the reason and the end of the mode.
     let opened = shadow(EventSubkind::ShadowOpened, StateName::Open, 5, 12);
     circuit.on_event(&opened);
     assert_eq!(shown(&circuit), (Phase::Open, 5, Some("event 11".into())));
     let after = circuit.reject().retry_after.unwrap();
     assert!(after > Duration::from_secs(3500), "{after:?}");
+    // The mode ends. Rejections now have the reason and the time of the opening underneath.
     let ended = set_mode(Mode::Normal, StateName::Open, 5, 13);
     circuit.on_event(&ended);
     assert_eq!(shown(&circuit), (Phase::Open, 5, Some("event 12".into())));
@@ -99,7 +117,7 @@ fn all_calls_pass_while_the_circuit_is_forced_closed() {
         let set = set_mode(mode, StateName::Closed, revision, revision);
         circuit.on_event(&set);
         assert!(circuit.is_fast());
-        // The state underneath has a ramp.
+        // The circuit closes underneath, with a ramp. The mode still admits all calls.
         let mut ramp = shadow(
             EventSubkind::ShadowClosed,
             StateName::Closed,
@@ -113,7 +131,8 @@ fn all_calls_pass_while_the_circuit_is_forced_closed() {
     }
 }
 
-/// All calls fail, and each client reports them all the time.
+/// With `metrics_only`, calls go on during an outage. Their failures cannot change a circuit that
+/// is open underneath. If they were urgent, each client would report all the time.
 #[test]
 fn outcomes_are_not_urgent_while_the_circuit_is_open_underneath() {
     let mut circuit = closed(4, 10);
@@ -142,22 +161,25 @@ fn the_reply_to_a_report_can_arrive_before_the_mode() {
         failure_count: 0,
     };
     circuit.on_reply(&reply(StateName::Closed, 5), None);
+    // This event is older than the reply. Its mode applies, but its generation does not.
     circuit.on_event(&set_mode(Mode::ForcedClosed, StateName::Closed, 4, 11));
     assert_eq!(
         circuit.gate.view.status.as_ref().unwrap().circuit.mode(),
         Mode::ForcedClosed
     );
     assert_eq!(circuit.state().1, 5);
-    // The next one opens the circuit underneath.
+    // The circuit opens underneath. The reply has a new generation, but still says "closed",
+    // because calls obey the mode.
     circuit.on_reply(&reply(StateName::Closed, 6), Some(&"boom".into()));
     assert_eq!(shown(&circuit), (Phase::Closed, 6, None));
-    // The mode has ended, and the event is on its way.
+    // This reply says "open", so the mode must have ended. The event for that has not arrived yet.
     circuit.on_reply(&reply(StateName::Open, 7), Some(&"boom".into()));
     assert_eq!(shown(&circuit), (Phase::Open, 7, Some("boom".into())));
     assert!(!circuit.gate.view.has_mode);
 }
 
-/// A circuit that is open underneath for 50 s, with a mode for 1,000 s. The cluster is away.
+/// A circuit that is open underneath for 50 s, and has this mode for 1,000 s. The client cannot
+/// reach the cluster.
 fn offline(mode: Mode) -> Test {
     let mut circuit = closed(4, 10);
     let mut status = status(mode.shown_state(StateName::Open), 5, 11);
@@ -192,9 +214,10 @@ fn a_mode_holds_without_the_cluster_until_its_end() {
     assert!(!forced_closed.admit().is_probe());
     forced_open.pass(100_000);
     forced_closed.pass(100_000);
-    // Both are half-open underneath.
+    // After 100 s, both circuits are half-open underneath. Calls still obey the modes.
     forced_open.reject();
     assert!(!forced_closed.admit().is_probe() && !forced_closed.admit().is_probe());
+    // After 1,050 s, the modes have ended. Each circuit admits one probe, and rejects other calls.
     for mut circuit in [forced_open, forced_closed] {
         circuit.pass(950_000);
         assert!(circuit.admit().is_probe());

@@ -1,9 +1,12 @@
 //! Tests of how the duration of a call changes what it counts as.
 //!
-//! A call is *slow* from the moment at which it passes the policy's limit, even if it never ends. A
-//! *stall* is a time in which the process did not run. It makes no call slow, and a long one
-//! *excuses* a timeout, which is then ignored. A call that the program drops is ignored too, unless
-//! it has run for the `drop_limit`.
+//! A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`, even
+//! if it never ends. These tests call that duration the *limit*. A slow call counts once in the
+//! circuit's statistics, the *totals*: as slow, and not again at its end.
+//!
+//! A *stall* is a time in which the process did not run. It makes no call slow. A long stall
+//! *excuses* a timeout, which is then ignored instead of counted as a failure. A call that the
+//! program cancels, or *drops*, is ignored too, unless it has run for the setting `drop_limit`.
 //!
 //! Each test drives one circuit with a clock that it moves: `pass(400)` lets 400 ms go by, and
 //! fires the timers. `is_fast` says whether calls pass without being timed.
@@ -21,6 +24,7 @@ fn with_limit() -> Test {
     circuit
 }
 
+/// Sets the limit, or removes it with 0. `revision` orders the cluster's messages, and must rise.
 fn set_limit(circuit: &mut Test, ms: u64, revision: u64) {
     let mut status = status(StateName::Closed, 1, revision);
     status.policy.slow_call_duration_ms = ms;
@@ -44,6 +48,7 @@ fn a_call_is_slow_once_when_it_exceeds_the_limit() {
     circuit.end(quick, Outcome::Success);
     circuit.end(failing, Outcome::Failure);
     assert_eq!(counted(&mut circuit), (1, 1, 0));
+    // `hanging` and `late` have now run for over a second. `second` began 400 ms after them.
     circuit.pass(101);
     assert_eq!(counted(&mut circuit), (0, 0, 2), "they have not ended");
     circuit.end(late, Outcome::Failure);
@@ -77,6 +82,8 @@ fn a_change_of_the_limit_applies_to_calls_in_progress() {
 
 #[test]
 fn a_call_that_ends_before_the_timer_fires_is_slow_unless_the_process_has_stalled() {
+    // The call takes 1,500 ms. Without a stall of 600 ms, 900 ms are left, which is below the
+    // limit.
     for (stalled_ms, expected) in [(0, (0, 0, 1)), (600, (1, 0, 0))] {
         let mut circuit = with_limit();
         let call = circuit.admit();
@@ -103,7 +110,9 @@ fn a_dropped_call_fails_after_the_drop_limit() {
 #[test]
 fn a_stall_excuses_a_timeout_only_if_it_took_most_of_the_call() {
     use CallOutcome::{Failure, Ignored};
-    // The wait, the stalls and the time after the admission, in milliseconds.
+    // A timeout is ignored if the wait for the admission took over a tenth of the whole time. It is
+    // also ignored if the wait and the stalls together took over half. Less than 10 ms never count.
+    // Each row has the wait, the stalls and the time after the admission, in milliseconds.
     for (waited, stalled, took, expected) in [
         (0, 600, 3000, Failure),
         (0, 1500, 3000, Failure),
@@ -131,6 +140,8 @@ fn a_stall_excuses_a_timeout_only_if_it_took_most_of_the_call() {
     }
 }
 
+/// The client stops timing a streamed response when its head arrives. The rest of the stream can
+/// take any time.
 #[test]
 fn a_call_whose_timing_has_stopped_is_slow_only_if_it_was_before() {
     for (head_after_ms, expected) in [(999, (1, 0, 0)), (1001, (0, 0, 1))] {

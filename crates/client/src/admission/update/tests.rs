@@ -1,13 +1,19 @@
 //! Tests of ramps and suspensions, which reject calls although the circuit is closed.
 //!
-//! A *ramp* admits a rising share of the calls after a closing. A *suspension* stops one client,
-//! because only its calls fail. The cluster names that client by its *session*, which is `SESSION`
-//! here. The client pauses, and then admits one call as a *probe*, whose success ends the
-//! suspension.
+//! A *ramp* admits a rising share of the calls after the circuit has closed. A *suspension* stops
+//! one client, because only its calls fail. The cluster names that client by a random id, its
+//! *session*. The tested client has the session `SESSION`. A suspended client rejects its calls for
+//! a time, and then admits one call as a *probe*. If the probe succeeds, the suspension ends.
+//!
+//! The client learns of a suspension in one of two ways. A *view* is the cluster's message that
+//! says whether to admit calls, and can have a suspension. An *event* describes one change, and the
+//! event `ReporterSuspect` lists the suspended sessions as its `suspects`.
 //!
 //! Each test drives one circuit with a clock that it moves: `pass(40)` lets 40 ms go by. The
 //! numbers in `status(state, 1, 2)` are the generation, which rises with each change of the state,
 //! and the revision, which orders the cluster's messages. `is_fast` says whether all calls pass.
+//! `admit` and `reject` begin a call, and assert that decision. `take_urgent` says whether the
+//! client wants to report at once.
 
 use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
 use brama_core::policy::Expiry;
@@ -24,6 +30,7 @@ fn a_ramp_ends_by_itself() {
     after.policy.ramp_min = 0.001;
     circuit.on_status(&after);
     assert!(!circuit.is_fast());
+    // The ramp has just begun, so it admits about 0.1 % of the calls.
     let allowed = (0..1000).filter(|_| circuit.decide().unwrap().is_ok()).count();
     assert!(allowed < 50, "{allowed}");
     circuit.pass(3_600_000);
@@ -59,9 +66,10 @@ fn a_suspended_client_stops_until_its_own_probe_succeeds() {
         rejection.reason.as_deref(),
         Some("only the calls of this client fail: boom")
     );
-    // Events of other clients do not end it.
+    // A newer message of the cluster with the same generation does not end the suspension.
     circuit.on_status(&status(StateName::Closed, 1, 5));
     circuit.reject();
+    // After the expiry of 30 ms, a probe fails. After another expiry, the next probe succeeds.
     circuit.pass(40);
     circuit.call(Outcome::Failure);
     circuit.reject();
@@ -74,7 +82,7 @@ fn a_suspended_client_stops_until_its_own_probe_succeeds() {
     let items = circuit.take_items();
     assert!(items.iter().all(|item| item.generation == Some(1)), "{items:?}");
 
-    // A change of the circuit's state ends it.
+    // A change of the circuit's state also ends a suspension.
     circuit.on_event(&suspects(vec![SESSION], 6));
     circuit.reject();
     circuit.on_status(&status(StateName::Closed, 3, 7));
@@ -84,6 +92,7 @@ fn a_suspended_client_stops_until_its_own_probe_succeeds() {
 #[test]
 fn a_new_suspension_replaces_the_running_one() {
     let mut circuit = closed(1, 1);
+    // Sends a view that suspends this client for `remaining_ms`. With `None`, it has no suspension.
     let send = |circuit: &mut Test, revision, remaining_ms: Option<u64>| {
         let mut view = view(&status(StateName::Closed, 1, revision));
         view.message.suspension = remaining_ms.map(|ms| v1::Suspension {
@@ -92,7 +101,8 @@ fn a_new_suspension_replaces_the_running_one() {
             remaining_ms: Some(ms),
             reason: None,
         });
-        // Only the probe can be a reason to report at once.
+        // The view asks for no outcome to be reported at once. So only a probe can cause such a
+        // report.
         view.message.report = Some(v1::Reporting::default());
         circuit.update(view, Source::Stream);
     };
