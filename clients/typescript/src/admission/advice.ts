@@ -6,10 +6,14 @@
  * dependency. If the others were told to return at once, they would use up their attempts while the
  * probe runs.
  *
- * So they get a time that grows, the *advice*. It is 0.5 s plus twice the time since the first such
- * rejection, and at most 20 s. A random factor from 1 to 1.5 then spreads the jobs. For example,
- * the first job is told 0.5 to 0.75 s, and one that is rejected 2 s later is told 4.5 to 6.75 s.
- * The advice delays no admission: a call that returns earlier is decided as usual.
+ * So each of the other jobs gets a time to retry that grows, the *advice*. The advice is 0.5 s plus
+ * twice the time since the first rejection after the open period, and at most 20 s. It is then
+ * multiplied by a random factor from 1 to 1.5, so that the jobs do not return together.
+ *
+ * For example, the first job is told 0.5 s times that factor, so 0.5 to 0.75 s. A job that is
+ * rejected 2 s later is told 0.5 + 2 * 2 = 4.5 s times the factor, so 4.5 to 6.75 s.
+ *
+ * The client does not enforce the advice. A call that returns earlier is decided as usual.
  *
  * Times are in milliseconds. See "Advice after the open period" in docs/internals/protocol.md.
  */
@@ -19,7 +23,10 @@ import { between } from "../base/time.js";
 /** The first advice and the longest one, before the random factor. */
 const SHORTEST = 500;
 const LONGEST = 20_000;
-/** The advice begins again if no call is rejected for so long after the last advised time. */
+/**
+ * If no call is rejected for this long after the latest advised time, the next rejection counts as
+ * the first one again.
+ */
 const SILENCE = 1000;
 
 export class Advice {

@@ -1,36 +1,51 @@
 /**
  * Admits or rejects one call, and lets it wait if the decision needs that.
  *
- * The client decides from memory, by the circuit's view. Some calls must wait first: for the first
- * view, for the end of a hold, or for a permit. A wait takes at most a second by default, and only
- * a part of the call's deadline. For example, a call with a deadline in 200 ms waits for at most
- * 20 ms for a view, and 50 ms for a permit. Only a sibling can wait longer. After each wait, the
- * checks begin again.
+ * The client decides from memory, by the last view that the cluster has sent. Some calls must wait
+ * first: for the first view, for the end of a hold, or for a permit. After each wait, the checks
+ * begin again.
+ *
+ * Such a wait takes at most a second by default. A call with a deadline waits for at most a tenth
+ * of its time for a view or a hold, and a quarter for a permit. So a call that has 200 ms waits for
+ * at most 20 ms for a view, and 50 ms for a permit. A sibling can wait longer for its probe.
  *
  * Terms:
  *
- * - The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
- * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
- *   them.
- * - A *ticket* is the record of an admission, with which the end of the call is counted.
+ * - The *gate* is the object that has all that one process knows about one circuit.
+ * - A *view* is the cluster's message about one circuit. It tells the client whether to admit
+ *   calls, and when to report their outcomes.
+ * - A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
+ *   call's outcome.
  * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
  *   cluster's permission for one probe.
- * - A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
- *   *overdue* when it has waited too long. A few overdue siblings pass without a permit.
- * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
- *   enough to open the circuit.
- * - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
- *   cannot, and during a suspension, in which the cluster stops this client alone.
- * - A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node
- *   without a quorum, which is a node that is cut off from the majority.
- * - A *ramp* admits a rising share of the calls after the circuit has closed.
- * - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
- *   them, or limits how many run at a time.
- * - A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner*
- *   call begins inside another call of the same circuit, and shares the slot of that outer call.
+ * - A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make
+ *   the program cancel the probe, so a sibling may have to wait for the probe instead. A sibling
+ *   that has waited for 30 s, or for a quarter of its time, is *overdue*. Up to eight overdue
+ *   siblings of a probe are admitted without a permit.
+ * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
+ *   New calls then wait until the cluster has answered the report of these failures.
+ * - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls
+ *   while the cluster cannot. It also decides during a *suspension*, which is the cluster's order
+ *   that this client alone rejects its calls, because only they fail.
+ * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
+ *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
+ *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
+ *   quorum.
+ * - A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
+ *   calls.
+ * - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
+ *   of the calls, or sets a *limit* on how many run at a time.
+ * - A *slot* is the place of one running call, while an adaptive circuit limits how many run at a
+ *   time. An *inner* call begins inside another call of the same circuit, the *outer* call. It uses
+ *   the slot of the outer call.
+ * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
+ *   call keeps the generation in which it was admitted. Only calls of the current generation can
+ *   change the state.
+ * - A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
+ *   create it there.
  *
- * A ticket with generation 0 counts only in the circuit's statistics, and changes no state. Times
- * are in milliseconds. See "Decide" and "Waits" in docs/internals/protocol.md.
+ * A call whose ticket has generation 0 counts only in the circuit's statistics, and changes no
+ * state. Times are in milliseconds. See "Decide" and "Waits" in docs/internals/protocol.md.
  */
 
 import { RejectedError, type RejectionCause, type State } from "../base/errors.js";
@@ -43,12 +58,14 @@ import { backOff, OFFLINE_RETRY } from "./readiness.js";
 import { Ticket } from "./ticket.js";
 import { RETRY_SOON } from "./view.js";
 
-/** The deadline of a signal cannot be read, so the client assumes this one. */
-const SIGNAL_DEADLINE = 500;
 /**
- * The parts of its deadline for which a call waits at most: for a view or a hold, and for a permit.
+ * An `AbortSignal` does not tell when it will abort. So the client assumes that a call with a
+ * signal has this much time.
  */
+const SIGNAL_DEADLINE = 500;
+/** A call waits for a view or a hold for at most this fraction of its time. */
 const VIEW_PART = 0.1;
+/** A call waits for a permit for at most this fraction of its time. */
 const PERMIT_PART = 0.25;
 /** The longest wait of a sibling that has no timeout. */
 const SIBLING_WAIT_LIMIT = 120_000;
@@ -63,24 +80,26 @@ export type Decision = Ticket | RejectedError;
 /** A call that asks for admission. */
 interface Caller {
   readonly askedAt: number;
+  /** The call's timeout, or `Infinity`. */
   readonly timeout: number;
   readonly signal: AbortSignal | undefined;
   /** The running call of the same circuit inside which this call has begun. */
   readonly outer: Ticket | undefined;
   /** The call waits for probes until this time at most. The first such wait sets the time. */
   siblingDeadline: number;
-  /** The end of the call's last wait for a probe. Minus infinity if it has not waited for one. */
+  /** Until when the call was last told to wait for a probe. Minus infinity if it never was. */
   detainedUntil: number;
-  /** From when the waits for a view, a hold and a permit count. A wait for a probe renews it. */
+  /**
+   * When the wait for a view, a hold or a permit began. After a wait for a probe, it begins anew.
+   */
   since: number;
-  /** The time span of which those waits may take a part. */
+  /** The time that the call has, as a duration. The waits from `since` on take a fraction of it. */
   deadline: number;
 }
 
 /**
  * Admits or rejects a call. The result is a promise only if the call must wait. `timeout` is the
- * call's deadline in milliseconds, or `Infinity`. With `obeysSignal`, an abort of `signal` rejects
- * the promise.
+ * call's timeout, or `Infinity`. With `obeysSignal`, an abort of `signal` rejects the promise.
  */
 export function admit(
   gate: Gate,
@@ -109,56 +128,61 @@ export function admit(
 }
 
 /**
- * The ordered list of "Decide". Returns the answer, or the time until which the caller waits for a
- * change.
+ * Makes the checks in their order. They have the same numbers in all Brama clients. Returns the
+ * decision, or the time until which the call must wait before it is checked again.
  */
 function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   const { state } = gate;
   const { view } = state;
   const { outer } = caller;
 
-  // 1. Inside a probe.
+  // 1. A call that begins inside a probe of its circuit is admitted. Otherwise the probe would
+  // fail.
   if (outer?.isOfProbe) return start(gate, new Ticket(0, "", now), outer);
 
-  // 2. View, or a mode that was heard without a quorum.
+  // 2. Without a current view, the call waits for one. If none comes, a heard mode applies.
   const waitUntil = endOfWait(gate, caller, VIEW_PART);
   const viewAt = awaitView(gate, now, caller, waitUntil);
   if (now < viewAt) return viewAt;
   const slotOwner = outer?.sharesSlot(view, state.cluster) ? outer : undefined;
-  // This call can put a heard mode into force. While such a mode lasts, it returns no breaker.
+  // `offlineBreaker` can put a heard mode into force, so it must run before `forcing` reads that
+  // mode. While such a mode lasts, there is no breaker.
   const breaker = state.offlineBreaker(now);
   const forcing = state.heard.forcing(now);
   if (forcing?.admit === "none")
     return reject(gate, now, forcing.state, forcing.reason, forcing.retryAt - now, "forced");
   if (forcing) return start(gate, new Ticket(view.generation, state.cluster, now), slotOwner);
 
-  // 3. Offline breaker.
+  // 3. The offline breaker decides in place of the cluster.
   if (breaker) return decideOffline(gate, breaker, now, caller, slotOwner);
 
-  // 4. Hold.
+  // 4. During a hold, the call waits. It is rejected if its wait runs out.
   if (state.hold) {
     if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
     return reject(gate, now, view.state, state.hold.reason, RETRY_SOON, "hold");
   }
 
-  // 5. Open.
+  // 5. The circuit is open: the view admits no call.
   if (view.admit === "none") {
     const retryAfter = now < view.retryAt ? view.retryAt - now : state.advice.next(now);
     return reject(gate, now, view.state, view.reason, retryAfter, view.modeUntil ? "forced" : undefined);
   }
 
-  // 6. Half-open.
+  // 6. The circuit is half-open: the client must ask the cluster for a permit.
   if (view.admit === "ask") return decideProbe(gate, now, caller, slotOwner);
 
-  // 7. Shedding and limit. An inner call passes.
+  // 7. Shedding and its limit can reject the call. An inner call passes, because it uses the slot
+  // of its outer call.
   const { shedding } = view;
   if (shedding) {
+    // `isDown` means that the circuit admits only a trickle of calls. The state must then know when
+    // the last call came.
     if (shedding.isDown) state.endSilence(now);
     if (!slotOwner && !gate.recorder.load.admits(now, shedding.share))
       return reject(gate, now, view.state, shedding.reason, gate.backlog.add(shedding, now), "shedding");
   }
 
-  // 8. Ramp, only without shedding.
+  // 8. A ramp rejects calls at random. It does not apply during shedding.
   if (!shedding && now < view.rampUntil && Math.random() >= view.admittedShare(now))
     return reject(gate, now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
 
@@ -179,7 +203,8 @@ async function wait(gate: Gate, until: number, caller: Caller, obeysSignal: bool
       if (signal?.aborted && obeysSignal) throw signal.reason;
       const now = clock.now();
       if (answer === caller.detainedUntil) {
-        // The call is decided again, and can need a permit of its own.
+        // The call has waited for a probe. It can now need a permit itself, and gets new time to
+        // wait for one.
         caller.since = now;
         caller.deadline = Math.min(deadline, (answer - now) / PERMIT_PART);
       }
@@ -193,27 +218,30 @@ async function wait(gate: Gate, until: number, caller: Caller, obeysSignal: bool
   }
 }
 
-/** The end of a wait for at most this part of the deadline. */
+/** Returns when a wait ends that may take the fraction `part` of the call's time. */
 function endOfWait(gate: Gate, { since, deadline }: Caller, part: number): number {
   const { unreachable, settings } = gate.context;
   return unreachable ? since : since + Math.min(deadline * part, settings.acquireTimeout);
 }
 
 /**
- * Returns until when the caller waits for a view. A time that has passed means no wait. `limit` is
- * the end that the caller's deadline allows. If the wait ends without a view, a heard mode takes
- * effect.
+ * Returns until when the call waits for a view. A time that has passed means no wait. `limit` is
+ * the latest end that the call's deadline allows. If the wait ends without a view, a heard mode
+ * takes effect.
  */
 function awaitView(gate: Gate, now: number, caller: Caller, limit: number): number {
   const { state, registration } = gate;
   const { view, heard, search } = state;
+  // `feed` fetches the views. `freshAt` is 0 if the known view is current, and else the end of the
+  // wait for a new one. `search` asks further nodes, and can bring a heard mode.
   const freshAt = state.feed?.need(now) ?? 0;
   if (!view.missing && !freshAt) return 0;
   if (state.isOffline(now)) {
     if (!view.missing || !search?.expectsMode()) return 0;
   } else if (heard.forcing(now) && !search?.expectsMode()) return 0;
   if (view.missing) registration.onCall(now);
-  // The client's own start, such as the loading of code, can at most double the wait.
+  // A new client needs time before its first request, for example to load code. That time is added
+  // to the wait, but can at most double it.
   const start = Math.max(Math.min(gate.context.startedAt, limit) - caller.since, 0);
   const until = Math.min(limit + start, view.missing ? registration.awaitUntil : freshAt);
   if (now < until) search?.hurry(now, Math.min(until, limit) - caller.since);
@@ -230,7 +258,10 @@ function decideProbe(
 ): Decision | number {
   const { permits } = gate;
   const { view, probes, advice } = gate.state;
+  // If an earlier probe has made an inner call that the client could not recognize, all calls are
+  // admitted while a probe runs.
   if (probes.coversCall(now)) return start(gate, new Ticket(0, "", now), slotOwner);
+  // A grant is the cluster's yes to an earlier request. It lacks a permit if the call is no probe.
   const grant = permits.take();
   if (grant) {
     const { generation, cluster, permit } = grant;
@@ -249,7 +280,10 @@ function decideProbe(
   return waitUntil;
 }
 
-/** Decides a call by the offline breaker, or as `onUnreachable` says. */
+/**
+ * Decides about a call while the cluster does not. The setting `onUnreachable` can allow or reject
+ * all calls. By default, the offline breaker decides.
+ */
 function decideOffline(
   gate: Gate,
   breaker: OfflineBreaker,
@@ -258,7 +292,8 @@ function decideOffline(
   slotOwner: Ticket | undefined,
 ): Decision | number {
   const { view, cluster, suspended, unansweredAt } = gate.state;
-  // The circuit keeps asking for a permit, but the call does not wait for the answer.
+  // If only the requests for permits get no answer, the circuit keeps sending them. The call does
+  // not wait for the answer.
   if (now >= Math.max(unansweredAt, gate.permits.askAt) && !gate.state.isOffline(now)) gate.permits.ask();
   const choice = gate.state.offlineChoice();
   if (choice === "reject") {
@@ -288,7 +323,10 @@ function decideOffline(
   return (breaker.probe = startProbe(gate, new Ticket(0, "", now), slotOwner, breaker.probes, caller));
 }
 
-/** The rejection of this call would cancel a probe, so the call waits or passes. */
+/**
+ * Decides about a sibling, whose rejection would cancel a probe. It waits until it is overdue. Then
+ * it is admitted, or keeps waiting if eight others have been.
+ */
 function decideSibling(gate: Gate, probes: Probes, now: number, caller: Caller): Ticket | number {
   const { askedAt, timeout } = caller;
   const waitLimit = timeout < Infinity ? timeout + SIBLING_GRACE : SIBLING_WAIT_LIMIT;
@@ -335,6 +373,8 @@ function reject(
   gate.recorder.countRejection();
   backOff(gate, now, delay);
   if (cause !== "forced" && cause !== "ramp" && cause !== "shedding") {
+    // `own` simulates a breaker that sees only this client's calls. It counts this call as one that
+    // would have failed.
     gate.state.own.add(1, false, gate.state.view.offline, now);
   }
   const retryAfter = delay < Infinity ? Math.max(Math.ceil(delay), 0) : undefined;

@@ -1,14 +1,15 @@
 /**
  * Groups the failures of one report item by their facts.
  *
- * The *facts* of a failure are what the client has read from its error, such as the status, the
- * provider's code or the SQLSTATE. By them, the cluster tells a wrong request, such as a declined
- * card, from an outage. The *class* of a failure is the name by which the policy's rules know it,
- * such as `timeout` or `CardError`.
+ * The *facts* of a failure are what the client has read from its error, such as the HTTP status,
+ * the provider's code or a database's SQLSTATE. The cluster uses the facts to tell a wrong request,
+ * such as a declined card, from an outage. The *class* of a failure is the name by which the
+ * policy's rules know it, such as `timeout` or `CardError`.
  *
- * An *item* is one entry of a report, and can sum up thousands of failures. So failures with the
- * same class and facts share one entry. For example, three declined cards give one entry with the
- * class `CardError`, the status 402 and the count 3. An item has at most 16 entries.
+ * The client sends outcomes to the cluster in reports. An *item* is the part of a report that sums
+ * up calls of one circuit, and can stand for thousands of failures. So failures with the same class
+ * and the same facts share one *entry* of the item. For example, three declined cards give one
+ * entry with the class `CardError`, the status 402 and the count 3. An item has at most 16 entries.
  *
  * See "Facts" in docs/internals/protocol.md.
  */
@@ -26,7 +27,7 @@ export class FactCounts {
   /** The approximate size of the entries in a request. */
   bytes = 0;
 
-  /** Whether the failure needs no entry, or finds one. */
+  /** Whether the failure needs no entry, has one already, or can get a new one. */
   fits(failure: Failure): boolean {
     return !failure.facts || this.entries.size < MAX_ENTRIES || this.entries.has(keyOf(failure));
   }
@@ -44,8 +45,9 @@ export class FactCounts {
   }
 
   /**
-   * Takes over the entries of another item. An item lists only a limited number of classes, and
-   * `hasClass` says which the other one has listed. The remaining entries lose their class.
+   * Adds the entries of another item. An item counts the failures of at most 16 classes, and an
+   * entry may name only such a class. `hasClass` says whether the other item has counted a class.
+   * If it has not, the entry is added with an empty class.
    */
   addAll(other: FactCounts, hasClass: (name: string) => boolean): void {
     for (const [key, entry] of other.entries) {
@@ -55,7 +57,10 @@ export class FactCounts {
     }
   }
 
-  /** Returns the entries for a report. An entry loses its class if the item's `classes` lack it. */
+  /**
+   * Returns the entries for a report. `classes` has the item's counts of failures by class. An
+   * entry may name only one of those classes, and otherwise gets an empty class.
+   */
   encode(classes: wire.Counts = {}): wire.FailureFacts[] {
     return Array.from(this.entries.values(), (entry) =>
       Object.hasOwn(classes, entry.class) ? entry : { ...entry, class: "" },

@@ -1,34 +1,44 @@
 /**
  * The gate: all that one process knows about one circuit.
  *
- * `Gate` joins the parts of this folder. Calls tell it how they have ended, and the client's
- * background tasks tell it what the nodes say. For example, `onView` gets the news that the circuit
- * is open. It replaces the view, gives back an unused permit, and wakes the waiting calls, which
- * `decide.ts` then rejects.
+ * `Gate` joins the parts of this folder. Calls tell it how they have ended. The client's background
+ * tasks tell it what the nodes of the cluster say. For example, `onView` gets the news that the
+ * circuit is open. It stores the new view, gives an unused permit back to the cluster, and wakes
+ * the waiting calls, which are then rejected.
  *
  * Terms:
  *
- * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
- *   them.
- * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
- *   to the generation that has admitted it, and only calls of the current one can change the state.
- * - A *revision* is a position in the cluster's log of events. The view with the higher one is
- *   newer.
- * - A *ticket* is the record of an admission, with which the end of the call is counted.
+ * - A *view* is the cluster's message about one circuit. It tells the client whether to admit
+ *   calls, and when to report their outcomes.
+ * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
+ *   call keeps the generation in which it was admitted. Only calls of the current generation can
+ *   change the state.
+ * - A *revision* is a position in the cluster's log of events. Of two views, the one with the
+ *   higher revision is newer.
+ * - A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
+ *   call's outcome.
  * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
  *   cluster's permission for one probe.
- * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
- *   enough to open the circuit.
- * - A *suspension* is the cluster's order that this client alone stops calling, because only its
- *   calls fail.
- * - A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node
- *   without a quorum, which is a node that is cut off from the majority.
- * - *Advice* is the time to retry of a call that is rejected after the open period. It grows while
- *   callers keep returning.
- * - The *backoff* is a short pause that the client recommends to consumers of queues after a
- *   rejection.
- * - `Sync` is the request with which a client reports, registers circuits, asks for permits and
- *   reads views.
+ * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
+ *   New calls then wait until the cluster has answered the report of these failures.
+ * - A *suspension* is the cluster's order that this client alone rejects its calls, because only
+ *   they fail.
+ * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
+ *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
+ *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
+ *   quorum.
+ * - *Advice* is the time to retry that a call gets if it is rejected after the open period has
+ *   ended. That time grows while callers keep returning.
+ * - The *backoff* is a pause of 0.5 to 5 s after a rejection, in which a consumer of a queue should
+ *   take no messages.
+ * - `Sync` is the request with which a client reports outcomes, registers circuits, asks for
+ *   permits and reads views.
+ * - A *grant* is the cluster's yes to a request for a permit. It is the ticket for one call.
+ * - A client is *offline* when it has had no working cluster for some time, by default 3 s. A
+ *   single circuit is also offline when its requests for permits have had no answer for that time.
+ * - A *stream* is a lasting connection on which a node sends each changed view at once.
+ * - A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
+ *   create it there.
  */
 
 import type { State } from "../base/errors.js";
@@ -45,15 +55,22 @@ import { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
 import { isMissing, Reporting, rulesOf, View } from "./view.js";
 
-/** The pause between requests for a permit while the circuit is offline for lack of answers. */
+/**
+ * The milliseconds between requests for a permit, once the circuit is offline because such requests
+ * get no answer.
+ */
 const UNANSWERED_PAUSE = 1000;
 
 /** What gates ask of the background tasks. No method waits or runs code of the program. */
 export interface Tasks {
+  /** Sends the circuit's outcomes now, instead of with the next periodic report. */
   report(gate: Gate, urgency?: Urgency): void;
+  /** Makes the next periodic report go within `limit` milliseconds. */
   reportWithin(limit: number): void;
   register(gate: Gate): void;
+  /** Asks the cluster for a permit. */
   acquire(gate: Gate): void;
+  /** Tells the program that the circuit's state has changed. */
   announce(gate: Gate, previous: State, state: State, reason: string | undefined): void;
 }
 
@@ -63,12 +80,16 @@ export class Gate {
   readonly label: string;
   readonly state: CircuitState;
   readonly registration: Registration;
+  /** Counts the outcomes of calls, and says when to report them. */
   readonly recorder: Recorder;
   readonly permits: Permits;
+  /** Tells whether a call begins inside another call of this circuit. */
   readonly nesting = new Nesting();
+  /** Spreads the times to retry of the calls that an adaptive circuit rejects. */
   readonly backlog = new Backlog();
   /**
-   * Whether a stream of views has sent `state.report`. A response to a Sync then cannot replace it.
+   * Whether the rules for reports, `state.report`, came on a stream. The answer to a Sync then does
+   * not replace them, because only a stream can ask for the next success to be reported at once.
    */
   streamed = false;
 
@@ -99,14 +120,16 @@ export class Gate {
   }
 
   /**
-   * Identifies the known view, so that a node need not send it again. It is empty if the circuit
-   * needs the view even without a change.
+   * Identifies the content of the known view, so that a node need not send it again.
+   *
+   * An empty tag always gets the view. Two things need that: a heard mode, which the next view
+   * replaces, and the report of the calls that ran while the client was offline.
    */
   get tag(): string {
     return this.state.heard.isKnown || !this.recorder.offline.isEmpty ? "" : this.view.tag;
   }
 
-  /** The entry of `circuits` in a Sync. */
+  /** Returns what a Sync says about this circuit: its name, tag and registration. */
   wanted(): wire.Wanted {
     return this.registration.wanted(this.view.missing ? "" : this.tag);
   }
@@ -115,6 +138,7 @@ export class Gate {
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
     if (ticket.canShare) this.nesting.end();
     const recorded = this.recorder.end(ticket, outcome);
+    // `slotOwner` is the call inside which this one ran, and whose admission it has used.
     if (ticket.slotOwner && recorded === "failure") ticket.slotOwner.innerFailures++;
     if (ticket.probes) {
       ticket.probes.onEnd(ticket, recorded);
@@ -127,6 +151,7 @@ export class Gate {
   onView(message: wire.View, streamed: boolean): void {
     const { state, context } = this;
     const now = context.clock.now();
+    // For a missing circuit, the rules of the program's declared policy apply.
     const own = isMissing(message) && rulesOf(this.registration.policy, context.standalone, message.offline);
     const view = new View({ ...message, ...own }, now);
     if (message.report && (streamed || !this.streamed)) {
@@ -142,7 +167,9 @@ export class Gate {
       this.registration.onView(view, !!message.unregistered);
       const { suspension } = message;
       if (suspension?.sessions?.some((id) => context.sessions.includes(id))) state.suspend(suspension, now);
-      // A view does not show that requests for permits get answers again.
+      // If the cluster was unreachable, it may have to learn now how the calls went meanwhile. But
+      // a view alone does not bring back a circuit that is offline for lack of answers about
+      // permits.
       if (state.isOffline(now) || now < state.unansweredAt) this.recorder.onOnline();
     }
     if (message.error) this.registration.onRefused();
@@ -173,7 +200,11 @@ export class Gate {
     this.state.changed();
   }
 
-  /** A request for a permit has been neither granted nor refused. */
+  /**
+   * Handles a request for a permit that was neither granted nor refused. The request began at
+   * `askedAt`, and the next one may follow after `pause`. If a half-open circuit keeps getting no
+   * answers, it goes offline.
+   */
   onNoAnswer(askedAt: number, pause: number): void {
     const { state, context } = this;
     const now = context.clock.now();
@@ -201,7 +232,10 @@ export class Gate {
     this.recorder.forgetCalls();
   }
 
-  /** Forgets what holds only in the old cluster, after a restore has replaced it. */
+  /**
+   * Forgets the revisions and generations of a cluster that another one has replaced. That happens
+   * when an operator restores a backup.
+   */
   onNewCluster(): void {
     this.recorder.outcomes.expire(Infinity);
     this.recorder.offline.clear();
@@ -215,12 +249,14 @@ export class Gate {
     const isNew = view.generation !== state.view.generation || cluster !== state.cluster;
     if (isNew || view.modeUntil) {
       state.followView();
-      // Otherwise all clients of a large fleet would ask for a permit at once.
+      // Wait for a random time before the first request for a permit. Otherwise all clients of a
+      // large fleet would ask at once.
       permits.askAt = view.admit === "ask" ? now + Math.random() * context.extraWait : 0;
     }
     if (isNew) this.recorder.forgetCalls();
     if (isNew && view.admit === "all") state.onClosed();
-    // The advice begins when the open period ends, which is before the view says so.
+    // When an open circuit ("none") becomes half-open ("ask"), the advice goes on. It has begun to
+    // grow at the end of the open period, which is before this view arrives.
     if (isNew && !(state.view.admit === "none" && view.admit === "ask")) state.advice.reset();
     const admitsAlike =
       view.admit === state.view.admit && view.shedding?.isDown === state.view.shedding?.isDown;

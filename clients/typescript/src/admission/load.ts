@@ -2,21 +2,28 @@
  * Counts and limits the running calls of an adaptive circuit.
  *
  * The cluster protects an overloaded dependency with a *limit* on the calls that each client runs
- * at a time. Each running call takes one *slot*. To find the limit, the cluster needs each client's
- * *load*: its running calls, the duration of its last success, and the timeout of its calls.
+ * at a time. Each running call takes one place under that limit, a *slot*. To find the right limit,
+ * the cluster needs each client's *load*: the number of its running calls, the duration of its last
+ * success, and the timeout of its calls.
  *
- * A call must pass three checks of the limit:
+ * A limit has three fields, and a call must pass the check of each:
  *
- * - `share` is the probability with which it passes.
- * - `running` is the number of slots, and can be a fraction. With 2.4, the client has three slots
- *   with a probability of 40 %, and otherwise two. It draws again only when a call ends, so asking
- *   again gains nothing. There is always at least one slot.
- * - `rate`, unless it is 0, is the calls a second. A token bucket enforces it.
+ * - `share` is the fraction of the calls that pass. With 0.25, a random quarter of them passes.
+ * - `running` is the number of slots, and a call needs a free one. A fraction is rounded at random:
+ *   2.4 gives three slots with a probability of 40 %, and otherwise two. The client rounds anew
+ *   only when a call ends, so a rejected caller gains nothing by trying again at once. There is
+ *   always at least one slot.
+ * - `rate` is the most calls a second, or 0 for any number. A token bucket enforces it: the bucket
+ *   gains `rate` tokens a second, and each call takes one.
  *
- * A call that never ends must not keep its slot. So calls are counted in *cohorts*, one for each
- * interval of the limit's `max_call_ms`, and only the last two cohorts count. With 2 s, a call that
- * hangs loses its slot after 2 to 4 s. A call inside another call of the same circuit shares that
- * call's slot, and is in no such cohort.
+ * A call that never ends must not keep its slot for ever. So the client divides time into
+ * intervals, whose length is the limit's field `max_call_ms`. The running calls that began in one
+ * interval are a *cohort*. Only the current cohort (*young*) and the previous one (*old*) take
+ * slots. With intervals of 2 s, a call that hangs keeps its slot for the rest of its own interval
+ * and for the next one, so for 2 to 4 s.
+ *
+ * An *inner* call is one that begins inside another call of the same circuit. It uses the slot of
+ * that outer call, and does not count as running.
  *
  * Times are in milliseconds. See "Limit" in docs/internals/protocol.md.
  */
@@ -26,29 +33,33 @@ import type * as wire from "../base/wire.js";
 import type { Failure } from "../outcome/failure.js";
 import { SHARED_SLOT, type Ticket } from "./ticket.js";
 
+/** The length of an interval while no limit states one. */
 const DEFAULT_COHORT_TIME = 600_000;
+/** The largest number that a field of the load can have in a report. */
 const LARGEST = 2 ** 32 - 1;
 
 export class Load {
   limit: wire.Limit | undefined;
-  /** The last known time limit of a call. */
+  /** The timeout of the last call that had a known one, or 0. */
   timeout = 0;
-  /** A cohort has the calls that began in one `cohortTime`. Only the last two cohorts count. */
+  /** The current cohort and the previous one. */
   private young = { running: 0 };
   private old = { running: 0 };
+  /** The length of an interval, and the start of the current one. */
   private cohortTime = DEFAULT_COHORT_TIME;
   private cohortBegan = 0;
-  /** A random number from 0 to 1 that rounds the limit to whole slots. */
+  /** A random number from 0 to 1. It is added to `running` before that is rounded down to slots. */
   private rounding = Math.random();
-  /** Whether `wouldAdmit` has passed the check of the share. The next call takes that result. */
+  /** The result of the check of `share`, if `wouldAdmit` has made it for the next call. */
   private drawn: boolean | undefined;
+  /** The content of the token bucket, as of the time `filledAt`. */
   private tokens = 1;
   private filledAt = 0;
   /** How long the last success took. */
   private success = 0;
   /**
-   * How long the last call took that timed out. This is the guess for an unknown time limit, until
-   * a success takes longer.
+   * How long the last call ran that timed out. While no timeout is known, this is reported as a
+   * guess. A success that takes longer shows that the guess is wrong, and clears it.
    */
   private timedOut = 0;
 
@@ -58,13 +69,16 @@ export class Load {
     this.limit = limit;
     const longest = limit?.max_call_ms ?? 0;
     this.cohortTime = longest > 0 ? longest : DEFAULT_COHORT_TIME;
-    // A shorter `cohortTime` must not forget the calls that have just begun.
+    // If the new limit has shorter intervals, the young cohort could count as two intervals old.
+    // Its calls would then lose their slots, although some have just begun.
     this.cohortBegan = Math.max(this.cohortBegan, now - this.cohortTime);
   }
 
   /**
-   * Whether a call passes. If so, it has taken a token of the bucket. Without a limit, the call
-   * passes with the probability `share`.
+   * Whether a call passes the three checks. If so, it has taken a token of the bucket.
+   *
+   * The cluster can also admit a fraction of the calls without setting a limit. The parameter
+   * `share` is that fraction, and is then the only check.
    */
   admits(now: number, share: number): boolean {
     const passes = (this.drawn ?? this.draw(share)) && this.hasRoom(now);
@@ -74,9 +88,11 @@ export class Load {
   }
 
   /**
-   * Whether a call would pass now, for programs that ask before they call. Question and call share
-   * one random draw, so that the call need not be lucky twice. A yes stays until the next call. A
-   * no stays until the program awaits something, so that a second question gains nothing.
+   * Whether a call would pass now. This is for programs that ask before they call.
+   *
+   * The check of `share` is random. If the question and the call each made it, a call would have to
+   * be lucky twice. So the result is kept in `drawn`. A yes is kept until the next call uses it. A
+   * no is kept until the program awaits something, so asking again at once gains nothing.
    */
   wouldAdmit(now: number, share: number): boolean {
     if (this.drawn === undefined) {
@@ -86,6 +102,10 @@ export class Load {
     return this.drawn && this.hasRoom(now);
   }
 
+  /**
+   * Counts an admitted call as running. `ticket` is the record of that call. An inner call has a
+   * `slotOwner`, and gets the marker `SHARED_SLOT` in place of a cohort.
+   */
   begin(ticket: Ticket): void {
     ticket.cohort = ticket.slotOwner ? SHARED_SLOT : this.young;
     if (!ticket.slotOwner) this.young.running++;
@@ -106,7 +126,10 @@ export class Load {
     } else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = took;
   }
 
-  /** The load for a report. `share` is the share of successes that the client samples. */
+  /**
+   * Returns the load, for a report to the cluster. The parameter `share` is unrelated to the
+   * limit's field. It is the fraction of its successes that the client reports at once.
+   */
   state(share: number, now: number): wire.Load {
     return {
       running: this.advance(now),
@@ -126,7 +149,7 @@ export class Load {
     return this.advance(now) < slots && this.tokens >= 1;
   }
 
-  /** Lets the time pass, and returns the running calls. */
+  /** Refills the token bucket and ages the cohorts. Returns the number of running calls. */
   private advance(now: number): number {
     const rate = this.limit?.rate ?? 0;
     this.tokens = rate ? Math.min(2 + rate / 2, this.tokens + (rate * (now - this.filledAt)) / 1000) : 1;

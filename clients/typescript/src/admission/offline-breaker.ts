@@ -10,9 +10,16 @@
  * and admits one call as a *probe*. A success closes it, and a failure opens it again. If the probe
  * has not ended after 30 s, another call may probe.
  *
- * The breaker can also be opened from outside: by a suspension, by a circuit that was open when the
- * cluster was lost, or by failures whose report gets no answer. Such an opening is *inherited*, and
- * the pause after its failed probe can be shorter.
+ * Usually the breaker opens because of the failures that it has counted itself. It also opens in
+ * three other cases:
+ *
+ * - The cluster suspends this client.
+ * - The cluster's circuit was open or half-open when the client went offline.
+ * - This client has reported enough failures to open the circuit, and the cluster does not answer.
+ *
+ * Such an opening is *inherited*. If a probe fails after an inherited opening, the next probe can
+ * come sooner than after a whole open period. The reason is that this client may have seen few
+ * failures itself.
  *
  * This class has only the breaker's state. `decide.ts` admits calls by it, and `recorder.ts` opens
  * and closes it. See "Offline" in docs/internals/protocol.md.
@@ -30,7 +37,10 @@ export class OfflineBreaker {
    * While open: when the breaker becomes half-open. While half-open: when another call may probe.
    */
   retryAt = 0;
-  /** The ticket of the running probe. The breaker admits one at a time, until `retryAt`. */
+  /**
+   * The record (`Ticket`) of the running probe. No other call may probe until it ends, or until
+   * `retryAt`.
+   */
   probe: object | undefined;
   /** Knows whether the calls that begin together with a probe wait for it. */
   probes = new Probes();
@@ -41,9 +51,13 @@ export class OfflineBreaker {
   /** The recent calls, for a policy with a failure rate. */
   readonly window = new RateWindow();
 
-  /** `advice` gives rejected calls their time to retry. Each `enter` resets it. */
+  /**
+   * `advice` computes the time to retry of the calls that are rejected while a probe runs. That
+   * time grows, and each `enter` sets it back.
+   */
   constructor(private readonly advice: Advice) {}
 
+  /** Changes to `state`, and forgets the counted calls and the running probe. */
   enter(state: State, reason?: string, retryAt = 0): void {
     this.state = state;
     this.reason = reason;
@@ -62,7 +76,10 @@ export class OfflineBreaker {
     this.inherited = true;
   }
 
-  /** Returns the state, after it has applied the end of an open period or of a probe's time. */
+  /**
+   * Returns the state at the time `now`. An open breaker whose open period has ended becomes
+   * half-open. A probe that has run for 30 s no longer keeps other calls from probing.
+   */
   stateAt(now: number): State {
     if (this.state !== "closed" && now >= this.retryAt) [this.state, this.probe] = ["half_open", undefined];
     return this.state;

@@ -37,6 +37,7 @@ export class OfflineCalls {
     return this.probeBegan === undefined && this.failureEnded === undefined;
   }
 
+  /** Whether the item waits for the next report. */
   get isDue(): boolean {
     return this.generation !== undefined;
   }
@@ -51,8 +52,9 @@ export class OfflineCalls {
   }
 
   /**
-   * Handles the return of the cluster. The item becomes due if the view says open ("none") or
-   * half-open ("ask"), and no operator has forced that with a mode. Otherwise it is not needed.
+   * Handles the return of the cluster. The parameter is the cluster's message about the circuit.
+   * The item becomes due if that says open ("none") or half-open ("ask"), and no operator has
+   * forced that with a mode. Otherwise the calls are forgotten.
    */
   onOnline({ admit, modeUntil, generation }: View): void {
     if (this.isEmpty || modeUntil || (admit !== "none" && admit !== "ask")) this.clear();

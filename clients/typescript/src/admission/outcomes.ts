@@ -3,40 +3,49 @@
  *
  * A client does not report each call. It sums calls up in *items*, the entries of a report. For
  * example, the calls F F S F F F S F (F is a failure, S a success) give 6 failures and 2 successes.
- * The item also says that 2 failures lead, that 1 trails, and that the longest run has 3. So the
- * cluster can count consecutive failures across items.
+ * The item also says that it begins with 2 failures (*leading*), that it ends with 1 (*trailing*),
+ * and that at most 3 came in a row (*longest*). With these numbers, the cluster can count
+ * consecutive failures across items.
  *
- * A new item begins for another generation, for a probe, and for a failure that another rule of the
- * policy counts. At most 128 items wait. Outcomes that are too old to change the state, or that
- * find no room, go to the item `old`, which has generation 0.
+ * A new item begins for another generation, for a probe, and for a failure that counts for another
+ * rule than the failure before it. At most 128 items wait. Outcomes that are too old to change the
+ * state, or that find no room, go to the item `old`. That item has generation 0.
  *
  * Some policies need more than the sums:
  *
- * - The *order* lists the runs of equal outcomes. Each is 4 times its length, plus 1 for failures
- *   or 2 for slow calls. So three successes and two failures are `[12, 9]`.
- * - A slow call counts in `summary` when it becomes slow, and in `results` when it ends.
- * - Failures are reported earlier than successes, which would distort a failure rate. So rates use
- *   only an item's `sample`. A regular report fills it with all calls of the *period* since the
- *   last regular report, and an early report leaves it empty.
+ * - A policy that looks at the last N calls needs their *order*. That is a list with one number for
+ *   each *run*, a sequence of equal outcomes. The number is 4 times the run's length, plus 1 for
+ *   failures or 2 for slow calls. So three successes and then two failures are `[4 * 3, 4 * 2 +
+ *   1]`, which is `[12, 9]`.
+ * - A slow call counts twice. The item's `summary` counts it as slow when it becomes slow. The
+ *   item's `results` count it as a success or a failure when it ends.
+ * - A failure rate would be too high if it used every report, because failures are reported earlier
+ *   than successes. So the cluster computes rates only from an item's field `sample`. A regular
+ *   report fills that field with all calls since the last regular report, which are the *period*.
+ *   An early report leaves it empty. Despite its name, that field has nothing to do with the
+ *   sampled calls that are defined below.
  *
  * Terms:
  *
- * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
- *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
+ *   call keeps the generation in which it was admitted. Only calls of the current generation can
+ *   change the state.
  * - The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
  *   only there, and changes no state.
  * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
  *   cluster's permission for one probe.
- * - A *regular* report goes to the cluster about once a second. An *early* one goes at once,
- *   because an outcome can change a decision.
+ * - A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
+ *   report goes at once, because an outcome can change a decision.
  * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
- *   class, which ignores its failures or counts them separately.
+ *   class, which ignores its failures or counts them separately. All other failures count for the
+ *   policy's *general rule*.
  * - The *facts* of a failure are what the client has read from its error, such as a status or a
- *   code. By them, the cluster tells a wrong request, such as a 404, from an outage.
- * - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
- *   it never ends.
- * - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
- *   only these count for the rule about consecutive failures.
+ *   code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
+ * - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
+ *   even if it never ends.
+ * - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
+ *   cannot report every call at once, so the cluster counts its consecutive failures only among the
+ *   sampled calls.
  *
  * See "Items" in docs/internals/protocol.md.
  */
@@ -51,13 +60,17 @@ export type Kind = (typeof KINDS)[number];
 
 const MAX_ITEMS = 128;
 const MAX_CLASSES = 16;
+/** A longer order is left out of the report. The cluster then estimates it. */
 const MAX_RUNS = 256;
-/** With so many bytes of facts, all items of a circuit still fit into a request. */
+/** The most bytes of facts in all items of a circuit, so that they still fit into one request. */
 const MAX_FACTS = 200_000;
-/** At this many calls, `old` begins a new item. The node accepts counts up to twice as high. */
+/**
+ * At this many calls, `old` is set aside and begins anew. A node accepts counts up to twice as
+ * high.
+ */
 const FULL = 500_000_000;
 
-/** The summary, classes and order of a sequence of calls. */
+/** Sums up a sequence of calls: their counts, their failures by class, and their order. */
 export class Tally {
   successes = 0;
   failures = 0;
@@ -115,6 +128,7 @@ export class Tally {
     });
   }
 
+  /** Returns the fields of an item. `sample` has the calls for the field of that name. */
   encode(sample: Tally | undefined, withOrder: boolean): wire.Tally {
     const tally: wire.Tally = { summary: this.counts() };
     const { calls, failures, slow, order } = sample ?? this;
@@ -141,6 +155,7 @@ export class Tally {
 
 /** One entry of a report. */
 export class Item {
+  /** All outcomes. A slow call counts here only as slow, and not by how it ends. */
   readonly summary = new Tally();
   /** All calls that have ended, slow or not. */
   readonly results = new Tally();
@@ -149,15 +164,21 @@ export class Item {
   hasSlow = false;
   /** The item takes no further outcome. */
   complete: boolean;
+  /** The last failure, whose reason the item reports. */
   failure: Failure | undefined;
   facts: FactCounts | undefined;
-  /** The class or range whose rule counts the failures, or "" for the rule of the circuit. */
+  /**
+   * The rule that counts this item's failures. It is a class, a range such as `5xx`, or "" for the
+   * general rule.
+   */
   rule: string | undefined;
 
   constructor(
+    /** Undefined if the calls were admitted before the cluster had told the client a generation. */
     readonly generation: number | undefined,
     /** The time of the item's first outcome. */
     public began = Infinity,
+    /** The id of the permit, if the item has the outcome of a probe. */
     readonly permit = "",
   ) {
     this.complete = permit !== "";
@@ -171,6 +192,7 @@ export class Item {
     return !this.hasSlow && this.size === 0;
   }
 
+  /** Counts one outcome. `wasSlow` says that the call was counted as slow before it ended. */
   add(kind: Kind, failure: Failure | undefined, wasSlow: boolean): void {
     if (!wasSlow) this.summary.add(kind, 1, failure?.errorClass);
     if (kind === "successes" || kind === "failures") this.results.add(kind, 1, failure?.errorClass);
@@ -178,11 +200,18 @@ export class Item {
     if (failure) this.failure = failure;
   }
 
-  /** Frees the large error text of the last failure, by making its short reason now. */
+  /**
+   * Saves memory if the last failure has a large error text. A report needs only a short reason
+   * from that text. So this makes the reason now, and the text can be freed.
+   */
   shorten(): void {
     if (this.failure?.isLarge) this.failure.prepare();
   }
 
+  /**
+   * Returns the item as a report has it. `report` says which fields the cluster wants. `period` has
+   * the calls for the field `sample`.
+   */
   encode(name: wire.Name, report: Reporting, period: Item | undefined): wire.Item {
     const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
     if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
@@ -205,11 +234,12 @@ export class Outcomes {
   /** The calls of the current generation since the last regular report. */
   period = new Item(0);
   private items: Item[] = [];
+  /** The item that `old` returns. It has generation 0. */
   private totals = new Item(0);
-  /** Earlier `totals`, of which each has taken many minutes to fill. */
+  /** Earlier items of `old` that have reached `FULL`, and wait for their report. */
   private readonly full: Item[] = [];
 
-  /** The item for outcomes that count only in the totals. More outcomes take no more memory. */
+  /** The item for outcomes that count only in the totals. It holds only sums, so it stays small. */
   get old(): Item {
     if (this.totals.size >= FULL) {
       this.full.push(this.totals);
@@ -248,6 +278,7 @@ export class Outcomes {
     if (last && !permit && !last.complete && last.generation === generation) {
       const hasRule = rule === undefined || (last.rule ?? rule) === rule;
       const hasRoom = !failure || !last.facts || last.facts.fits(failure);
+      // When half of the items are used, failures of different rules share an item.
       if ((hasRule && hasRoom) || items.length >= MAX_ITEMS / 2) return last;
     }
     if (items.length >= MAX_ITEMS) return this.old;
@@ -262,9 +293,9 @@ export class Outcomes {
   }
 
   /**
-   * Moves the items that began before this time to `old`. They keep their classes and facts, by
-   * which the totals tell wrong requests from failures. The items of probes stay, because only the
-   * node knows whether their permits still count.
+   * Moves the outcomes of the items that began before this time to `old`. They keep their classes
+   * and facts, so that the totals can tell wrong requests from failures. The items of probes stay,
+   * because only the cluster knows whether their permits still count.
    */
   expire(before: number): void {
     if (this.period.began < before) this.period = new Item(0);
@@ -283,7 +314,11 @@ export class Outcomes {
     this.items = this.items.filter((item) => !isOld(item));
   }
 
-  /** Removes all items. With rates, a regular report also has the sample of the period. */
+  /**
+   * Removes the items for a report. `generation` is the current one, and `regular` says whether the
+   * report is a regular one. If the policy has a rate, a regular report puts the period into the
+   * last item of that generation.
+   */
   take(name: wire.Name, report: Reporting, generation: number | undefined, regular: boolean): Taken[] {
     const { items, period } = this;
     this.items = [];

@@ -2,14 +2,15 @@
  * Keeps a permit of the cluster until a call takes it.
  *
  * A half-open circuit admits only a few calls of the whole fleet, the *probes*, which test the
- * dependency. For each probe, a client must ask the cluster for a *permit*. The answer that admits
- * a call is a *grant*, and has the form of a ticket. It has no permit if the call is no probe, for
- * example because the circuit has closed meanwhile.
+ * dependency. For each probe, a client must ask the cluster for a permission, the *permit*. If the
+ * cluster lets the call run, its answer is a *grant*. A grant is stored as a `Ticket`, the record
+ * that each admitted call gets. It usually contains a permit. It has none if the call may run as an
+ * ordinary call, for example because the circuit has closed meanwhile.
  *
- * The answer can come after its caller has left. For example, a call with a deadline of 200 ms
- * waits for only 50 ms, and the cluster needs 80 ms. Such a program would never probe. So the
- * client keeps a grant for one second, and the next call takes it. If no call comes, the client
- * gives the permit back, so that another client can probe.
+ * The answer can come after its caller has left. A call waits for a permit for at most a quarter of
+ * its time, so a call that has 200 ms waits for 50 ms. If the cluster needs 80 ms, such a program
+ * would never probe. So the client keeps a grant for one second, and the next call takes it. If no
+ * call comes, the client gives the permit back, so that another client can probe.
  *
  * See "Probes" in docs/internals/protocol.md.
  */
@@ -21,7 +22,7 @@ import type { Ticket } from "./ticket.js";
 const KEEP = 1000;
 
 export class Permits {
-  /** Until this time, calls are rejected without a request. */
+  /** Until this time, the client asks for no permit, and rejects the calls that would need one. */
   askAt = 0;
   private grant: Ticket | undefined;
   private timer: NodeJS.Timeout | undefined;
@@ -40,7 +41,10 @@ export class Permits {
     return grant;
   }
 
-  /** Keeps the cluster's answer. `grant` is undefined for a refusal. */
+  /**
+   * Keeps the cluster's answer. `grant` is undefined for a refusal. `askAt` is the time from which
+   * the client may ask again.
+   */
   onAnswer(grant: Ticket | undefined, askAt: number): void {
     this.returnUnused();
     this.grant = grant;
@@ -49,8 +53,10 @@ export class Permits {
   }
 
   /**
-   * Gives back the permit that no call has taken. It stays if it is of `generation`, that is, if
-   * the circuit has not changed its state since.
+   * Gives back the permit that no call has taken.
+   *
+   * A *generation* is a number that the cluster raises with each change of the circuit's state. If
+   * the caller passes the current one, a grant of that generation is still valid, and is kept.
    */
   returnUnused(generation?: number): void {
     if (generation !== undefined && this.grant?.generation === generation) return;

@@ -6,23 +6,34 @@
  * probe, the other two are rejected, and so the program cancels the probe. That repeats with each
  * probe, and the circuit never closes.
  *
- * A call that begins before a probe is 100 ms old is its *sibling*. The cure is that siblings wait
- * for the probe instead of being rejected. But a busy process always rejects some sibling, and
- * other programs want their rejections at once. So siblings wait only after evidence:
+ * A call that begins before a probe is 100 ms old is a *sibling* of that probe. The cure is that
+ * siblings wait for the probe's end instead of being rejected. But most programs do not cancel a
+ * probe, and want their rejections at once. So siblings wait only after the client has seen
+ * evidence of the problem. There are two kinds:
  *
- * - A probe is cancelled within 250 ms of the rejection of a sibling. The client *blames* that
- *   rejection, and siblings wait from then on. A rejection that a fallback has answered is not
- *   blamed, because its caller has seen no error.
- * - A probe is cancelled after such a rejection, but without blame. That is a *late round*. Probes
- *   that run at the same time are one round. After three rounds, the siblings of one probe wait as
- *   a *trial*. If that probe succeeds, siblings keep waiting.
+ * - Strong evidence: a probe is cancelled within 250 ms after the rejection of a sibling. The
+ *   client *blames* that rejection, and the siblings of later probes wait. A rejection is not
+ *   blamed if the program's fallback has answered it, because the caller has then seen no error.
+ * - Weak evidence: a sibling is rejected and the probe is cancelled, but no rejection is blamed.
+ *   That can be chance, because a busy process always rejects some sibling. It counts as one *late
+ *   round*, also if several probes ran at the same time. After three late rounds, the siblings of
+ *   the next probe wait as a *trial*. If that probe succeeds, the siblings of later probes wait
+ *   too.
  *
- * A sibling that has waited too long is *overdue*. Eight of those pass beside each probe, because
- * their rejection would still cancel it.
+ * A sibling that has waited for 30 s, or for a quarter of its time, is *overdue*. Rejecting it
+ * would still cancel the probe. So up to eight overdue siblings of each probe are admitted, and
+ * further ones keep waiting.
  *
- * A probe of the cluster has a *permit*, the cluster's permission. A probe of the *offline
- * breaker*, which decides in this process while the cluster cannot, has none. Times are in
- * milliseconds. See "Probes" in docs/internals/protocol.md.
+ * A probe can also make an *inner* call, which is a call of its own circuit. The client admits
+ * inner calls, but cannot always recognize them. It then rejects the inner call, and the probe
+ * fails with that rejection. Once that has happened, the client admits all calls while a probe
+ * runs.
+ *
+ * Each admitted call has a record, its *ticket*. If the cluster has allowed a probe, the ticket has
+ * the id of that permission, the *permit*. While the cluster cannot decide, the *offline breaker*
+ * in this process admits probes, which have no permit.
+ *
+ * Times are in milliseconds. See "Probes" in docs/internals/protocol.md.
  */
 
 import type { Clock } from "../base/clock.js";
@@ -38,7 +49,10 @@ const BLAME_TIME = 250;
 const LATE_ROUNDS = 3;
 /** So many overdue siblings of a probe pass without a permit. */
 const MAX_OVERDUE = 8;
-/** After this time, siblings are overdue, and the offline breaker admits another probe. */
+/**
+ * When a sibling has waited for this long, it is overdue. When a probe has run for this long, the
+ * offline breaker admits another one.
+ */
 export const PROBE_WAIT_LIMIT = 30_000;
 
 /** The ticket of a probe. */
@@ -46,6 +60,7 @@ interface Ticket {
   readonly began: number;
   readonly permit: string;
   readonly running: boolean;
+  /** Whether the probe has run for so long that it was reported as a slow call. */
   readonly wasSlow: boolean;
 }
 
@@ -73,7 +88,9 @@ export function noteFallback<Result>(error: RejectedError, answer: Promise<Resul
 }
 
 class Probe {
+  /** The rejections of this probe's siblings. */
   readonly rejections: SiblingRejection[] = [];
+  /** The overdue siblings that were admitted. */
   passedSiblings = 0;
   /** The probe's siblings wait because of the late rounds before it. */
   isTrial = false;
@@ -88,39 +105,46 @@ class Probe {
   sent = false;
 
   /**
-   * `hasWaited`: the call has waited for another probe. It is then near its deadline, so its
-   * cancellation blames no rejection.
+   * `hasWaited` says that this call has waited for another probe before it became one. It is then
+   * near its deadline, which can cancel it. So no rejection is blamed for its cancellation.
    */
   constructor(readonly hasWaited: boolean) {}
 }
 
 export class Probes {
   /**
-   * Whether a probe has failed by a rejection of its own circuit. It has then made an inner call
-   * that the client could not recognize, so all calls pass while a probe runs.
+   * Whether a probe has failed because the client rejected its inner call. All calls are then
+   * admitted while a probe runs.
    */
   hidesInnerCalls = false;
   /** The probes that run, or whose report has no answer yet. */
   private readonly pending = new Map<Ticket, Probe>();
 
   constructor(
+    /** The count of late rounds. It is an object, so that later half-open periods can share it. */
     private readonly late = { rounds: 0 },
-    /** Siblings wait once a rejection has cancelled a probe, as it would cancel the next one. */
+    /** Whether siblings wait, after a blamed rejection or a successful trial. */
     private readonly siblings = { wait: false },
   ) {}
 
-  /** The probes of the same offline breaker after another pause. */
+  /**
+   * Returns the tracker for the offline breaker's next half-open period. It keeps the count of late
+   * rounds, and whether siblings wait.
+   */
   next(): Probes {
     return new Probes(this.late, this.siblings);
   }
 
-  /** The probes after the cluster has changed the state, but has not closed the circuit. */
+  /**
+   * Returns the tracker to use after the cluster has changed the circuit's state. It keeps the
+   * count of late rounds, but siblings no longer wait.
+   */
   nextGeneration(): Probes {
     return new Probes(this.late);
   }
 
   begin(ticket: Ticket, hasWaited: boolean): void {
-    // A program can forget to end a probe.
+    // A program can forget to end a probe. So drop the probes for which no sibling waits any more.
     this.forget((other) => other.began + SIBLING_AGE + PROBE_WAIT_LIMIT < ticket.began);
     const probe = new Probe(hasWaited);
     probe.isTrial = this.late.rounds >= LATE_ROUNDS;
@@ -134,7 +158,7 @@ export class Probes {
     if (probe) probe.unwatch = onAbort(signal, () => (probe.abortedAt = clock.now()));
   }
 
-  /** Whether any call passes now, because it can be an inner call of a running probe. */
+  /** Whether all calls are admitted now, because each could be an inner call of a running probe. */
   coversCall(now: number): boolean {
     if (!this.hidesInnerCalls) return false;
     return [...this.pending.keys()].some(({ running, began }) => running && now < began + PROBE_WAIT_LIMIT);
@@ -184,6 +208,7 @@ export class Probes {
     }
   }
 
+  /** Handles the end of a probe. A success or a failure sets the count of late rounds to zero. */
   onEnd(ticket: Ticket, outcome: Outcome): void {
     const probe = this.pending.get(ticket);
     if (!probe) return;
@@ -192,7 +217,8 @@ export class Probes {
       this.late.rounds = 0;
       if (probe.isTrial && outcome === "success") this.siblings.wait = true;
     }
-    // No report follows the end of an offline probe, or of a slow one.
+    // Siblings wait until the cluster has answered the report of the probe's end. A probe without a
+    // permit has no such report, and a slow probe was reported when it became slow.
     if (!ticket.permit || ticket.wasSlow) this.pending.delete(ticket);
   }
 

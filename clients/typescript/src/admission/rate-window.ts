@@ -1,12 +1,17 @@
 /**
  * The failure rate of the recent calls of this process, over a sliding window.
  *
- * The window slides in ten steps, so it stores no single calls. For example, a window of 10 s has
- * one part for each second. With a rate of 0.5 and `minCalls` 20, it *reaches* the rate when it has
- * at least 20 calls, and at least half of them have failed.
+ * The window covers the time `rules.window`, and slides in ten *steps*, so that it need not store
+ * single calls. For example, a window of 10 s has steps of 1 s, and one pair of counters for each
+ * step. When a new step begins, the oldest one is dropped.
  *
- * The client needs its own rate to open its breaker while the cluster is unreachable, and to report
- * early while it is reachable. The cluster sends the thresholds as `OfflineRules`.
+ * The window *reaches* the rate if it has at least `rules.minCalls` calls, and at least the
+ * fraction `rules.rate` of them has failed. With 20 and 0.5, 10 failures among 20 calls reach it.
+ * 10 failures among 19 calls do not, because the calls are too few.
+ *
+ * Usually the cluster computes the failure rate of a circuit. The client needs its own rate for two
+ * things. While the cluster is unreachable, the rate opens a circuit breaker in this process.
+ * Otherwise, reaching the rate makes the client report its calls at once.
  */
 
 import type { OfflineRules } from "./view.js";
@@ -14,7 +19,7 @@ import type { OfflineRules } from "./view.js";
 /** The window moves in so many steps. */
 const STEPS = 10;
 
-/** The calls of one step. `step` is the time divided by the length of a step. */
+/** The counters of one step. `step` is its number: the time divided by the length of a step. */
 interface Part {
   readonly step: number;
   calls: number;

@@ -1,38 +1,56 @@
 /**
  * Counts the outcomes of one circuit's calls, and says when to report them.
  *
- * A report for each call would overload the cluster, and a report each second would open a circuit
- * late. So most outcomes wait for a *regular* report, about once a second. An outcome that can
- * change a decision causes an *early* report. For example, 100 successes cause no request. The
- * failure after them is reported at once, together with them. So is the next success, because it
- * ends the consecutive failures.
+ * A report to the cluster for each call would overload it. With only one report a second, a circuit
+ * would open late. So most outcomes wait for a *regular* report, which goes about once a second. An
+ * outcome that can change a decision causes an *early* report, which goes at once.
+ *
+ * For example, 100 successes cause no early report. The failure after them is reported at once,
+ * together with those that still wait. The next success is also reported at once, because it resets
+ * the cluster's count of consecutive failures.
  *
  * The recorder also acts on this client's own failures: it begins a hold, and opens and closes the
- * offline breaker. And it ignores a timeout for which this process is to blame, by a wait for
- * admission or by a stall.
+ * offline breaker. It ignores a timeout if the call has lost much of its time in this process, by
+ * waiting for admission or in a stall.
  *
  * Terms:
  *
- * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
- *   them.
- * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
- *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - A *view* is the cluster's message about one circuit. It tells the client whether to admit
+ *   calls, and when to report their outcomes.
+ * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
+ *   call keeps the generation in which it was admitted. Only calls of the current generation can
+ *   change the state.
  * - The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
  *   only there, and changes no state.
- * - A *ticket* is the record of an admission, with which the end of the call is counted.
+ * - A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
+ *   call's outcome.
  * - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
  *   generation.
  * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
  *   cluster's permission for one probe.
- * - A *run* is a sequence of consecutive failures of this client that one rule of the policy
- *   counts.
- * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
- *   enough to open the circuit.
- * - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
- *   only these count for the rule about consecutive failures.
- * - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
- *   cannot, and during a suspension, in which the cluster stops this client alone.
+ * - A *run* is a sequence of consecutive failures of this client. If the policy counts some kind of
+ *   failure separately, that kind has a run of its own.
+ * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
+ *   New calls then wait until the cluster has answered the report of these failures.
+ * - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
+ *   cannot report every call at once, so the cluster counts its consecutive failures only among the
+ *   sampled calls.
+ * - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls
+ *   while the cluster cannot. It also decides during a *suspension*, which is the cluster's order
+ *   that this client alone rejects its calls, because only they fail.
  * - A *stall* is a time in which the process did not run, as in a long garbage collection.
+ * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
+ *   class, which ignores its failures or counts them separately. All other failures count for the
+ *   policy's *general rule*.
+ * - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
+ *   even if it never ends.
+ * - The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none.
+ *   It says how soon the offline breaker probes again, after an *inherited* opening. That is one
+ *   which the offline breaker's own count of failures has not caused.
+ * - A *pause* is a stall of 3 s or more. After one, connections can be broken, and what the client
+ *   knows about its circuits can be out of date.
+ * - A client is *alone* if it has no cluster to report to. Either the program has closed it, or it
+ *   is *standalone*, which means that it was set up without a cluster.
  *
  * Times are in milliseconds. See "Report" in docs/internals/protocol.md.
  */
@@ -50,45 +68,51 @@ import { SlowCalls } from "./slow-calls.js";
 import type { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
 
-/** A shorter wait or stall excuses no timeout. */
+/** A wait or a stall that is shorter than this never causes a timeout to be ignored. */
 const LOST_TIME = 10;
-/**
- * A timeout is ignored if the wait took over a tenth of the call's whole time, or the wait and the
- * stalls together over half of it.
- */
+/** A timeout is ignored if the wait for admission took over this fraction of the whole time. */
 const WAIT_PART = 0.1;
+/** A timeout is also ignored if that wait and the stalls together took over this fraction. */
 const STALL_PART = 0.5;
 
 const CLOSED = "the client is closed";
 
-/** The kind of report that the recorder asks for before its time. */
+/** Describes a report that the recorder wants sent now. */
 export interface Urgency {
   /** Only sampled calls cause the report, so a busy node may delay it for a moment. */
   readonly canWait?: boolean;
-  /** The report counts as a regular one. Only those state the calls for failure rates. */
+  /** The report counts as a regular one. The cluster computes failure rates only from those. */
   readonly regular?: boolean;
 }
 
 export class Recorder {
   readonly outcomes = new Outcomes();
+  /** The running calls and their durations, which the cluster needs for an adaptive circuit. */
   readonly load = new Load();
+  /** What the calls have shown while the cluster was unreachable. */
   readonly offline = new OfflineCalls();
+  /** Whether the next success causes an early report. */
   reportNextSuccess = false;
   /** The calls that have succeeded in this process. */
   successes = 0;
   /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
   private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
+  /**
+   * Asks for a report when this client's own calls reach the failure rate that opens the circuit.
+   */
   private readonly rateAlarm = new RateAlarm(() => this.hurry({ regular: true }));
 
   constructor(
     private readonly context: GateContext,
     private readonly state: CircuitState,
+    /** Asks the client's background task to send this circuit's outcomes now. */
     private readonly hurry: (urgency?: Urgency) => void,
   ) {
     this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
   }
 
+  /** Begins to watch an admitted call. */
   begin(ticket: Ticket): void {
     const { clock } = this.context;
     const { slow } = this.state.view;
@@ -101,8 +125,8 @@ export class Recorder {
   }
 
   /**
-   * Call this after the call's own code has run. If that code has blocked the event loop, the time
-   * does not count as a stall for this call.
+   * Keeps a call's own blocking code from counting as a stall. Use it right after the guarded code
+   * has run. Otherwise a call that blocks the event loop until it times out would be ignored.
    */
   excuseBlocking(ticket: Ticket): void {
     ticket.stalledBefore += this.context.clock.blocked();
@@ -131,6 +155,7 @@ export class Recorder {
       if (!ticket.wasSlow) this.record(ticket, "ignored", now);
       return "ignored";
     }
+    // A slow probe with a permit was reported when it became slow, so its end does not count.
     if (!(ticket.wasSlow && ticket.permit)) {
       this.countResult(ticket, failure, now);
       if (state.breaker) state.at(now);
@@ -138,7 +163,7 @@ export class Recorder {
     return failure ? "failure" : "success";
   }
 
-  /** Outcomes from before this time must not open the circuit. */
+  /** Returns the time before which outcomes are too old to change the circuit's state. */
   oldBefore(now: number): number {
     const { view, report } = this.state;
     const age = Math.max(view.offline.window, 2 * Math.min(this.context.reportInterval, report.every));
@@ -162,21 +187,23 @@ export class Recorder {
   }
 
   /**
-   * Handles a current view. If calls ran while the client decided alone, it may report them now.
+   * Handles an answer of the cluster. If the client has decided without the cluster until now, this
+   * can ask for a report of what those calls have shown.
    */
   onOnline(): void {
     this.offline.onOnline(this.state.view);
     if (this.offline.isDue) this.hurry();
   }
 
-  /** The calls so far no longer count for a rate. */
+  /** Forgets the calls that count for a failure rate. */
   forgetCalls(): void {
     this.outcomes.period = new Item(0);
     this.rateAlarm.clear();
   }
 
   /**
-   * Whether the policy ignores the failure's class, or it is a timeout that this process caused.
+   * Whether a failure is ignored: the policy ignores its class, or it is a timeout of a call that
+   * has lost too much time in this process.
    */
   private ignores(ticket: Ticket, { errorClass, isTimeout }: Failure): boolean {
     if (this.state.view.classes.ignores(errorClass)) return true;
@@ -186,7 +213,9 @@ export class Recorder {
     return isTimeout && (exceeds(ticket.waited, WAIT_PART) || exceeds(lost, STALL_PART));
   }
 
-  /** A call during which the process stood still says nothing about the dependency. */
+  /**
+   * Whether the process had a pause during the call. Such a call says nothing about the dependency.
+   */
   private wasInterrupted(ticket: Ticket): boolean {
     return ticket.began < this.context.clock.stalls.resumedAt;
   }
@@ -212,10 +241,13 @@ export class Recorder {
       else if (ticket.probes && ticket.probes === breaker?.probes) this.offline.probeBegan = ticket.began;
       if (!failure && !ticket.wasSlow) this.offline.onSuccess();
     }
-    // The success of an offline probe counts even if it took so long that another one may run.
+    // A probe of the offline breaker that runs for 30 s is replaced by another one. Its failure
+    // then no longer counts as that of the probe, but its success still closes the breaker.
     if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
       this.endOfflineProbe(breaker, failure, now);
     }
+    // The rest applies only to ordinary calls of the current generation, and to those that were
+    // admitted without a view.
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
     if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
 
@@ -235,7 +267,10 @@ export class Recorder {
     }
   }
 
-  /** Adds a failure to its run. A full run opens the offline breaker, or begins a hold. */
+  /**
+   * Adds a failure to its run. If the run is now long enough to open the circuit, this opens the
+   * offline breaker if that decides, and otherwise begins a hold.
+   */
   private extendRun(item: Item, failure: Failure, sampled: boolean, now: number): void {
     const { state } = this;
     const { view, breaker, runs } = state;
@@ -250,7 +285,8 @@ export class Recorder {
     if (breaker) {
       if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
     } else if (!state.hold) {
-      // Failures that come this fast are no stray ones, so they all count as sampled.
+      // Failures that come this fast are no coincidence. So they all count as sampled, and the
+      // cluster sees the whole run.
       if (now - run.began <= limit * state.report.burst) item.sampled.add("failures", run.unsampled);
       this.hurry();
       if (settings.onUnreachable === "allow") return runs.clear();
@@ -259,6 +295,7 @@ export class Recorder {
     }
   }
 
+  /** Closes the offline breaker after its probe has succeeded, or else opens it again. */
   private endOfflineProbe(breaker: OfflineBreaker, failure: Failure | undefined, now: number): void {
     const { state } = this;
     if (failure) {
@@ -278,9 +315,13 @@ export class Recorder {
     const { context, outcomes } = this;
     const { view, report } = this.state;
     const { permit, wasSlow } = ticket;
+    // The generations of a cluster that another one has replaced mean nothing to the new one.
     const foreign = ticket.cluster !== "" && ticket.cluster !== context.cluster;
     const generation = foreign || (!permit && this.wasInterrupted(ticket)) ? 0 : ticket.generation;
-    // Otherwise late calls between current ones would use up the items.
+    // A call is late if an earlier generation has admitted it. Late calls share the item `old`.
+    // Otherwise each change between late and current calls would begin a new item, and only 128
+    // items can wait. That does not apply to probes with a permit, or to failures with a time to
+    // retry.
     const late = generation !== undefined && generation < (view.generation ?? 1);
     const item =
       context.alone || (late && !permit && !(generation && failure?.retryAfter))
@@ -294,7 +335,7 @@ export class Recorder {
           );
     item.add(kind, failure, wasSlow);
     if (failure?.facts) outcomes.addFacts(item, failure, report.load ? now - ticket.began : undefined);
-    // Without a cluster, no report would ever take the text away.
+    // Without a cluster, the item is never sent. It would keep the error's text in memory for ever.
     if (context.alone) item.failure = undefined;
     if (permit) {
       this.hurry();

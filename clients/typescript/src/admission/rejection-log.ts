@@ -5,9 +5,10 @@
  * the log. A circuit gets one line when its rejections begin, and one when they end. It gets at
  * most one such pair in 10 s.
  *
- * All circuits of a client together get 20 lines in a *period* of 10 s. A circuit that gets a line
- * is *named*, and the others are only *counted*. For example, if 50 circuits open at once, the log
- * names 20, and later says "30 more circuits reject calls".
+ * The *line budget* of a client is 20 lines in each *period* of 10 s, for all its circuits
+ * together. A circuit that gets a line is *named*. When the budget is used up, further circuits are
+ * only *counted*. For example, if 50 circuits open at once, the log names 20. At the end of the
+ * period, it says "30 more circuits reject calls".
  */
 
 import type { Log } from "../base/log.js";
@@ -15,13 +16,17 @@ import { cancel, later, now as clock, soon } from "../base/time.js";
 
 /** The length of a period, in milliseconds. */
 const PERIOD = 10_000;
+/** The line budget of each period. */
 const MAX_LINES = 20;
 
 /** The rejections of one circuit. */
 export class Rejections {
   /** The cause and explanation of the first rejection. Undefined while all calls are admitted. */
   why: string | undefined;
-  /** How the log has said that calls are rejected. Undefined if it does not say so now. */
+  /**
+   * Whether the circuit was named or counted when its rejections began. Undefined if the log does
+   * not say at present that it rejects calls.
+   */
   logged: "named" | "counted" | undefined;
   /** Until this time, new rejections of the circuit get no line. */
   quietUntil = -Infinity;
@@ -33,8 +38,9 @@ export class RejectionLog {
   /** The lines that are left in this period. */
   private room = 0;
   private periodUntil = -Infinity;
-  /** The changes of this period that had no room for a line. */
+  /** How many circuits have begun to reject calls in this period, and got no line. */
   private begun = 0;
+  /** How many circuits admit calls again since this period began, and got no line. */
   private ended = 0;
   /** The rejections of the circuits for which the log is out of date. */
   private readonly waiting = new Set<Rejections>();
@@ -61,8 +67,9 @@ export class RejectionLog {
     this.beginPeriod(now);
     this.waiting.delete(rejections);
     if (!why === !logged) return;
-    // A named circuit waits for room for its closing line. Otherwise its last line would stay
-    // wrong.
+    // A line waits in two cases. The circuit rejects calls again before `quietUntil`. Or a named
+    // circuit admits calls again, and the budget is used up. Merely counting that circuit would
+    // leave "rejects calls" as its last line.
     if (why ? now < rejections.quietUntil : logged === "named" && this.room === 0) {
       this.waiting.add(rejections);
     } else if (why) {

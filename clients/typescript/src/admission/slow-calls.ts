@@ -1,12 +1,15 @@
 /**
  * Notices when running calls become slow.
  *
- * A call is *slow* from the moment at which it passes the policy's `slow_call_duration`. It must
- * count then, because a call that hangs may never end. So one timer watches all running calls of a
- * circuit, each of which has a `Ticket`.
+ * A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`. The
+ * client must count it at that moment, because a call that hangs may never end. So one timer
+ * watches all running calls of a circuit. Each call is represented by its `Ticket`, the record that
+ * it got at its admission.
  *
- * A *stall*, in which the process did not run, is not the dependency's fault. For example, a call
- * with a limit of 1 s becomes slow after 1.4 s if the process has stalled for 0.4 s.
+ * A *stall* is a time in which the process did not run, as in a long garbage collection. It is not
+ * the dependency's fault, so its length is added to the time that a call may take. For example,
+ * `slow_call_duration` is 1 s, and the process stalls for 0.4 s during a call. That call becomes
+ * slow after 1 + 0.4 = 1.4 s.
  *
  * See "Slow calls" in docs/internals/protocol.md.
  */
@@ -16,6 +19,7 @@ import type { Ticket } from "./ticket.js";
 
 export class SlowCalls {
   private readonly running = new Set<Ticket>();
+  /** The timer, which is set for the earliest time at which a call can become slow. */
   private check: { at: number; cancel: () => void } | undefined;
 
   constructor(
@@ -30,7 +34,10 @@ export class SlowCalls {
     this.checkAt(ticket.slowAt, ticket.began);
   }
 
-  /** Stops watching a call, and counts it as slow if it is. It can end before the timer fires. */
+  /**
+   * Stops watching a call. If the call is slow, it is counted here, because a slow call can end
+   * before the timer fires.
+   */
   remove(ticket: Ticket, now: number): void {
     if (ticket.slowAt === Infinity || !this.running.delete(ticket)) return;
     if (now >= this.dueAt(ticket)) this.onSlow(ticket, now);

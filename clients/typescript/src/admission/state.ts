@@ -3,35 +3,54 @@
  *
  * Usually the cluster's view decides about calls. This module knows when something else does:
  *
- * - A *hold*: this client's own failures are enough to open the circuit, by default five in a row.
- *   New calls wait for the cluster's answer to their report. Otherwise a busy process could send
- *   thousands more in that time.
- * - The *offline breaker*, a circuit breaker in this process. It decides after 3 s without a
- *   working cluster, while the circuit is not registered, and if a hold gets no answer within 1 s.
- *   Both times are defaults.
- * - A *suspension*: the cluster has stopped this client alone, because only its calls fail. The
- *   offline breaker then opens, and decides until one of its probes succeeds.
+ * - A *hold* begins when this client alone has had enough failures in a row to open the circuit, by
+ *   default five. New calls then wait until the cluster has answered the report of these failures.
+ *   Without the hold, a busy process could make thousands of further calls in that time.
+ * - The *offline breaker* is an ordinary circuit breaker in this process. It decides while the
+ *   client or the circuit is offline, and while the cluster does not have the circuit. It also
+ *   takes over from a hold whose report has had no answer, by default after 1 s.
+ * - A *suspension* is the cluster's order that this client alone rejects its calls, because only
+ *   they fail. The offline breaker then opens, and decides until one of its probes succeeds.
  *
- * Observers expect the three states of a classic breaker. But an adaptive circuit stays closed in
- * an outage, and admits only a trickle of calls, which is a *stop*. So they are told "open" during
- * a stop. A program that obeys this makes no more calls, and nobody would notice the recovery. So
- * after a *silence* without calls, as long as the stop's time to retry, they are told "half_open".
+ * *Observers* are functions of the program that are called when the circuit's state changes. They
+ * expect the three states of a classic breaker. But in an outage, an adaptive circuit stays closed
+ * and admits only a trickle of calls, which is called a *stop*. So during a stop, observers are
+ * told "open".
+ *
+ * A program that is told "open" may make no more calls, and then nobody would notice the recovery.
+ * So the client measures the *silence*, the time since the last call during a stop. When the
+ * silence is as long as the time to retry that the stop's rejections state, observers are told
+ * "half_open".
  *
  * Terms:
  *
- * - A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
- *   them.
- * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
- *   to the generation that has admitted it, and only calls of the current one can change the state.
+ * - A *view* is the cluster's message about one circuit. It tells the client whether to admit
+ *   calls, and when to report their outcomes.
+ * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
+ *   call keeps the generation in which it was admitted. Only calls of the current generation can
+ *   change the state.
  * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
  *   cluster's permission for one probe.
- * - A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node
- *   without a quorum, which is a node that is cut off from the majority.
- * - A *run* is a sequence of consecutive failures of this client that one rule of the policy
- *   counts.
- * - The *own breaker* is a model that says when a breaker of this process alone would probe.
- * - *Advice* is the time to retry of a call that is rejected after the open period. It grows while
- *   callers keep returning.
+ * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
+ *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
+ *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
+ *   quorum.
+ * - A *run* is a sequence of consecutive failures of this client. If the policy counts some kind of
+ *   failure separately, that kind has a run of its own.
+ * - The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none.
+ *   It says how soon the offline breaker probes again, after an *inherited* opening. That is one
+ *   which the offline breaker's own count of failures has not caused.
+ * - *Advice* is the time to retry that a call gets if it is rejected after the open period has
+ *   ended. That time grows while callers keep returning.
+ * - A client is *offline* when it has had no working cluster for some time, by default 3 s. A
+ *   single circuit is also offline when its requests for permits have had no answer for that time.
+ * - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
+ *   of the calls, or sets a *limit* on how many run at a time.
+ * - A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
+ *   calls.
+ * - The *feed* is the background task that fetches this circuit's views from a node.
+ * - A client is *alone* if it has no cluster to report to. Either the program has closed it, or it
+ *   is *standalone*, which means that it was set up without a cluster.
  */
 
 import { explain, type RejectionCause, type State } from "../base/errors.js";
@@ -46,29 +65,35 @@ import { Probes } from "./probes.js";
 import { Rejections } from "./rejection-log.js";
 import { Reporting, type Shedding, type View } from "./view.js";
 
-/** What a gate needs to know about the source of its views. */
+/** The feed, as far as this module needs to know it. */
 export interface ViewSource {
   /** When the circuit begins to decide offline. Infinite while a node answers. */
   readonly offlineAt: number;
   /** Until this time, calls wait for current views. */
   readonly awaitUntil: number;
-  /** A call needs a view. Returns the time until which it waits for a more current one. */
+  /**
+   * Tells the feed that a call needs a view. Returns until when the call waits for a more current
+   * one, or 0 if the known view will do.
+   */
   need(now: number): number;
 }
 
-/** The search for a circuit's view on further nodes. */
+/** Asks further nodes for the circuit's view, if the node in use gives none. */
 export interface ViewSearch {
-  /** A call waits for the view, for at most `wait`. */
+  /** Speeds up the search, because a call waits for the view, for at most the time `wait`. */
   hurry(now: number, wait: number): void;
-  /** Whether a node without a quorum is about to tell the circuit's mode. */
+  /** Whether a node without a quorum has yet to say if the circuit has a mode. */
   expectsMode(): boolean;
 }
 
-/** Consecutive failures of this process that count for one rule. */
+/** A run. `began` is the time of its first failure. */
 export interface Run {
   readonly began: number;
   failures: number;
-  /** How many of them were not among the random sample that a large fleet reports at once. */
+  /**
+   * How many of these failures the client has not chosen at random for a report at once. In a large
+   * fleet, the cluster counts only the chosen ones as consecutive.
+   */
   unsampled: number;
 }
 
@@ -79,7 +104,7 @@ export class CircuitState {
    * The id of the cluster that has sent `view`, or "" if the circuit is not registered or known.
    */
   cluster = "";
-  /** The source of the views. A client without a cluster has none. */
+  /** Undefined if the client is alone. */
   feed: ViewSource | undefined;
   search: ViewSearch | undefined;
   readonly heard = new HeardMode();
@@ -88,18 +113,26 @@ export class CircuitState {
   readonly own = new OwnBreaker();
   /** When this circuit alone goes offline, because its requests for permits get no answer. */
   unansweredAt = Infinity;
-  /** The probes with a permit of the view's generation. */
+  /** Tracks this process's probes with a permit, in the current generation. */
   probes = new Probes();
   readonly advice = new Advice();
-  /** Until when a consumer of a queue should pause after a rejection. The breaker has its own. */
+  /**
+   * Until when a consumer of a queue should pause after a rejection. While the offline breaker
+   * decides, its field of the same name applies instead.
+   */
   backoffEnd = 0;
-  /** The runs by the name of their rule. "" is the policy's general rule. */
+  /**
+   * The runs by the kind of their failures, such as `timeout` or `5xx`. The key "" stands for all
+   * failures that the policy does not count separately.
+   */
   readonly runs = new Map<string, Run>();
   /**
-   * The hold. From `until` on, the offline breaker decides. `sent`: its failures are on their way.
+   * The hold, while one lasts. If it still lasts at the time `until`, the offline breaker takes
+   * over. `reason` is that of the last failure. `sent` says that the report of the failures is on
+   * its way, so that the next answer ends the hold.
    */
   hold: { until: number; reason: string; sent: boolean } | undefined;
-  /** The cluster has stopped this client alone. */
+  /** Whether a suspension is in force. */
   suspended = false;
   /** Wakes the calls that wait. */
   readonly changes = new Signal();
@@ -107,8 +140,12 @@ export class CircuitState {
   private lastSuspension = 0;
   /** The state that the observers were last told. */
   private announced: State = "closed";
-  /** During a stop: its start, or the last call that was admitted or rejected since then. */
+  /**
+   * When the silence began: at the start of the stop, or at its last call. Undefined without a
+   * stop.
+   */
   private silentSince: number | undefined;
+  /** What the log has said about this circuit's rejections. */
   private readonly rejections: Rejections;
   private cancelExpiry: (() => void) | undefined;
 
@@ -121,7 +158,10 @@ export class CircuitState {
     this.rejections = new Rejections(label);
   }
 
-  /** The shedding of an adaptive circuit that has stopped its fleet, while the view decides. */
+  /**
+   * The cluster's values for a stop. Undefined if there is no stop, or if the offline breaker or a
+   * heard mode decides in place of the view.
+   */
   get stop(): Shedding | undefined {
     const { shedding } = this.view;
     return shedding?.isDown && !this.breaker && !this.heard.obeyed?.modeUntil ? shedding : undefined;
@@ -132,10 +172,12 @@ export class CircuitState {
     return (this.silentSince ?? Infinity) + (this.stop?.retryAfter ?? Infinity);
   }
 
+  /** The length of the longest current run. */
   get failureCount(): number {
     return Math.max(0, ...Array.from(this.runs.values(), (run) => run.failures));
   }
 
+  /** Whether the client as a whole is offline or alone. */
   isOffline(now: number): boolean {
     return !this.feed || now >= this.feed.offlineAt;
   }
@@ -150,7 +192,8 @@ export class CircuitState {
     const { view, hold, heard } = this;
     if (heard.isKnown && this.isOffline(now)) heard.obey();
     const hadMode = view.modeUntil > 0 || !!heard.obeyed?.modeUntil;
-    // A newer revision can have lifted the mode of the view.
+    // The view's mode keeps the offline breaker from deciding until the mode ends. But if the
+    // client obeys a newer heard view, that view can have lifted the mode.
     const offline = (this.isCutOff(now) && now >= view.modeUntil) || (heard.obeyed && view.modeUntil > 0);
     if (heard.forcing(now)) {
       if (this.breaker ?? hold) this.followView();
@@ -162,6 +205,8 @@ export class CircuitState {
     )) {
       this.breaker = undefined;
     } else if (!this.breaker) {
+      // A new breaker begins open if a hold has begun, or if the last view says open ("none") or
+      // half-open ("ask") without a mode. Otherwise it begins closed.
       this.breaker = new OfflineBreaker(this.advice);
       if (hold) {
         this.breaker.inherit(hold.reason, this.own.retryAt(view.offline, Math.min(now, hold.until)));
@@ -195,6 +240,7 @@ export class CircuitState {
     if (this.announced !== "open") this.at(now);
   }
 
+  /** Tells the log of a rejection, if it is the first one since the circuit admitted all calls. */
   onRejection(cause: RejectionCause): void {
     if (this.rejections.why) return;
     const why = explain(cause, this.view.shedding?.explanation);
@@ -214,7 +260,7 @@ export class CircuitState {
     this.changes.notify();
   }
 
-  /** Opens or closes the circuit of a client without a cluster. */
+  /** Opens or closes the circuit of a client that is alone. `expiry` is the open period. */
   force(state: State, reason: string | undefined, expiry = this.view.offline.open): void {
     const now = this.context.clock.now();
     this.offlineBreaker(now)?.enter(state, reason, now + expiry);
@@ -227,7 +273,10 @@ export class CircuitState {
     this.runs.clear();
   }
 
-  /** Ends the hold, the suspension and the offline breaker, for another generation or a mode. */
+  /**
+   * Lets the view decide again: ends the hold, the suspension and the offline breaker. This happens
+   * when the generation changes, or when a mode applies.
+   */
   followView(): void {
     this.endHold();
     this.breaker = undefined;
@@ -251,6 +300,7 @@ export class CircuitState {
     this.offlineBreaker(now)?.inherit(reason, now + (remaining ?? Infinity));
   }
 
+  /** Forgets what identifies the old cluster's views, because another cluster has replaced it. */
   onNewCluster(): void {
     this.view.tag = "";
     this.view.revision = this.lastSuspension = 0;
@@ -263,7 +313,11 @@ export class CircuitState {
     return choice === "allow" || (choice === "local" && state === "closed");
   }
 
-  /** Lets observers and the log learn what time alone changes, also without calls. */
+  /**
+   * Sets a timer for the next change that time alone causes: the end of a heard mode, an open
+   * period, a silence or a ramp. So observers and the log learn of that change even if no call
+   * comes.
+   */
   private awaitExpiry(now: number): void {
     this.cancelExpiry?.();
     this.cancelExpiry = undefined;

@@ -2,56 +2,76 @@
  * The view of a circuit: what the cluster tells this client to do.
  *
  * The rules of a policy run in the cluster. A client gets only their result, the *view*. Its field
- * `admit` says what to do with a call: `all` admits it, `none` rejects it, `ask` needs the
- * cluster's permit, and `missing` means that the circuit is not registered. The view also says when
- * to report outcomes, and how to decide if the cluster becomes unreachable.
+ * `admit` says what to do with a call:
  *
- * A view has durations, because the clocks of machines differ. For example, it says `none` with a
- * `retry_after_ms` of 40,000. The client turns that into a time of its own clock, 40 s after the
- * view's arrival.
+ * - `all`: admit it, unless a ramp or shedding rejects it.
+ * - `none`: reject it, because the circuit is open.
+ * - `ask`: ask the cluster for permission, because the circuit is half-open.
+ * - `missing`: decide without the cluster, which does not have this circuit.
  *
- * Times are in milliseconds, and "never" and "off" usually become `Infinity`. fleet.proto documents
- * each field.
+ * The view also says when to report outcomes, and how to decide if the cluster becomes unreachable.
+ *
+ * A node sends durations and no times of day, because the clocks of machines differ. For example,
+ * it sends `none` with a `retry_after_ms` of 40,000. The client turns that into a time of its own
+ * clock, 40 s after the view's arrival.
+ *
+ * In this module, durations and times are in milliseconds. A time that never comes, and a threshold
+ * that is turned off, are usually `Infinity`.
  *
  * Terms:
  *
- * - A *generation* is a number that rises with each change of the circuit's state. A call belongs
- *   to the generation that has admitted it, and only calls of the current one can change the state.
- * - A *revision* is a position in the cluster's log of events. The view with the higher one is
- *   newer.
- * - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
- * - A *ramp* admits a rising share of the calls after the circuit has closed.
- * - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
- *   them, or limits how many run at a time.
+ * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
+ *   call keeps the generation in which it was admitted. Only calls of the current generation can
+ *   change the state.
+ * - A *revision* is a position in the cluster's log of events. Of two views, the one with the
+ *   higher revision is newer.
+ * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
+ *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
+ *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
+ *   quorum.
+ * - A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
+ *   calls.
+ * - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
+ *   of the calls, or sets a *limit* on how many run at a time.
  * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
- *   class, which ignores its failures or counts them separately.
- * - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
- *   enough to open the circuit.
- * - The *offline breaker* is a circuit breaker in this process. It decides while the cluster
- *   cannot, and during a suspension, in which the cluster stops this client alone.
- * - A *sampled* call is one of a random share that the client reports at once. In a large fleet,
- *   only these count for the rule about consecutive failures.
- * - A *standalone* client has no cluster at all.
+ *   class, which ignores its failures or counts them separately. All other failures count for the
+ *   policy's *general rule*.
+ * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
+ *   New calls then wait until the cluster has answered the report of these failures.
+ * - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls
+ *   while the cluster cannot. It also decides during a *suspension*, which is the cluster's order
+ *   that this client alone rejects its calls, because only they fail.
+ * - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
+ *   cannot report every call at once, so the cluster counts its consecutive failures only among the
+ *   sampled calls.
+ * - A *standalone* client is set up to work without any cluster, as in tests.
+ * - A *stop* is an adaptive circuit's answer to an outage. The circuit stays closed, but admits
+ *   only a trickle of calls.
+ * - A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
+ *   report goes at once, because an outcome can change a decision.
  */
 
 import type { State } from "../base/errors.js";
 import * as wire from "../base/wire.js";
 
-/** The longest opening of an adaptive circuit that decides alone. */
+/** The longest open period of the offline breaker, for an adaptive circuit that is `missing`. */
 const ADAPTIVE_PAUSE = 3000;
 
-/** A rejected call that has no better hint can be tried again after this time. */
+/** A rejected call is told to try again after this time if no better time is known. */
 export const RETRY_SOON = 100;
 
 export interface Shedding {
-  /** The share of calls that an adaptive circuit admits. */
+  /** The fraction of the calls that the circuit admits. */
   readonly share: number;
+  /** Why the circuit sheds calls. */
   readonly explanation: string | undefined;
-  /** The fleet is stopped, and only a trickle of calls passes. */
+  /** Whether a stop is in force. */
   readonly isDown: boolean;
-  /** The base time to retry of a rejected call. `Backlog` spreads it by the next two fields. */
+  /** A rejected call is told to try again after about this time. */
   readonly retryAfter: number;
+  /** Each further rejected call is told this much more, so that they return one after another. */
   readonly spacing: number;
+  /** When the time that `spacing` has added exceeds this, it begins again at 0. */
   readonly maxBacklog: number;
   /** The reason that a rejection states: that of the last failure, or else `explanation`. */
   readonly reason: string | undefined;
@@ -59,25 +79,37 @@ export interface Shedding {
 
 /** When and how the cluster wants outcomes reported. */
 export class Reporting {
-  /** This field and the next three say what is reported at once. */
+  /** Whether each failure is reported at once. */
   readonly failures: boolean;
+  /** Whether the first success after this view is reported at once. */
   readonly nextSuccess: boolean;
+  /** Whether a call is reported at once when it becomes slow. */
   readonly slowCalls: boolean;
+  /** Whether a failure is reported at once if its error says when to try again. */
   readonly retryAfter: boolean;
-  /** The share of successes that are sampled. Undefined if the client does not sample. */
+  /**
+   * The fraction of the successes that are sampled. Undefined means that the client does not
+   * sample, and all calls count for consecutive failures.
+   */
   readonly share: number | undefined;
   /** Failures are sampled this many times as often. */
   readonly failureFactor: number;
-  /** If the failures that begin a hold take at most this long each, all count as sampled. */
+  /**
+   * In a quick series of failures, too few might be sampled to open the circuit. So if the N
+   * failures that begin a hold all come within N times this duration, they all count as sampled.
+   */
   readonly burst: number;
-  /** The longest time between two regular reports. `everyCalls` is the most calls. */
+  /** The longest time between two regular reports. */
   readonly every: number;
+  /** The most calls between two regular reports. */
   readonly everyCalls: number;
-  /** Whether reports state the calls for rates, the order of outcomes, and the running calls. */
+  /** Whether regular reports must state all calls since the last one, for a failure rate. */
   readonly rates: boolean;
+  /** Whether reports must state the order of the outcomes. */
   readonly order: boolean;
+  /** Whether reports must state the number of running calls, and the durations of calls. */
   readonly load: boolean;
-  /** Whether the calls since the last regular report matter. */
+  /** Whether the client must count the calls since the last regular report. */
   readonly needsPeriod: boolean;
 
   constructor(report: wire.Reporting) {
@@ -98,8 +130,9 @@ export class Reporting {
 }
 
 /**
- * The rules of the offline breaker. It opens for the time `open` after `failures` in a row. It also
- * opens if a share of `rate` fails among at least `minCalls` in the time `window`.
+ * The rules of the offline breaker. It opens after `failures` failures in a row. It also opens if
+ * it has seen at least `minCalls` calls within the time `window`, and the fraction `rate` of them
+ * has failed. A `rate` of 0 turns that rule off. The breaker stays open for the time `open`.
  */
 export class OfflineRules {
   readonly failures: number;
@@ -117,7 +150,10 @@ export class OfflineRules {
   }
 }
 
-/** The rules by the names of classes, and of the ranges `4xx` and `5xx`. */
+/**
+ * The policy's rules for classes. A key is a class, or one of the ranges `4xx` and `5xx`.
+ * `holdAfter` is how many failures of that rule in a row begin a hold.
+ */
 export class ClassRules extends Map<string, { ignored: boolean; holdAfter: number; implied: boolean }> {
   /**
    * Whether the user has set a rule for this name. An `implied` rule is one that the node has
@@ -127,7 +163,7 @@ export class ClassRules extends Map<string, { ignored: boolean; holdAfter: numbe
     return this.get(name)?.implied === false;
   }
 
-  /** The entry that counts the failures of a class, or "" for the rule of the circuit. */
+  /** The key of the rule that counts the failures of a class, or "" for the general rule. */
   ruleOf(errorClass: string): string {
     if (this.size === 0) return "";
     if (this.has(errorClass)) return errorClass;
@@ -148,19 +184,24 @@ export class View {
   readonly missing: boolean;
   readonly state: State;
   readonly generation: number | undefined;
+  /** Why the circuit is open. Rejections state it. */
   readonly reason: string | undefined;
+  /** When the open period ends. */
   readonly retryAt: number;
   /** The end of the mode, or 0 without one. */
   readonly modeUntil: number;
+  /** When the ramp ends. Without a ramp, this time has passed. */
   readonly rampUntil: number;
   readonly shedding: Shedding | undefined;
-  /** A call that takes longer is slow. 0 means no limit. */
+  /** A call that runs for this long counts as slow. 0 means that no call does. */
   readonly slow: number;
-  /** The failures in a row that begin a hold. */
+  /** How many failures in a row begin a hold, among those that count for the general rule. */
   readonly holdAfter: number;
   readonly classes = new ClassRules();
   readonly offline: OfflineRules;
+  /** When the ramp began. */
   private readonly rampFrom: number;
+  /** The ramp always admits at least this fraction of the calls. */
   private readonly rampMin: number;
 
   constructor(view: Partial<wire.View>, now: number) {
@@ -197,7 +238,7 @@ export class View {
     this.offline = new OfflineRules(view.offline ?? {});
   }
 
-  /** The share of calls that the ramp admits before `rampUntil`. */
+  /** The fraction of the calls that the ramp admits now. Valid only before `rampUntil`. */
   admittedShare(now: number): number {
     return Math.max(this.rampMin, (now - this.rampFrom) / (this.rampUntil - this.rampFrom));
   }
@@ -207,7 +248,11 @@ export function isMissing(view: Partial<wire.View>): boolean {
   return view.admit !== "all" && view.admit !== "none" && view.admit !== "ask";
 }
 
-/** The rules of a circuit that the cluster does not have: its policy over `defaults`. */
+/**
+ * Returns the offline breaker's rules for a circuit that the cluster does not have. The options of
+ * the declared `policy` come first. `defaults` are the cluster's values for the options that the
+ * policy does not set. The result has the form of a view from a node.
+ */
 export function rulesOf(
   policy: wire.Policy,
   standalone: boolean,
@@ -215,7 +260,7 @@ export function rulesOf(
 ): Partial<wire.View> {
   const base = defaults ?? { failures: 5, open_ms: 60_000 };
   const rules = Object.entries(policy.classes?.rules ?? {});
-  // A standalone client ignores the options that `further` gives, and warns of them.
+  // The options that are read from `further` need a cluster, so a standalone client ignores them.
   const further = standalone ? {} : policy;
   const failures = [policy.max_attempts ?? base.failures, further.failure_count_threshold];
   let open = (policy.expiry ? policy.expiry.ms : base.open_ms) ?? Infinity;

@@ -1,35 +1,52 @@
 """Admits or rejects one call, or says how long it must wait for that decision.
 
-The client decides from memory, by the circuit's view. Some calls must wait first: for the first
-view, for the end of a hold, or for a permit. A wait takes at most a second by default, and only a
-part of the call's deadline. For example, a call with a deadline in 200 ms waits for at most 20 ms
-for a view, and 50 ms for a permit. Only a sibling can wait longer. After each wait, the checks
-begin again.
+The client decides from memory, by the last view that the cluster has sent. Some calls must wait
+first: for the first view, for the end of a hold, or for a permit. After each wait, the checks begin
+again.
+
+Such a wait takes at most a second by default. A call with a deadline waits for at most a tenth of
+its time for a view or a hold, and a quarter for a permit. So a call that has 200 ms waits for at
+most 20 ms for a view, and 50 ms for a permit. A sibling can wait longer for its probe.
 
 Terms:
 
-- The *gate* is all that one process knows about one circuit. It admits or rejects its calls.
-- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
-  them.
-- A *ticket* is the record of an admission, with which the end of the call is counted.
+- The *gate* is the object that has all that one process knows about one circuit.
+- A *view* is the cluster's message about one circuit. It tells the client whether to admit calls,
+  and when to report their outcomes.
+- A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
+  call's outcome.
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
   cluster's permission for one probe.
-- A *sibling* is a call that begins together with a probe, and may have to wait for it. It is
-  *overdue* when it has waited too long. A few overdue siblings pass without a permit.
-- A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-  enough to open the circuit.
-- The *offline breaker* is a circuit breaker in this process. It decides while the cluster cannot,
-  and during a suspension, in which the cluster stops this client alone.
-- A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node without a
-  quorum, which is a node that is cut off from the majority.
-- A *ramp* admits a rising share of the calls after the circuit has closed.
-- *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
-  them, or limits how many run at a time.
-- A *slot* is the place of one running call under the limit of an adaptive circuit. An *inner* call
-  begins inside another call of the same circuit, and shares the slot of that outer call.
+- A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make the
+  program cancel the probe, so a sibling may have to wait for the probe instead. A sibling that has
+  waited for 30 s, or for a quarter of its time, is *overdue*. Up to eight overdue siblings of a
+  probe are admitted without a permit.
+- A *hold* begins when this client alone has had enough failures in a row to open the circuit. New
+  calls then wait until the cluster has answered the report of these failures.
+- The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls while
+  the cluster cannot. It also decides during a *suspension*, which is the cluster's order that this
+  client alone rejects its calls, because only they fail.
+- A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
+  *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
+  without a quorum, and can be out of date. The client obeys it only if it finds no node with a
+  quorum.
+- A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
+  calls.
+- *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction of
+  the calls, or sets a *limit* on how many run at a time.
+- A *slot* is the place of one running call, while an adaptive circuit limits how many run at a
+  time. An *inner* call begins inside another call of the same circuit, the *outer* call. It uses
+  the slot of the outer call.
+- The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
+  only there, and changes no state.
+- A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
+  create it there.
+- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
+  keeps the generation in which it was admitted. Only calls of the current generation can change the
+  state.
 
-`decide` takes the lock of the client. The other functions need it held. See "Decide" and "Waits" in
-docs/internals/protocol.md.
+`decide` takes the client's lock. The other functions must be called with that lock held. See
+"Decide" and "Waits" in docs/internals/protocol.md.
 """
 
 from math import inf
@@ -41,46 +58,53 @@ from .offline_breaker import OfflineBreaker
 from .probes import Probes
 from .ticket import OVERDUE, UNCOUNTED, Caller, Running, Ticket
 
-# The seconds to retry of a rejection that has no better time.
+# A rejected call is told to try again after this many seconds if no better time is known.
 _RETRY_SOON = 0.1
 # If a probe of the offline breaker takes this long, another call may probe.
 _OFFLINE_PROBE_SECONDS = 30
 
 
 def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
-    """A ticket, or the time until which the caller waits for a change. Raises `Rejected`.
+    """Returns the ticket of an admitted call, or raises `Rejected`.
 
-    The numbers are those of the protocol's list.
+    If the call must wait, the result is a time instead. The caller then sleeps until that time or
+    until the circuit changes, and calls this function again.
+
+    `caller` has the deadlines of the call's waits, and `call` has the state of the same call. The
+    checks have the same numbers in all Brama clients.
     """
-    # 1. Inside a probe. Only the guard knows the outer calls, so it admits such a call itself.
+    # 1. A call that begins inside a probe of its circuit is admitted. The code that wraps the
+    # guarded function has made that check already, because only it knows the outer calls.
     shared, state = gate.shared, gate.state
     with shared.lock:
         now = shared.wake_time()
         if now >= gate.timers.next_at:
             gate.check(now)
-        # 2. View, or a mode that was heard without a quorum.
+        # 2. Without a current view, the call waits for one. If none comes, a heard mode applies.
         if now < (until := awaits_view(gate, caller, now)):
             return until
-        # 3. Offline breaker. It takes over a hold at once if no node can answer.
+        # 3. The offline breaker decides in place of the cluster. If no node can be reached, a hold
+        # cannot get its answer, so the breaker takes over from the hold at once.
         if (hold := state.hold) and shared.nodes.down:
             hold.until = now
         if breaker := state.offline_breaker(now):
             return _decide_offline(gate, breaker, call, caller, now)
         view = state.view
-        # 4. Hold.
+        # 4. During a hold, the call waits. It is rejected if its wait runs out.
         if hold:
             if now < caller.until:
                 return min(caller.until, hold.until)
             raise _reject(gate, view.state, hold.reason, _RETRY_SOON, now, "hold")
-        # 5. Open.
+        # 5. The circuit is open: the view admits no call.
         if view.admit == "none":
             cause = "forced" if view.mode_until else ""
             wait = view.retry_at - now if now < view.retry_at else _advise(gate, now)
             raise _reject(gate, view.state, view.reason, wait, now, cause)
-        # 6. Half-open.
+        # 6. The circuit is half-open: the client must ask the cluster for a permit.
         if view.admit == "ask":
             return _decide_probe(gate, call, caller, now)
-        # 7. Shedding and limit. An inner call passes.
+        # 7. Shedding and its limit can reject the call. An inner call passes, because it uses the
+        # slot of its outer call.
         if call.cohort is SHARED_SLOT and view.shed_share is not None:
             return state.ticket
         if view.limit is not None:
@@ -90,7 +114,7 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
         elif view.shed_share is not None:
             if view.shed_share < 1 and shared.random() >= view.shed_share:
                 raise _shed(gate, now)
-        # 8. Ramp, only without shedding.
+        # 8. A ramp rejects calls at random. It does not apply during shedding.
         elif (share := view.admitted_share(now)) < 1 and shared.random() >= share:
             raise _reject(gate, view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
         # 9. Admit.
@@ -100,7 +124,7 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
 def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
     """Returns until when a call waits for a view, or minus infinity if it does not wait.
 
-    A circuit that the cluster does not have is registered here. If the wait ends without a view, a
+    This also asks the cluster to register a missing circuit. If the wait ends without a view, a
     heard mode takes effect.
     """
     shared, state, registration = gate.shared, gate.state, gate.registration
@@ -111,6 +135,8 @@ def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
     if (asked_at := registration.asked_at) is None:
         return -inf
     has_mode = state.heard and now < state.heard.mode_until
+    # Waiting is useless if no node can be reached. It is also useless if a heard mode is known and
+    # all nodes have been asked for a view.
     if not (shared.nodes.down or (has_mode and registration.tried.issuperset(shared.nodes.all()))):
         search_at = shared.on_wait(min(caller.until - caller.began, caller.view_seconds), now)
         if now < (until := min(caller.until, asked_at + caller.view_seconds)):
@@ -138,8 +164,13 @@ def _decide_probe(gate: Gate, call: Running, caller: Caller, now: float) -> Tick
 def _decide_offline(
     gate: Gate, breaker: OfflineBreaker, call: Running, caller: Caller, now: float
 ) -> Ticket | float:
-    """Decides by the offline breaker, or as the setting `on_unreachable` says."""
+    """Decides about a call while the cluster does not.
+
+    The setting `on_unreachable` can allow or reject all calls. By default, the offline breaker
+    decides.
+    """
     shared, state = gate.shared, gate.state
+    # If only the requests for permits get no answer, the circuit keeps sending them.
     if max(state.unanswered_at, gate.permits.ask_at) <= now < state.offline_at:
         shared.work_queue.acquire(gate.key)  # The call does not wait for the answer.
     if (choice := state.offline_choice()) == "reject":
@@ -169,8 +200,10 @@ def _without_probe_slot(
 ) -> Ticket | float:
     """Decides about a call of a half-open circuit that cannot be a probe now.
 
-    A sibling waits until `until` at most, or passes when it is overdue. Other calls are rejected,
-    with a time to retry of at least `wait`.
+    A sibling waits until the time `until` at most, and can be admitted when it is overdue. Other
+    calls are rejected with `reason`, and are told to try again after at least `wait` seconds.
+
+    The tickets `UNCOUNTED` and `OVERDUE` admit a call whose outcome counts only in the totals.
     """
     if probes.admits_all():
         return UNCOUNTED
@@ -186,10 +219,15 @@ def _without_probe_slot(
 
 
 def _advise(gate: Gate, now: float) -> float:
+    """Returns the seconds to retry after the open period.
+
+    They grow while callers keep returning.
+    """
     return gate.state.advice.give(gate.shared.random(), now)
 
 
 def _shed(gate: Gate, now: float) -> Rejected:
+    """Rejects a call by shedding. Each such call gets its own time to retry, one after another."""
     view = gate.state.view
     wait = gate.backlog.add(view, gate.shared.random(), now)
     return _reject(gate, view.state, view.shed_failure, wait or _RETRY_SOON, now, "shedding")
@@ -198,12 +236,16 @@ def _shed(gate: Gate, now: float) -> Rejected:
 def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
     """Counts a rejection, and returns its exception.
 
-    `wait` is the seconds to retry. `cause` is empty if the state is the cause. While the offline
-    breaker decides for a client with a cluster, the cause becomes "offline" or "suspended".
+    `wait` is the seconds after which the caller should try again. `cause` says why the call is
+    rejected, and is empty if the reason is simply that the circuit is open or half-open. While the
+    offline breaker decides, the cause becomes "offline" or "suspended". That does not apply to a
+    standalone client, which is one that was set up without a cluster.
     """
     gate.recorder.count_rejection(now)
     gate.readiness.on_rejection(wait, gate.watched, now)
     if cause not in ("forced", "ramp", "shedding"):
+        # `own_breaker` simulates a breaker that sees only this client's calls. It counts this call
+        # as one that would have failed.
         gate.state.own_breaker.add(1, False, gate.state.view.offline, now)
     if gate.state.breaker and not gate.shared.standalone:
         cause = "suspended" if gate.state.suspended else "offline"

@@ -1,13 +1,14 @@
 """Groups the failures of one report item by their facts.
 
-The *facts* of a failure are what the client has read from its error, such as the status, the
-provider's code or the SQLSTATE. By them, the cluster tells a wrong request, such as a declined
-card, from an outage. The *class* of a failure is the name by which the policy's rules know it, such
-as `timeout` or `CardError`.
+The *facts* of a failure are what the client has read from its error, such as the HTTP status, the
+provider's code or a database's SQLSTATE. The cluster uses the facts to tell a wrong request, such
+as a declined card, from an outage. The *class* of a failure is the name by which the policy's rules
+know it, such as `timeout` or `CardError`.
 
-An *item* is one entry of a report, and can sum up thousands of failures. So failures with the same
-class and facts share one entry. For example, three declined cards give one entry with the class
-`CardError`, the status 402 and the count 3. An item has at most 16 entries.
+The client sends outcomes to the cluster in reports. An *item* is the part of a report that sums up
+calls of one circuit, and can stand for thousands of failures. So failures with the same class and
+the same facts share one *entry* of the item. For example, three declined cards give one entry with
+the class `CardError`, the status 402 and the count 3. An item has at most 16 entries.
 
 See "Facts" in docs/internals/protocol.md.
 """
@@ -19,8 +20,10 @@ from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import MAX_FACTS_BYTES, NO_FACTS, TIMED_OUT, Facts, Failure
 
 _MAX_ENTRIES = 16
+# The largest count or duration that an entry states.
 _MAX_NUMBER = 1_000_000_000
-# These facts tell the cluster no more than the class does, so they get no entry.
+# A failure with no facts, or with only the fact that the network has failed, gets no entry. The
+# cluster judges it by its class.
 _SILENT = (NO_FACTS, Facts(network=True))
 
 
@@ -33,7 +36,7 @@ class _Entry(NamedTuple):
     duration: float
 
     def repeats_the_class(self) -> bool:
-        """Whether the facts say only what the class says, as the status 503 of the class `503`."""
+        """Whether the facts add nothing to the class, such as the status 503 to the class "503"."""
         if self.error_class == str(self.facts.status):
             return self.facts == Facts(self.facts.status)
         return self.facts == (TIMED_OUT if self.error_class == TIMEOUT else Facts(codes=(self.error_class,)))
@@ -49,13 +52,15 @@ class _Entry(NamedTuple):
 
 
 class FactList:
-    """The failures of an item that have facts, grouped by those. The newest group comes last."""
+    """The entries of one item. The entry of the newest failure comes last."""
 
     def __init__(self, room: int = _MAX_ENTRIES) -> None:
+        """`room` is the most entries. The bytes that their facts may take are in proportion."""
         self._room, self._free_bytes = room, MAX_FACTS_BYTES * room // _MAX_ENTRIES
         self._entries: dict[object, _Entry] = {}
 
     def has_room_for(self, failure: Failure) -> bool:
+        """Whether the failure needs no entry, has one already, or can get a new one."""
         facts = failure.facts
         return facts in _SILENT or (failure.error_class, facts.key()) in self._entries or self._fits(facts)
 
@@ -80,8 +85,9 @@ class FactList:
     def to_json(self, with_load: bool) -> list[Json]:
         """Returns the entries for a report.
 
-        `with_load` says that the circuit is adaptive. The cluster then wants the durations, and so
-        also the entries that only repeat their class.
+        An entry whose facts add nothing to its class is usually left out. `with_load` says that the
+        circuit is adaptive. The cluster then needs to know how long the failed calls ran, so all
+        entries are sent, each with its duration.
         """
         entries = self._entries.values()
         return [entry.to_json(with_load) for entry in entries if with_load or not entry.repeats_the_class()]

@@ -1,38 +1,66 @@
 """The gate: all that one process knows about one circuit.
 
 `Gate` joins the parts of this package. Calls tell it how they have ended. The client's background
-threads, called the session here, tell it what the nodes say. For example, `on_view` gets the news
-that the circuit is open. It replaces the view, closes the fast path, and wakes the waiting calls,
-which `decide` then rejects.
+threads tell it what the nodes of the cluster say. For example, `on_view` gets the news that the
+circuit is open. It stores the new view and wakes the waiting calls, which the function `decide`
+then rejects.
 
-While a circuit is healthy, calls take a *fast path*: they use the ticket in `fast` without asking
-`decide`. An outcome that changes no decision is counted *quietly*, with little work. A *streak*
-does the same for the calls after a failure.
+Most calls change no decision, so the gate has three shortcuts for them:
+
+- The *fast path* admits a call. While the circuit admits all calls, each takes the ticket in
+  `fast`, and skips the checks of `decide`.
+- A success is counted *quietly* if it needs no report at once. That only increments a counter.
+- After a failure, a *streak* stores the following successes and equal failures as one byte each.
+  Those outcomes are counted quietly too.
+
+All other outcomes take the *general path* in `end`, which updates all counts and can cause a
+report.
 
 Terms:
 
-- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
-  them.
-- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
-  the generation that has admitted it, and only calls of the current one can change the state.
-- A *ticket* is the record of an admission, with which the end of the call is counted.
+- A *view* is the cluster's message about one circuit. It tells the client whether to admit calls,
+  and when to report their outcomes.
+- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
+  keeps the generation in which it was admitted. Only calls of the current generation can change the
+  state.
+- A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
+  call's outcome.
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
   cluster's permission for one probe.
 - A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make the
-  program cancel the probe, so it may wait for the probe instead.
-- A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-  enough to open the circuit.
-- The *offline breaker* is a circuit breaker in this process. It decides while the cluster cannot,
-  and during a suspension, in which the cluster stops this client alone.
-- A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node without a
-  quorum, which is a node that is cut off from the majority.
-- A *sampled* call is one of a random share that the client reports at once. In a large fleet, only
-  these count for the rule about consecutive failures.
-- `Sync` is the request with which a client reports, registers circuits, asks for permits and reads
-  views.
+  program cancel the probe, so a sibling may have to wait for the probe instead. A sibling that has
+  waited for 30 s, or for a quarter of its time, is *overdue*. Up to eight overdue siblings of a
+  probe are admitted without a permit.
+- A *hold* begins when this client alone has had enough failures in a row to open the circuit. New
+  calls then wait until the cluster has answered the report of these failures.
+- The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls while
+  the cluster cannot. It also decides during a *suspension*, which is the cluster's order that this
+  client alone rejects its calls, because only they fail.
+- A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
+  *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
+  without a quorum, and can be out of date. The client obeys it only if it finds no node with a
+  quorum.
+- A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
+  cannot report every call at once, so the cluster counts its consecutive failures only among the
+  sampled calls.
+- `Sync` is the request with which a client reports outcomes, registers circuits, asks for permits
+  and reads views.
+- A *grant* is the cluster's yes to a request for a permit. It is the ticket for one call.
+- A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
+  calls.
+- A *stall* is a time in which the process did not run, as in a long garbage collection.
+- A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
+  create it there.
+- A client is *offline* when it has had no working cluster for some time, by default 3 s. A single
+  circuit is also offline when its requests for permits have had no answer for that time.
+- A *tag* identifies the content of a view. The client sends the tag that it has, and the node
+  leaves out the view if it has not changed. An empty tag always gets the view.
+- A *stream* is a lasting connection on which a node sends each changed view at once.
+- A *revision* is a position in the cluster's log of events. Of two views, the one with the higher
+  revision is newer.
 
-`is_probing`, `end`, `fail_quietly` and `succeed` take the lock of the client. `delays_siblings`
-needs no lock. The other methods need it held.
+`is_probing`, `end`, `fail_quietly` and `succeed` take the client's lock. `delays_siblings` needs no
+lock. The other methods must be called with the lock held.
 """
 
 import os
@@ -55,35 +83,42 @@ from .ticket import Running, Ticket
 from .timers import Timers
 from .view import Reporting, View, offline_view
 
-# The pause between requests for a permit while the circuit is offline for lack of answers.
+# The seconds between requests for a permit, once the circuit is offline because such requests get
+# no answer.
 _UNANSWERED_PAUSE = 1
 
 
 class Gate:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
+        """`name` names the circuit. `declared` is the program's registration, with the policy."""
         self.shared, self.name, self.key = shared, name, key_of(name)
         self.registration = Registration(shared, name, declared)
+        # Until the first view comes, the circuit has only the rules of its declared policy.
         own = offline_view(self.registration.policy, {}, shared.standalone)
         self.state = State(shared, name, View(own, shared.now()))
         self.recorder = Recorder(shared, self.key, self.state, self.registration)
         self.load = self.recorder.load
         self.permits = Permits(shared, self.key, self.recorder)
         self.timers = Timers(shared, self.key, self.recorder)
-        # Whether the session keeps the view current, or the client has no cluster and needs no
-        # view.
+        # Whether the view stays current without calls, because a background thread fetches it. A
+        # standalone client has no cluster and needs no view, so this is always true for it.
         self.watched = shared.standalone
-        # The ticket of all calls while `decide` would admit each one. `refresh` keeps it current.
+        # The ticket of the fast path, or None while calls must ask `decide`. `refresh` sets it.
         self.fast: Ticket | None = None
         # The functions that wake the calls which wait for a decision.
         self.waiters: set[Callable[[], None]] = set()
+        # What the log has said about this circuit's rejections.
         self.rejections = Rejections(str(self))
+        # Spreads the times to retry of the calls that an adaptive circuit rejects.
         self.backlog = Backlog()
+        # Tells consumers of queues when to try their next call.
         self.readiness = Readiness(shared, self.state, self.registration)
 
     def __str__(self) -> str:
         return " / ".join(self.name.values())
 
     def delays_siblings(self) -> bool:
+        """Whether the siblings of a running probe, or of the next one, must wait for it."""
         return (self.state.breaker or self.state).probes.delays_siblings()
 
     def is_probing(self) -> bool:
@@ -110,9 +145,11 @@ class Gate:
         self.end(call, "successes", None, draw)
 
     def fail_quietly(self, ticket: Ticket, began: float, failure: Failure, draw: float) -> bool:
-        """Adds a failure to the streak if it changes no decision. Returns whether it did.
+        """Adds a failure to the streak if it changes no decision.
 
-        The call must have no timer, that is, no limit after which it is slow or fails.
+        Returns whether it did. Use this only for a call that `Timers` does not watch for becoming
+        slow or timing out. `began` is the time of the call's admission. `draw` is the random number
+        that decides whether the call is sampled.
         """
         shared, stalls = self.shared, self.shared.stalls
         if shared.pid != os.getpid():
@@ -132,14 +169,16 @@ class Gate:
     def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:
         """Counts the end of a call, unless the call has been counted already.
 
-        `draw` is a random number from 0 to 1, and decides whether the call is sampled. The quiet
-        paths decline a sampled call, and pass their draw on to this method. With a second draw, a
-        share of 0.1 would sample only 0.01 of the calls.
+        `draw` is a random number from 0 to 1. The call is sampled if `draw` is below the fraction
+        of calls that the cluster wants. A caller that has tried to count the call quietly must pass
+        the same `draw` that it used there. With a new number, a call would have to be chosen twice,
+        and a fraction of 0.1 would sample only 0.1 * 0.1 = 0.01 of the calls.
         """
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
         if failure and not (call.timed or call.counted or call.slot_owner):
-            # Only the general path knows the waits of a call, and the stalls of its event loop.
+            # A timeout is ignored if the call has lost much time by waiting for admission, or by a
+            # stall of its event loop. Only the general path checks that.
             excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
             if not excusable and self.fail_quietly(call.ticket, call.began, failure, draw):
                 call.counted = kind
@@ -148,7 +187,7 @@ class Gate:
             now = self.shared.wake_time()
             self.recorder.settle(now)
             if failure:
-                call.fail_at = inf  # Its own failure says more.
+                call.fail_at = inf  # The call's own error says more than a timeout would.
             if not call.counted:
                 self.timers.check(call, now)
             if not call.counted:
@@ -163,7 +202,11 @@ class Gate:
         self.shared.log_rejections()
 
     def check(self, now: float) -> float:
-        """Does what has become due without a call. Returns when to check again."""
+        """Does the work that time alone causes, and returns when to call this method again.
+
+        It counts running calls that have become slow or timed out, gives back an unused permit, and
+        asks for a report that is due.
+        """
         self.recorder.settle(now)
         self.timers.check_all(now)
         if now >= self.permits.return_at:
@@ -172,7 +215,7 @@ class Gate:
         return min(self.timers.next_at, self.permits.return_at, self.recorder.check(now))
 
     def refresh(self, now: float) -> None:
-        """Opens or closes the fast path."""
+        """Turns the fast path and quiet counting on if all calls are admitted, and else off."""
         shared, state = self.shared, self.state
         breaker, view = state.offline_breaker(now), state.view
         if breaker:
@@ -188,6 +231,7 @@ class Gate:
             self._note_end_of_rejections(breaker, now)
 
     def _note_end_of_rejections(self, breaker: OfflineBreaker | None, now: float) -> None:
+        """Tells the log if the circuit, which has rejected calls, admits all of them again."""
         view = self.state.view
         if breaker:
             choice = self.state.offline_choice()
@@ -195,7 +239,7 @@ class Gate:
         else:
             is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
             admits_all = view.admit == "all" and not (is_limited or self.state.hold)
-            if now < view.ramp_until:  # No view announces its end.
+            if now < view.ramp_until:  # No view announces the end of a ramp.
                 self.shared.work_queue.check(self.key, view.ramp_until)
         if admits_all:
             self.shared.rejection_log.note(self.rejections, None, now)
@@ -207,17 +251,22 @@ class Gate:
             wake()
         self.readiness.on_change()
 
-    # News from the session
+    # News from the background threads
 
     def wanted(self) -> Json:
-        """The entry of `circuits` in a Sync."""
+        """Returns what a Sync says about this circuit: its name, tag and registration."""
         wanted = self.registration.wanted(self.state.view)
+        # Two things wait for the next view, even an unchanged one: a heard mode, which that view
+        # replaces, and the report of the calls that ran while the client was offline.
         if self.state.heard or self.recorder.offline_calls.has_news():
             wanted["tag"] = ""  # Both wait for a view, also for one that has not changed.
         return wanted
 
     def on_reported(self, permit: str = "") -> None:
-        """Handles the answer to a report. `permit` is set if the report had that probe."""
+        """Handles the cluster's answer to a report.
+
+        If the report had the outcome of a probe, `permit` is the id of that probe's permit.
+        """
         if permit:
             self.state.probes.on_answer(permit, now := self.shared.now())
             if self.state.probes.siblings_wait:
@@ -233,13 +282,15 @@ class Gate:
         self.changed()
 
     def on_view(self, message: Json, streamed: bool) -> None:
-        """Applies a view, unless a newer one is known. `streamed`: a stream has sent it."""
+        """Applies a view, unless a newer one is known. `streamed`: it came on a stream."""
         shared, state, now = self.shared, self.state, self.shared.now()
         self.recorder.settle(now)
         view = View(message, now)
         if view.missing:
             own = offline_view(self.registration.policy, message.get("offline", {}))
             view = View(message | own, now)
+        # Only a stream can ask for the next success to be reported at once. So while a stream
+        # supplies the rules for reports, the answer to a Sync does not replace them.
         if "report" in message and (streamed or not state.streamed):
             state.report, state.streamed = Reporting(message["report"]), streamed
             self.recorder.report_next_success |= state.report.next_success
@@ -249,7 +300,8 @@ class Gate:
                 self.recorder.begin_generation()
                 self.permits.give_back(now)
             if renewed or view.mode_until:
-                # Otherwise all clients of a large fleet would ask for a permit at once.
+                # Wait for a random time before the first request for a permit. Otherwise all
+                # clients of a large fleet would ask at once.
                 self.permits.ask_at = now + shared.random() * shared.extra_time
             self.registration.on_view(view, bool(message.get("unregistered")), now)
             self.load.follow(view.limit, now)
@@ -269,6 +321,7 @@ class Gate:
         self.changed()
 
     def _on_online(self) -> None:
+        """Asks for a report if the cluster must learn how the calls went while offline."""
         if self.recorder.offline_calls.on_online(self.state.view):
             self.shared.work_queue.hurry(self.key)
 
@@ -287,7 +340,11 @@ class Gate:
         self.changed()
 
     def on_no_answer(self, asked_at: float, pause: float) -> None:
-        """A request for a permit has been neither granted nor refused."""
+        """Handles a request for a permit that was neither granted nor refused.
+
+        The request began at `asked_at`, and the next one may follow after `pause`. If a half-open
+        circuit keeps getting no answers, it goes offline.
+        """
         state, now = self.state, self.shared.now()
         if state.view.admit == "ask" and state.unanswered_at == inf:
             state.unanswered_at = asked_at + self.shared.settings.unreachable_after
@@ -295,20 +352,23 @@ class Gate:
         self.changed()
 
     def set_offline_at(self, at: float) -> None:
-        """Sets the time from which the client decides alone. It is infinite while a node works."""
+        """Sets the time from which the client is offline. It is infinite while a node works."""
         if at != self.state.offline_at:
             self.state.offline_at = at
             self.state.streamed &= at == inf
             self.changed()
 
     def distrust_view(self) -> None:
-        """Makes calls wait for a new view."""
+        """Makes calls wait for a new view, because the known one can be out of date."""
         self.state.view.tag, self.state.streamed = "", False
         self.registration.ask(self.shared.now())
         self.changed()
 
     def on_new_cluster(self) -> None:
-        """Forgets what holds only in the old cluster, after a restore has replaced it."""
+        """Forgets the revisions and generations of a cluster that another one has replaced.
+
+        That happens when an operator restores a backup.
+        """
         self.recorder.settle(self.shared.now())
         self.recorder.outcomes.expire(inf)
         self.recorder.offline_calls.clear()

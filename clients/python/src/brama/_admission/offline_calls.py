@@ -48,10 +48,11 @@ class OfflineCalls:
         self.probed_at = self.failed_at = self.generation = None
 
     def on_online(self, view: View) -> bool:
-        """Handles the return of the cluster. Returns whether an item is due.
+        """Handles the return of the cluster.
 
-        It is due only if the view says open ("none") or half-open ("ask"), and no operator has
-        forced that with a mode. Otherwise the calls are forgotten.
+        Returns whether an item is due. `view` is the cluster's message about the circuit. The item
+        is due only if the view says open ("none") or half-open ("ask"), and no operator has forced
+        that with a mode. Otherwise the calls are forgotten.
         """
         if not self.has_news() or view.admit not in ("none", "ask") or view.mode_until:
             self.clear()

@@ -2,40 +2,49 @@
 
 A client does not report each call. It sums calls up in *items*, the entries of a report. For
 example, the calls F F S F F F S F (F is a failure, S a success) give 6 failures and 2 successes.
-The item also says that 2 failures lead, that 1 trails, and that the longest run has 3. So the
-cluster can count consecutive failures across items.
+The item also says that it begins with 2 failures (*leading*), that it ends with 1 (*trailing*), and
+that at most 3 came in a row (*longest*). With these numbers, the cluster can count consecutive
+failures across items.
 
-A new item begins for another generation, for a probe, and for a failure that another rule of the
-policy counts. At most 128 items wait. Outcomes that are too old to change the state, or that find
-no room, go to the item `old`, which has generation 0.
+A new item begins for another generation, for a probe, and for a failure that counts for another
+rule than the failure before it. At most 128 items wait. Outcomes that are too old to change the
+state, or that find no room, go to the item `old`. That item has generation 0.
 
 Some policies need more than the sums:
 
-- The *order* lists the runs of equal outcomes. Each is 4 times its length, plus 1 for failures or 2
-  for slow calls. So three successes and two failures are `[12, 9]`.
-- A slow call counts in `summary` when it becomes slow, and in `results` when it ends.
-- Failures are reported earlier than successes, which would distort a failure rate. So rates use
-  only an item's `sample`. A regular report fills it with all calls of the *period* since the last
-  regular report, and an early report leaves it empty.
+- A policy that looks at the last N calls needs their *order*. That is a list with one number for
+  each *run*, a sequence of equal outcomes. The number is 4 times the run's length, plus 1 for
+  failures or 2 for slow calls. So three successes and then two failures are `[4 * 3, 4 * 2 + 1]`,
+  which is `[12, 9]`.
+- A slow call counts twice. The item's `summary` counts it as slow when it becomes slow. The item's
+  `results` count it as a success or a failure when it ends.
+- A failure rate would be too high if it used every report, because failures are reported earlier
+  than successes. So the cluster computes rates only from an item's field `sample`. A regular report
+  fills that field with all calls since the last regular report, which are the *period*. An early
+  report leaves it empty. Despite its name, that field has nothing to do with the sampled calls that
+  are defined below.
 
 Terms:
 
-- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
-  the generation that has admitted it, and only calls of the current one can change the state.
+- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
+  keeps the generation in which it was admitted. Only calls of the current generation can change the
+  state.
 - The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
   only there, and changes no state.
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
   cluster's permission for one probe.
-- A *regular* report goes to the cluster about once a second. An *early* one goes at once, because
-  an outcome can change a decision.
+- A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
+  report goes at once, because an outcome can change a decision.
 - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
-  class, which ignores its failures or counts them separately.
+  class, which ignores its failures or counts them separately. All other failures count for the
+  policy's *general rule*.
 - The *facts* of a failure are what the client has read from its error, such as a status or a code.
-  By them, the cluster tells a wrong request, such as a 404, from an outage.
-- A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if it
-  never ends.
-- A *sampled* call is one of a random share that the client reports at once. In a large fleet, only
-  these count for the rule about consecutive failures.
+  The cluster uses them to tell a wrong request, such as a 404, from an outage.
+- A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`, even
+  if it never ends.
+- A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
+  cannot report every call at once, so the cluster counts its consecutive failures only among the
+  sampled calls.
 
 See "Items" in docs/internals/protocol.md.
 """
@@ -54,6 +63,7 @@ KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected
 MAX_ITEMS = 128
 _MAX_COUNT = 1_000_000_000
 _MAX_CLASSES = 16
+# A longer order is left out of the report. The cluster then estimates it.
 _MAX_RUNS = 256
 SUCCEEDED, FAILED = 0, 1
 _RUN_CODES = {"successes": SUCCEEDED, "failures": FAILED, "slow": 2}
@@ -61,13 +71,15 @@ _RUN = re.compile(b"\0+|\1+")
 
 
 class Tally:
-    """The summary, classes and order of a sequence of calls."""
+    """Sums up a sequence of calls: their counts, their failures by class, and their order."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
         self.classes: Counter[str] = Counter()
         self.order: list[int] = []
+        # Whether some calls were added without their order, so that no order can be reported.
         self.lacks_order = False
+        # The successes, failures and slow calls. Ignored and rejected calls are not among them.
         self.calls = 0
 
     def add(self, kind: Kind, count: int = 1, error_class: str = "") -> None:
@@ -88,9 +100,10 @@ class Tally:
             self._extend_order(code, count)
 
     def extend(self, calls: bytes, error_class: str, with_order: bool) -> None:
-        """Adds many calls at once. Each byte of `calls` is `SUCCEEDED` or `FAILED`.
+        """Adds many calls at once.
 
-        All failures have `error_class`. Without `with_order`, the tally gives up its order.
+        Each byte of `calls` is `SUCCEEDED` or `FAILED`. All failures have `error_class`. If
+        `with_order` is false, the order is not recorded, and this tally reports none.
         """
         counts, size, failures = self.counts, len(calls), calls.count(FAILED)
         runs = calls.split(b"\0")
@@ -128,6 +141,7 @@ class Tally:
             self.order.append(4 * count + code)
 
     def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
+        """Returns the fields of an item. `sample` has the calls for the field of that name."""
         summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
         fields: Json = {"summary": summary, "classes": self.classes}
         if sample:
@@ -145,20 +159,30 @@ class Tally:
 
 
 class Item:
-    """One entry of a report. `began` is the time of its first outcome."""
+    """One entry of a report.
+
+    `generation` is None if the calls were admitted before the cluster had told the client one.
+    `began` is the time of the first outcome. `permit` is set if the item has the outcome of a
+    probe.
+    """
 
     def __init__(self, generation: int | None = 0, began: float = inf, permit: str = "") -> None:
         self.generation, self.began, self.permit = generation, began, permit
+        # `summary` has all outcomes, but counts a slow call only as slow. `results` has the
+        # successes and failures, slow or not. `sampled` has only the sampled calls.
         self.summary, self.results, self.sampled = Tally(), Tally(), Tally()
         self.facts = FactList()
         self.has_slow = False
         # Whether the item takes no further outcome. A probe has an item of its own.
         self.complete = bool(permit)
+        # The last failure, whose reason the item reports.
         self.failure: Failure | None = None
-        # The class whose rule counts the failures, or "" for the rule of the circuit.
+        # The rule that counts this item's failures. It is a class, a range such as `5xx`, or "" for
+        # the general rule. It is None before the first failure.
         self.rule: str | None = None
 
     def add(self, kind: Kind, count: int = 1, failure: Failure | None = None, was_slow: bool = False) -> None:
+        """Counts outcomes. `was_slow` says that the call was counted as slow before it ended."""
         error_class = failure.error_class if failure else ""
         if not was_slow:
             self.summary.add(kind, count, error_class)
@@ -168,6 +192,10 @@ class Item:
         self.failure = failure or self.failure
 
     def to_json(self, report: Reporting, period: "Item | None") -> Json:
+        """Returns the item as a report has it.
+
+        `report` says which fields the cluster wants. `period` has the calls for `sample`.
+        """
         item = self.summary.to_json(period.summary if period else None, report.order)
         if self.has_slow or (period and period.has_slow):
             item["results"] = self.results.to_json(period.results if period else None, report.order)
@@ -191,7 +219,8 @@ class Outcomes:
         self.items: list[Item] = []
         # The calls of the current generation since the last regular report.
         self.period = Item()
-        # The outcomes that count in the totals only. This item does not grow during an outage.
+        # The outcomes that count in the totals only. It holds only sums, so it needs no more memory
+        # however long the cluster is unreachable.
         self.old = Item()
 
     def is_empty(self) -> bool:
@@ -201,6 +230,7 @@ class Outcomes:
         self, generation: int | None, permit: str, failure: Failure | None, rule: str, now: float
     ) -> Item:
         """The item that takes the next outcome. If too many items wait, that is `old`."""
+        # When half of the items are used, failures of different rules share an item.
         is_crowded = len(self.items) >= MAX_ITEMS // 2
         if self.items and not permit:
             last = self.items[-1]
@@ -215,15 +245,15 @@ class Outcomes:
         return self.items[-1]
 
     def expire(self, before: float) -> None:
-        """Moves the items that began before this time to `old`.
+        """Moves the outcomes of the items that began before this time to `old`.
 
-        The items of probes stay, because only the node knows whether their permits still count.
+        The items of probes stay, because only the cluster knows whether their permits still count.
         """
         if self.period.began < before:
             self.period = Item()
         for item in [item for item in self.items if item.began < before and not item.permit]:
             self.items.remove(item)
-            # The totals tell wrong requests from other failures by their classes and facts.
+            # Classes and facts are kept, so that the totals can tell wrong requests from failures.
             self.old.summary.add_totals(item.summary)
             self.old.results.add_totals(item.results)
             self.old.facts.extend(item.facts)
@@ -231,7 +261,12 @@ class Outcomes:
             self.old.failure = item.failure or self.old.failure
 
     def take(self, report: Reporting, generation: int | None, regular: bool) -> list[tuple[float, Json]]:
-        """Removes all items. Each comes with the time of its first outcome."""
+        """Removes all items, and returns each with the time of its first outcome.
+
+        `generation` is the current one, and `regular` says whether the report is a regular one. If
+        the policy has a rate, a regular report puts the period into the last item of that
+        generation.
+        """
         items, self.items = self.items, []
         if self.old.summary.counts or self.old.has_slow:
             items.insert(0, self.old)

@@ -5,26 +5,33 @@ starts three calls of the circuit together, and cancels all when one fails. The 
 probe, the other two are rejected, and so the program cancels the probe. That repeats with each
 probe, and the circuit never closes.
 
-A call that begins before a probe is 100 ms old is its *sibling*. The cure is that siblings wait for
-the probe instead of being rejected. But a busy process always rejects some sibling, and other
-programs want their rejections at once. So siblings wait only after evidence:
+A call that begins before a probe is 100 ms old is a *sibling* of that probe. The cure is that
+siblings wait for the probe's end instead of being rejected. But most programs do not cancel a
+probe, and want their rejections at once. So siblings wait only after the client has seen evidence
+of the problem. There are two kinds:
 
-- A probe is cancelled within 250 ms of the rejection of a sibling. The client *blames* that
-  rejection, and siblings wait from then on. A rejection that a fallback has answered is not blamed,
-  because its caller has seen no error.
-- A probe is cancelled after such a rejection, but without blame. That is a *late round*. Probes
-  that run at the same time are one round. After three rounds, the siblings of one probe wait as a
-  *trial*. If that probe succeeds, siblings keep waiting.
+- Strong evidence: a probe is cancelled within 250 ms after the rejection of a sibling. The client
+  *blames* that rejection, and the siblings of later probes wait. A rejection is not blamed if the
+  program's fallback has answered it, because the caller has then seen no error.
+- Weak evidence: a sibling is rejected and the probe is cancelled, but no rejection is blamed. That
+  can be chance, because a busy process always rejects some sibling. It counts as one *late round*,
+  also if several probes ran at the same time. After three late rounds, the siblings of the next
+  probe wait as a *trial*. If that probe succeeds, the siblings of later probes wait too.
 
-A sibling that has waited too long is *overdue*. Eight of those pass beside each probe, because
-their rejection would still cancel it.
+A sibling that has waited for 30 s, or for a quarter of its time, is *overdue*. Rejecting it would
+still cancel the probe. So up to eight overdue siblings of each probe are admitted, and further ones
+keep waiting.
 
-A probe can also fail because it calls its own circuit from another thread, where the client cannot
-recognize that inner call and rejects it. After that, all calls pass while a probe runs.
+A probe can also make an *inner* call, which is a call of its own circuit. The client admits inner
+calls, but cannot always recognize them. It then rejects the inner call, and the probe fails with
+that rejection. Once that has happened, the client admits all calls while a probe runs.
 
-A probe of the cluster has a *permit*, the cluster's permission. A probe of the breaker that decides
-without the cluster has none. All methods but `delays_siblings` need the lock of the client. See
-"Probes" in docs/internals/protocol.md.
+Each admitted call has a record, its *ticket*. If the cluster has allowed a probe, the ticket has
+the id of that permission, the *permit*. While the cluster cannot decide, the *offline breaker* in
+this process admits probes, which have no permit.
+
+All methods but `delays_siblings` need the lock of the client. See "Probes" in
+docs/internals/protocol.md.
 """
 
 from dataclasses import dataclass
@@ -45,27 +52,31 @@ _MAX_OVERDUE = 8
 class _Probe:
     # Calls that begin before this time are siblings.
     siblings_until: float
+    # The id of the thread that runs the probe.
     thread: int
-    # The number under which a late cancellation counts in `LateRounds`.
+    # The number of the round in which the probe began. Probes with one number count as one late
+    # round.
     round: int
     # Whether a sibling was rejected.
     lost_a_sibling: bool
     # The time of the last rejection of a sibling whose caller has got an exception.
     raised_at: float
     ended: bool = False
+    # The overdue siblings that were admitted.
     passed_siblings: int = 0
 
 
 class Probes:
     def __init__(self, late_rounds: LateRounds, siblings_wait: bool = False) -> None:
-        # A probe stays here until it has ended, or with a permit until its report is answered.
+        # The known probes. One without a permit stays until it ends. One with a permit stays until
+        # the cluster has answered the report of its outcome.
         self.by_ticket: dict[Ticket, _Probe] = {}
         # When the cluster last answered the report of a probe.
         self.answered_at = -inf
         # Whether the siblings of all probes wait, after a blamed rejection or a successful trial.
         self.siblings_wait = siblings_wait
         self._late_rounds = late_rounds
-        # The one probe whose siblings wait because of late rounds.
+        # The ticket of the trial: the one probe whose siblings wait because of three late rounds.
         self._trial: Ticket | None = None
         # The times of the last rejection, and of the last one whose caller has got an exception.
         self._rejected_at = self._raised_at = -inf
@@ -73,7 +84,11 @@ class Probes:
         self._hides_calls = False
 
     def begin(self, ticket: Ticket, call: Running, caller: Caller, now: float) -> Ticket:
-        """Remembers an admitted call if it is a probe. Returns its ticket."""
+        """Remembers an admitted call if it is a probe.
+
+        Returns its ticket. `call` has the state of the call, and `caller` says when it asked for
+        admission. Calls that were rejected since then count as its siblings too.
+        """
         if ticket.probe:
             if self._late_rounds.are_enough():
                 self._late_rounds.reset()
@@ -100,11 +115,14 @@ class Probes:
         return self.siblings_wait or self._trial in self.by_ticket or self._late_rounds.are_enough()
 
     def delays(self, caller: Caller) -> bool:
-        """Whether a call waits for a probe. It must not block the thread that the probe needs."""
+        """Whether a call is a sibling that must wait for a probe.
+
+        It does not wait if that would block the thread in which the probe runs.
+        """
         return any(probe.ended or probe.thread != caller.blocks for probe in self._awaited_by(caller))
 
     def passes_overdue(self, caller: Caller) -> bool:
-        """Whether an overdue sibling passes. If so, it is counted."""
+        """Whether an overdue sibling is admitted. If so, it counts as one of its probe's eight."""
         for probe in self._awaited_by(caller):
             if not probe.ended and probe.passed_siblings < _MAX_OVERDUE:
                 probe.passed_siblings += 1
@@ -112,6 +130,7 @@ class Probes:
         return False
 
     def _awaited_by(self, caller: Caller) -> list[_Probe]:
+        """The probes of which this call is a sibling, and whose siblings must wait."""
         return [
             probe
             for ticket, probe in self.by_ticket.items()
@@ -119,7 +138,11 @@ class Probes:
         ]
 
     def on_rejection(self, call: Running, now: float) -> None:
-        """Notes a rejected call. One that has waited for a probe is no evidence."""
+        """Notes a rejected call, as possible evidence for the cancellation of a probe.
+
+        A call that has waited for a probe is no evidence. Its caller's deadline ends at about this
+        time, and can cancel the probe by itself.
+        """
         if call.waited_for_probe:
             return
         call.probes = self
@@ -130,14 +153,18 @@ class Probes:
             self.on_raised(call)
 
     def on_raised(self, call: Running) -> None:
-        """The caller of a rejected call gets an exception, which can cancel its task group."""
+        """Notes that the caller of a rejected call gets an exception, which can cancel a probe."""
         self._raised_at = max(self._raised_at, call.rejected_at)
         for probe in self.by_ticket.values():
             if call.began < probe.siblings_until:
                 probe.raised_at = max(probe.raised_at, call.rejected_at)
 
     def on_end(self, call: Running, now: float) -> None:
-        """Draws the conclusion from the end of a probe: blame, a late round, or a new count."""
+        """Draws the conclusion from the end of a probe.
+
+        A cancelled probe can blame a rejection, or count as a late round. A probe that has
+        succeeded or failed sets the count of late rounds to zero.
+        """
         if not (probe := self.by_ticket.get(call.ticket)):
             return
         probe.ended = True

@@ -1,38 +1,59 @@
 """Counts the calls of one circuit, and says when to report them.
 
-A report for each call would overload the cluster, and a report each second would open a circuit
-late. So most outcomes wait for a *regular* report, about once a second. An outcome that can change
-a decision causes an *early* report. For example, 100 successes cause no request. The failure after
-them is reported at once, together with them. So is the next success, because it ends the
-consecutive failures.
+A report to the cluster for each call would overload it. With only one report a second, a circuit
+would open late. So most outcomes wait for a *regular* report, which goes about once a second. An
+outcome that can change a decision causes an *early* report, which goes at once.
+
+For example, 100 successes cause no early report. The failure after them is reported at once,
+together with those that still wait. The next success is also reported at once, because it resets
+the cluster's count of consecutive failures.
 
 The recorder also acts on this client's own failures: it begins a hold, and opens and closes the
 offline breaker.
 
-Most calls change no decision, so there are two *fast paths* for them. A *quiet* success only
-increments a counter. After a failure, a *streak* stores one byte for each call. `settle` moves both
-into items. They work only while the circuit is *steady*, which means that it admits all calls.
+Most calls change no decision, so the recorder has two cheap ways to count them, the *fast paths*. A
+*quiet* success only increments a counter. After a failure, a *streak* stores one byte for each
+following call. `settle` later moves the calls of both into items. The fast paths work only while
+the circuit is *steady*, which means that it admits all calls.
 
 Terms:
 
-- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
-  them.
-- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
-  the generation that has admitted it, and only calls of the current one can change the state.
-- A *ticket* is the record of an admission, with which the end of the call is counted.
+- A *view* is the cluster's message about one circuit. It tells the client whether to admit calls,
+  and when to report their outcomes.
+- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
+  keeps the generation in which it was admitted. Only calls of the current generation can change the
+  state.
+- A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
+  call's outcome.
 - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
   generation.
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
   cluster's permission for one probe.
-- A *run* is a sequence of consecutive failures of this client that one rule of the policy counts.
-- A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-  enough to open the circuit.
-- A *sampled* call is one of a random share that the client reports at once. In a large fleet, only
-  these count for the rule about consecutive failures.
-- The *offline breaker* is a circuit breaker in this process. It decides while the cluster cannot,
-  and during a suspension, in which the cluster stops this client alone.
-- The *own breaker* is a model that says when a breaker of this process alone would probe.
+- A *run* is a sequence of consecutive failures of this client. If the policy counts some kind of
+  failure separately, that kind has a run of its own.
+- A *hold* begins when this client alone has had enough failures in a row to open the circuit. New
+  calls then wait until the cluster has answered the report of these failures.
+- A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
+  cannot report every call at once, so the cluster counts its consecutive failures only among the
+  sampled calls.
+- The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls while
+  the cluster cannot. It also decides during a *suspension*, which is the cluster's order that this
+  client alone rejects its calls, because only they fail.
+- The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none. It
+  says how soon the offline breaker probes again, after an *inherited* opening. That is one which
+  the offline breaker's own count of failures has not caused.
 - A *stall* is a time in which the process did not run, as in a long garbage collection.
+- The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
+  class, which ignores its failures or counts them separately. All other failures count for the
+  policy's *general rule*.
+- The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
+  only there, and changes no state.
+- A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`, even
+  if it never ends.
+- A *pause* is a stall of 3 s or more. After one, connections can be broken, and what the client
+  knows about its circuits can be out of date.
+- A client is *alone* if it has no cluster to report to. Either the program has closed it, or it is
+  *standalone*, which means that it was set up without a cluster.
 
 All methods need the lock of the client. See "When to report" in docs/internals/protocol.md.
 """
@@ -54,14 +75,18 @@ from .ticket import UNCOUNTED, Running, Ticket
 
 # The least seconds between two reports that this client's own failure rate causes.
 _RATE_REPORT_GAP = 0.1
+# The most calls that one streak stores.
 _MAX_STREAK = 4096
 
 
 class Recorder:
     def __init__(self, shared: Shared, key: Key, state: State, registration: Registration) -> None:
         self.outcomes = Outcomes()
+        # The running calls and their durations, which the cluster needs for an adaptive circuit.
         self.load = Load(shared)
+        # What the calls have shown while the cluster was unreachable.
         self.offline_calls = OfflineCalls()
+        # Whether the next success causes an early report.
         self.report_next_success = False
         self._shared, self._key, self._state, self._registration = shared, key, state, registration
         # When a probe of the offline breaker last succeeded. Earlier failures are out of date.
@@ -69,22 +94,26 @@ class Recorder:
         # This grows with each success, so that a call can tell whether another one has succeeded.
         self.success_mark = 0
         # The recent calls of the current generation. If they reach the failure rate that opens the
-        # circuit, the client owes the cluster a regular report.
+        # circuit, the next regular report is sent at once. That is the *rate report*. It must be a
+        # regular one, because the cluster computes rates only from those.
         self._window = Window()
         self._rate_report_at = -inf
         self._owes_rate_report = False
         # The ticket whose successes are quiet, or None. `allow_quiet` sets it.
         self._quiet: Ticket | None = None
+        # The quiet successes that are not in an item yet.
         self._successes = 0
-        # How many successes may be quiet before a report is due, and the share of sampled ones.
+        # `_room` is how many successes may be quiet before a report is due. `_share` is the
+        # fraction of the successes that are sampled.
         self._room = self._share = 0.0
-        # The fast path after a failure; see `begin_streak`.
+        # The current streak, or None.
         self.streak: Streak | None = None
 
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
         """Counts a success on a fast path, and returns whether it did.
 
-        `draw` is random, from 0 to 1. Below the share, the call is sampled and takes no fast path.
+        `draw` is random, from 0 to 1. If it is below `_share`, the call is sampled. It then needs a
+        report, and takes no fast path.
         """
         self.success_mark += 1
         if ticket is self._quiet and draw >= self._share and self._successes < self._room:
@@ -100,19 +129,23 @@ class Recorder:
         """Ends the streak, and decides whether the next successes can be quiet."""
         self._end_streak()
         state, rules = self._state, self._state.view.offline
+        # A success cannot be quiet if it ends a run, must be reported at once, or counts for the
+        # offline breaker's failure rate.
         matters = state.runs or self.report_next_success or (state.breaker and rules.rate)
         self._quiet = None
         if steady and not matters and not self._window.lacks_only_calls(rules):
             self._quiet = state.ticket
         self._share = min(state.report.share or 0.0, self._shared.max_share)
-        # Without room, a report is due already.
+        # The view can ask for a report after `every_calls` calls. The call that reaches this number
+        # must not be quiet. If the number is reached already, that report has been asked for.
         room = state.report.every_calls - self.outcomes.period.summary.calls
         self._room = room - 1 if room > 0 else inf
 
     def begin_streak(self, call: Running, failure: Failure) -> None:
         """Tries to begin a streak, after `count_end` has counted a failure of a steady circuit."""
         state, view, report = self._state, self._state.view, self._state.report
-        # That failure has asked for a report, unless the node only wants the next success.
+        # Usually this failure has asked for a report, which also carries the streak. But the view
+        # can ask for an early report of only the next success. A streak would hide that success.
         waits = self.report_next_success and not report.failures
         if call.ticket is not state.ticket or call.was_slow or view.offline.rate or waits:
             return
@@ -160,11 +193,12 @@ class Recorder:
             state.own_breaker.close()
 
     def old_before(self, now: float) -> float:
-        """Outcomes from before this time must not open the circuit."""
+        """Returns the time before which outcomes are too old to change the circuit's state."""
         interval = min(self._shared.report_interval(), self._state.report.every)
         return max(self._recovered_at, now - max(self._state.view.offline.window, 2 * interval))
 
     def begin_generation(self) -> None:
+        """Forgets the calls that count for a failure rate, because the generation has changed."""
         self.outcomes.period, self._window = Item(), Window()
 
     def count_rejection(self, now: float) -> None:
@@ -177,13 +211,15 @@ class Recorder:
             self._shared.work_queue.hurry(self._key)
 
     def return_permit(self, ticket: Ticket, now: float) -> None:
+        """Gives an unused permit back to the cluster, by reporting its probe as ignored."""
         self._record(ticket, "ignored", now)
 
     def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
         """Counts the end of a call.
 
-        A failure is ignored if the policy ignores its class. So is a timeout for which this process
-        is to blame, by a wait or a stall.
+        `kind` is its outcome, and `draw` is random, from 0 to 1. A failure is ignored if the policy
+        ignores its class. A timeout is also ignored if the call has lost much of its time in this
+        process, by waiting for admission or in a stall.
         """
         state, stalls = self._state, self._shared.stalls
         if call.began < stalls.resumed_at:  # The process was paused during the call.
@@ -206,13 +242,15 @@ class Recorder:
                 state.breaker.probe = None
             if not call.was_slow:
                 self._record(call.ticket, "ignored", now)
+        # A slow probe with a permit was reported when it became slow, so its end does not count.
         elif not (call.was_slow and call.ticket.permit):
             self._count_result(call, failure, draw, now)
 
     def class_of(self, failure: Failure) -> str:
-        """Returns the class of a failure, the name by which the policy's rules know it.
+        """Returns the class of a failure.
 
-        A rule for the error's type wins over the status or `timeout`, unless that is ignored.
+        If the policy has a rule for the name of the error's type, that name is the class. It
+        replaces a class such as `503` or `timeout`, unless the policy ignores that class.
         """
         view = self._state.view
         for name in () if view.rule_of(failure.error_class) in view.ignored else failure.types:
@@ -221,7 +259,7 @@ class Recorder:
         return failure.error_class
 
     def check(self, now: float) -> float:
-        """Sends the report that a rate asks for, if it is due. Returns when to check again."""
+        """Asks for the rate report if it is due. Returns when to check again."""
         if self._owes_rate_report and now >= self._rate_report_at:
             self._owes_rate_report, self._rate_report_at = False, now + _RATE_REPORT_GAP
             self._shared.work_queue.hurry(self._key, regular=True)
@@ -252,6 +290,8 @@ class Recorder:
                 self.offline_calls.probed_at = call.began
         if offline and not (failure or call.was_slow):
             self.offline_calls.on_successes(1)
+        # The rest applies only to ordinary calls of the current generation, and to those that were
+        # admitted without a view.
         if not (state.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
             return
         if report.failures if failure else self.report_next_success:
@@ -288,12 +328,16 @@ class Recorder:
         return self._state.view.rule_of(failure.error_class)
 
     def _limit(self, rule: str) -> float:
-        """The consecutive failures that open the breaker, or begin a hold."""
+        """The length at which the run of this rule opens the offline breaker, or begins a hold."""
         view = self._state.view
         return view.class_limits.get(rule, view.offline.failures if self._state.breaker else view.hold_after)
 
     def _extend_run(self, item: Item, failure: Failure, sampled: bool, now: float) -> None:
-        """Adds a failure to its run. A full run opens the offline breaker, or begins a hold."""
+        """Adds a failure to its run.
+
+        If the run is now long enough to open the circuit, this opens the offline breaker if that
+        decides, and otherwise begins a hold.
+        """
         state, settings = self._state, self._shared.settings
         view, breaker = state.view, state.breaker
         rule = item.rule = self._rule(failure)
@@ -308,7 +352,8 @@ class Recorder:
                 breaker.enter("open", failure.reason, now + view.offline.open)
         elif not (state.hold or view.only_mode):
             if now - run.began <= limit * state.report.burst:
-                # Failures that come this fast are no stray ones, so they all count as sampled.
+                # Failures that come this fast are no coincidence. So they all count as sampled, and
+                # the cluster sees the whole run.
                 item.sampled.add("failures", run.unsampled)
             self._shared.work_queue.hurry(self._key)
             if settings.on_unreachable == "allow":
@@ -318,6 +363,7 @@ class Recorder:
                 state.own_breaker.open(view.offline, now)
 
     def _end_offline_probe(self, breaker: OfflineBreaker, failure: Failure | None, now: float) -> None:
+        """Closes the offline breaker after its probe has succeeded, or else opens it again."""
         state, rules = self._state, self._state.view.offline
         if failure:
             until = state.own_breaker.retry_at(rules, now) if breaker.inherited else now + rules.open
@@ -339,7 +385,10 @@ class Recorder:
         """Adds an outcome to the item to which it belongs, and returns that item."""
         shared, outcomes, view = self._shared, self.outcomes, self._state.view
         generation = ticket.generation if ticket.cluster in ("", shared.cluster) else 0
-        # Otherwise late calls between current ones would use up the items.
+        # A call is late if an earlier generation has admitted it. Late calls share the item `old`.
+        # Otherwise each change between late and current calls would begin a new item, and only 128
+        # items can wait. That does not apply to probes with a permit, or to failures with a time to
+        # retry.
         late = generation is not None and generation < (view.generation or 1)
         if shared.alone or (late and not ticket.permit and not (failure and failure.retry_after_ms)):
             item = outcomes.old

@@ -4,9 +4,10 @@ In an outage, a process can reject thousands of calls a second, so a line for ea
 log. A circuit gets one line when its rejections begin, and one when they end. It gets at most one
 such pair in 10 s.
 
-All circuits of a client together get 20 lines in a *period* of 10 s. A circuit that gets a line is
-*named*, and the others are only *counted*. For example, if 50 circuits open at once, the log names
-20, and later says "30 more circuits reject calls".
+The *line budget* of a client is 20 lines in each *period* of 10 s, for all its circuits together. A
+circuit that gets a line is *named*. When the budget is used up, further circuits are only
+*counted*. For example, if 50 circuits open at once, the log names 20. At the end of the period, it
+says "30 more circuits reject calls".
 
 A log handler is code of the program, and must not run under the client's lock. So `note` and
 `check` only queue lines, and `write` logs them later.
@@ -21,9 +22,9 @@ from typing import Protocol
 
 from .._base.log import log
 
-# The seconds of a period, and the lines that name circuits in it.
+# The seconds of a period, and the line budget of each period.
 _PERIOD, _MAX_LINES = 10, 20
-# The least seconds until a change that must wait for its line is checked again.
+# A line that must wait is tried again after this many seconds at the earliest.
 _CHECK_GAP = 1
 
 
@@ -38,10 +39,12 @@ class Rejections:
     """The rejections of one circuit."""
 
     circuit: str
-    # The cause of the last one and its explanation. None while the circuit admits all calls.
+    # The cause of the last rejection, such as "open", and its explanation. None while the circuit
+    # admits all calls.
     cause: tuple[str, str] | None = None
-    # Whether the log says that calls are rejected, and whether it names the circuit or counts it.
+    # Whether the last thing that the log has said about the circuit is that it rejects calls.
     logged: bool = False
+    # Whether the circuit was named when its rejections began. Otherwise it was counted.
     named: bool = False
     # Until this time, new rejections of the circuit get no line.
     quiet_until: float = -inf
@@ -51,15 +54,21 @@ class RejectionLog:
     """`note` and `check` need the lock of the client. `write` must not have it."""
 
     def __init__(self, wake: Callable[[], None], writer: Mutex) -> None:
-        """Calls `wake` when `check` and `write` become due earlier. `write` holds `writer`."""
+        """Makes an empty log.
+
+        A background thread calls `check` and `write` at the time `due_at`. `wake` tells that thread
+        that this time has become earlier. `writer` is the lock that lets only one thread write.
+        """
         self.due_at = inf
         self._wake = wake
         self._lines: deque[tuple[int, str, tuple[object, ...]]] = deque()
         self._writer = writer
         # The circuits whose change is not in the log yet, as an ordered set.
         self._waiting: dict[Rejections, None] = {}
+        # The lines that are left in this period, and the end of the period.
         self._room, self._period_until = 0, -inf
-        # The changes that had no room for a line, by whether calls are rejected.
+        # How many circuits got no line in this period. The key True counts those that have begun to
+        # reject calls, and False those that admit calls again.
         self._counts = Counter[bool]()
 
     def note(self, rejections: Rejections, cause: tuple[str, str] | None, now: float) -> None:
@@ -78,7 +87,11 @@ class RejectionLog:
             self._update(rejections, now)
 
     def write(self) -> None:
-        """One thread at a time writes, so the lines keep their order and no other thread waits."""
+        """Logs the queued lines.
+
+        Only one thread writes at a time, so that the lines keep their order. Another thread does
+        not wait for it, and leaves its own lines to that thread.
+        """
         while self._lines and self._writer.acquire(blocking=False):
             try:
                 while self._lines:
@@ -92,6 +105,9 @@ class RejectionLog:
         self._begin_period(now)
         if (rejects := rejections.cause is not None) == rejections.logged:
             return
+        # A line waits in two cases. The circuit rejects calls again within 10 s. Or a named circuit
+        # admits calls again, and the budget is used up. Merely counting that circuit would leave
+        # "rejects calls" as its last line.
         if now < rejections.quiet_until or (not rejects and rejections.named and not self._room):
             self._waiting[rejections] = None
             self._check_at(max(rejections.quiet_until if rejects else self._period_until, now + _CHECK_GAP))

@@ -2,14 +2,14 @@
 
 Usually the cluster's view decides about calls. This module knows when something else does:
 
-- A *hold*: this client's own failures are enough to open the circuit, by default five in a row. New
-  calls wait for the cluster's answer to their report. Otherwise a busy process could send thousands
-  more in that time.
-- The *offline breaker*, a circuit breaker in this process. It decides after 3 s without a working
-  cluster, while the circuit is not registered, and if a hold gets no answer within 1 s. Both times
-  are defaults.
-- A *suspension*: the cluster has stopped this client alone, because only its calls fail. The
-  offline breaker then opens, and decides until one of its probes succeeds.
+- A *hold* begins when this client alone has had enough failures in a row to open the circuit, by
+  default five. New calls then wait until the cluster has answered the report of these failures.
+  Without the hold, a busy process could make thousands of further calls in that time.
+- The *offline breaker* is an ordinary circuit breaker in this process. It decides while the client
+  or the circuit is offline, and while the cluster does not have the circuit. It also takes over
+  from a hold whose report has had no answer, by default after 1 s.
+- A *suspension* is the cluster's order that this client alone rejects its calls, because only they
+  fail. The offline breaker then opens, and decides until one of its probes succeeds.
 
 A mode wins over all three. For example, an operator has forced the circuit open for ten minutes,
 and the cluster then fails. Calls are rejected until the mode ends, and only then does the offline
@@ -17,18 +17,34 @@ breaker decide.
 
 Terms:
 
-- A *view* is the cluster's message about one circuit: whether to admit calls, and when to report
-  them.
-- A *generation* is a number that rises with each change of the circuit's state. A call belongs to
-  the generation that has admitted it, and only calls of the current one can change the state.
-- A *revision* is a position in the cluster's log of events. The view with the higher one is newer.
-- A *ticket* is the record of an admission, with which the end of the call is counted.
+- A *view* is the cluster's message about one circuit. It tells the client whether to admit calls,
+  and when to report their outcomes.
+- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
+  keeps the generation in which it was admitted. Only calls of the current generation can change the
+  state.
+- A *revision* is a position in the cluster's log of events. Of two views, the one with the higher
+  revision is newer.
+- A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
+  call's outcome.
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
   cluster's permission for one probe.
-- A *mode* is an operator's order, such as `forced_open`. A *heard* mode comes from a node without a
-  quorum, which is a node that is cut off from the majority.
+- A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
+  *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
+  without a quorum, and can be out of date. The client obeys it only if it finds no node with a
+  quorum.
 - A *session* is the random id under which a client reports. The cluster tells clients apart by it.
-- The *own breaker* is a model that says when a breaker of this process alone would probe.
+- The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none. It
+  says how soon the offline breaker probes again, after an *inherited* opening. That is one which
+  the offline breaker's own count of failures has not caused.
+- A client is *offline* when it has had no working cluster for some time, by default 3 s. A single
+  circuit is also offline when its requests for permits have had no answer for that time.
+- A *stream* is a lasting connection on which a node sends each changed view at once.
+- *Advice* is the time to retry that a call gets if it is rejected after the open period has ended.
+  That time grows while callers keep returning.
+- A *tag* identifies the content of a view. The client sends the tag that it has, and the node
+  leaves out the view if it has not changed. An empty tag always gets the view.
+- A client is *alone* if it has no cluster to report to. Either the program has closed it, or it is
+  *standalone*, which means that it was set up without a cluster.
 
 All methods need the lock of the client.
 """
@@ -49,19 +65,21 @@ from .view import Reporting, View
 
 @dataclass(slots=True)
 class Run:
-    """Consecutive failures of this process that count for one rule."""
+    """Consecutive failures of this process that count for one rule of the policy."""
 
     began: float
     failures: int = 0
-    # How many of them were not among the random sample that a large fleet reports at once.
+    # How many of these failures the client has not chosen at random for a report at once. In a
+    # large fleet, the cluster counts only the chosen ones as consecutive.
     unsampled: int = 0
 
 
 @dataclass(slots=True)
 class Hold:
-    """Calls wait for the answer to a report. From `until` on, an open offline breaker decides."""
+    """A hold. If it still lasts at the time `until`, an open offline breaker takes over."""
 
     until: float
+    # The reason of the last failure, which rejections state.
     reason: str
     # Whether the failures have been sent, so that the next answer ends the hold.
     sent: bool = False
@@ -69,29 +87,34 @@ class Hold:
 
 class State:
     def __init__(self, shared: Shared, name: Json, view: View) -> None:
-        # `_trusted` is the last view from a node with a quorum. `view` decides: it is the same,
-        # unless a heard mode, or the heard end of a mode, applies.
+        # `_trusted` is the last view from a node with a quorum. `view` is the one that calls obey.
+        # The two are the same, unless the client obeys a heard mode or has heard that a mode was
+        # lifted. `view` is then a copy of `_trusted` with that change.
         self.view = self._trusted = view
-        # `heard` is a newer view from a node without a quorum. `_obeyed` is the heard view whose
-        # mode is in `view`.
+        # The newest view from a node without a quorum, if it is newer than `_trusted`.
         self.heard: View | None = None
+        # The heard view that the client obeys, or None.
         self._obeyed: View | None = None
         # When the cluster wants reports.
         self.report = Reporting({})
-        # Whether `report` comes from a stream.
+        # Whether `report` came on a stream. The answers to other requests then do not replace it.
         self.streamed = False
         # The ticket of the ordinary calls of the current generation.
         self.ticket = Ticket(None, "")
+        # Counts cancelled probes. It lasts across generations, while `probes` is made anew for
+        # each.
         self._late_rounds = LateRounds()
+        # The probes of this process in the current generation.
         self.probes = Probes(self._late_rounds)
         self.advice = Advice()
-        # From this time on, the client decides without the cluster.
+        # From this time on, the client is offline. It is infinite while a node works.
         self.offline_at = -inf if shared.alone else inf
         # When this circuit alone goes offline, because its requests for permits get no answer.
         self.unanswered_at = inf
         self.breaker: OfflineBreaker | None = None
         self.own_breaker = OwnBreaker()
-        # The consecutive failures by the name of their rule. "" is the policy's general rule.
+        # The consecutive failures for each rule of the policy. A rule for one kind of failure has a
+        # name such as `timeout` or `5xx`. The name "" stands for all other failures.
         self.runs: dict[str, Run] = {}
         self.hold: Hold | None = None
         self.suspended = False
@@ -100,16 +123,17 @@ class State:
         self._shared, self._name = shared, name
 
     def is_current(self, ticket: Ticket) -> bool:
+        """Whether the ticket is that of an ordinary call of the current generation."""
         current = self.ticket
         same = ticket.generation == current.generation and ticket.cluster == current.cluster
         return same and not ticket.permit
 
     def is_offline(self, now: float) -> bool:
-        """Whether neither the cluster nor a mode decides."""
+        """Whether the client or this circuit is offline, and no mode applies."""
         return (now >= self.offline_at or now >= self.unanswered_at) and now >= self.view.mode_until
 
     def offline_choice(self) -> str:
-        """What decides offline: "local" (the offline breaker), "allow" or "reject"."""
+        """What decides in place of the view: "local" (the offline breaker), "allow" or "reject"."""
         alone = self.suspended or self._shared.alone
         return "local" if alone else self._shared.settings.on_unreachable
 
@@ -122,6 +146,8 @@ class State:
         if not (lacks_view or self.is_offline(now) or self.suspended or (hold and now >= hold.until)):
             self.breaker = None
         elif not self.breaker:
+            # A new breaker begins open if a hold has begun, or if the last view says open ("none")
+            # or half-open ("ask") without a mode. Otherwise it begins closed.
             self.breaker = OfflineBreaker(self._on_offline_change, self._late_rounds)
             if hold:
                 self.breaker.inherit(
@@ -151,7 +177,7 @@ class State:
         self.runs.clear()
 
     def replace_view(self, view: View) -> bool:
-        """Takes a view with a quorum. Returns whether it begins another generation."""
+        """Stores a view from a node with a quorum. Returns whether its generation is new."""
         ticket = Ticket(view.generation, "" if view.missing else self._shared.cluster)
         if renewed := not self.is_current(ticket):
             self.ticket, self.probes = ticket, Probes(self._late_rounds)
@@ -175,7 +201,10 @@ class State:
                 self.obey_newest_mode(now)
 
     def obey_newest_mode(self, now: float) -> None:
-        """Puts the heard mode, or its absence, into force, because no node has a quorum."""
+        """Obeys the newest heard view, because no node with a quorum was found.
+
+        Only its mode is used. If it has none, that lifts the mode of the current view.
+        """
         if not (newest := self.heard) or newest is self._obeyed:
             return
         self._obeyed = newest
@@ -187,9 +216,9 @@ class State:
             self.view = self._trusted.with_mode_of(newest)
 
     def confirm_view(self, revision: float) -> bool:
-        """Notes that the trusted view still holds at `revision`, and drops an older heard one.
+        """Notes that a node with a quorum has confirmed `_trusted` up to `revision`.
 
-        Returns false if the heard view is newer.
+        A heard view that is no newer than that is dropped. Returns whether no heard view is left.
         """
         if self.heard and revision >= self.heard.revision:
             self.view, self.heard, self._obeyed = self._trusted, None, None

@@ -1,16 +1,19 @@
 """A cheap way to count the calls that follow a failure.
 
-Counting a failure in full updates several tallies. That is too slow for a dependency that fails
-thousands of times a second while its circuit stays closed. So after one failure has taken the
-*general path*, a *streak* stores the next calls as one byte each. For example, after a 503, 300
-successes and 40 more 503s are 340 bytes. The recorder later adds them to the *item* of the first
-failure, which is its entry in the next report.
+Counting an outcome in full, on the *general path*, updates several sets of counters. That is too
+slow if a dependency fails thousands of times a second while its circuit stays closed. So after one
+failure has taken the general path, a *streak* stores the next calls as one byte each. For example,
+a 503 is followed by 300 successes and 40 more 503s, which are 340 bytes. The class `Recorder` later
+adds these calls to the *item* of the first failure, which is its entry in the next report to the
+cluster.
 
 A call takes the general path again if it can change a decision or needs a report:
 
-- It fails with another class or other facts, such as another status, or has a time to retry.
-- It completes a *run*: so many failures in a row that the client must stop its calls.
-- It is *sampled*, that is, one of the random share of calls that the client reports at once.
+- It fails in another way than the first failure, for example with another status or error code.
+- Its error says when to try again, as a `Retry-After` does.
+- It completes a run. A *run* is a sequence of consecutive failures of this client, and is complete
+  when it is long enough to open the circuit.
+- It is *sampled*: the client has chosen it at random for a report at once.
 - The streak is full.
 
 All methods need the lock of the client.
@@ -23,11 +26,7 @@ from .view import Reporting
 
 
 class Streak:
-    """Ordinary calls after a failure, as long as they change no decision and hasten no report.
-
-    Each is one byte here, until the recorder adds them to the item of that failure. All failures
-    have its class and its facts.
-    """
+    """The calls after a failure, as long as they change no decision and need no report at once."""
 
     __slots__ = (
         "_limit",
@@ -58,9 +57,15 @@ class Streak:
         are the probabilities that a success and a failure are sampled.
         """
         self.calls = bytearray()
+        # When the streak's last failure ended. `failure` is always the latest failure.
         self.failed_at: float | None = None
+        # `ticket` is the record that all ordinary calls get at their admission, until the circuit's
+        # state changes. Only calls with this ticket may join the streak.
         self.item, self.failure, self.ticket = item, failure, state.ticket
+        # What the cluster wants reported.
         self.report: Reporting = state.report
+        # A policy can count some kinds of failures separately, each by its own rule. `_runs` has a
+        # run for each rule, and `_rule` names the one to which the streak's failures belong.
         self._runs, self._rule = state.runs, item.rule or ""
         self._limit, self._room, self._shares = limit, room, shares
 

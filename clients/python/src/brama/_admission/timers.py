@@ -1,4 +1,4 @@
-"""Counts the calls of one circuit that pass a time limit while they still run.
+"""Counts the calls of one circuit that become slow or time out while they still run.
 
 A call that hangs would otherwise never count, although it is the clearest sign of trouble. So the
 client watches two times of a running call:
@@ -7,11 +7,12 @@ client watches two times of a running call:
 - At `fail_at`, it has passed its timeout, and counts as a failure. This is for code that the client
   cannot interrupt, such as a blocking function. The code keeps running.
 
-A *stall*, in which the process did not run, moves both times. For example, a call with a limit of
-1 s becomes slow after 1.4 s if the process has stalled for 0.4 s.
+A *stall* is a time in which the process did not run, as in a long garbage collection. It is not the
+dependency's fault, so its length is added to both times. For example, `slow_call_duration` is 1 s,
+and the process stalls for 0.4 s during a call. That call becomes slow after 1 + 0.4 = 1.4 s.
 
-`Timers` has no thread. It asks the work queue for a check at the next such time. All methods need
-the lock of the client.
+`Timers` has no thread of its own. Through `work_queue`, it asks a background thread of the client
+to have `check_all` called at the next such time. All methods need the lock of the client.
 """
 
 from math import inf
@@ -25,13 +26,14 @@ from .ticket import Running
 
 # The failure of a call that still runs after its timeout.
 _OVERDUE = Failure("CallTimeout", TIMEOUT, None)
-# The least seconds until a call whose time a stall has moved is checked again.
+# If a stall has moved a call's times, its next check is at least this many seconds away.
 _RECHECK = 0.01
 
 
 class Timers:
     def __init__(self, shared: Shared, key: Key, recorder: Recorder) -> None:
-        # No call passes a limit before this time.
+        """`key` names the circuit. `recorder` counts its outcomes for the cluster."""
+        # No watched call becomes slow or times out before this time.
         self.next_at = inf
         self._shared, self._key, self._recorder = shared, key, recorder
         # The watched calls, as an ordered set.
@@ -50,7 +52,7 @@ class Timers:
         self.next_at = min([self.check(call, now) for call in list(self._calls)], default=inf)
 
     def check(self, call: Running, now: float) -> float:
-        """Counts the call if it has passed a limit, not counting stalls. Returns the next check."""
+        """Counts the call if it has become slow or timed out. Returns when to check it again."""
         if now < (at := min(call.slow_at, call.fail_at)):
             return at
         stalled = call.stalled(self._shared.stalls, now)

@@ -1,13 +1,17 @@
 """The work that circuits ask of the client's background threads.
 
 A guarded call must not do I/O with the cluster. So a circuit only notes here what it needs, and
-wakes one of two threads. The *reporter* sends outcomes and runs timers. The *requester* fetches
-*views*, which say whether to admit a circuit's calls, and *permits*, which allow one call of a
-half-open circuit.
+wakes one of two threads:
 
-The reporter sends a *regular* report about once a second, and an *early* one when a circuit asks.
-Equal requests merge. For example, 100 failures of one circuit call `hurry` 100 times before the
-reporter runs, and it sends one report.
+- The *reporter* sends the outcomes of calls to the cluster, and runs the circuits' timers.
+- The *requester* fetches views and permits. A *view* is the cluster's message that says whether to
+  admit a circuit's calls. A *permit* allows one call of a half-open circuit.
+
+The reporter sends a *regular* report about once a second. It sends an *early* report at once when a
+circuit asks for one with `hurry`. Equal requests merge. For example, 100 failures of one circuit
+call `hurry` 100 times before the reporter runs, and the reporter sends one report.
+
+A `key` names a circuit.
 
 All methods need the lock of the client.
 """
@@ -25,17 +29,18 @@ class WorkQueue:
         self, regular_at: float, wake_reporter: Callable[[], None], wake_requester: Callable[[], None]
     ) -> None:
         self._wake_reporter, self._wake_requester = wake_reporter, wake_requester
-        # The circuits to report now. True means that the report counts as a regular one, which has
-        # the calls for failure rates.
+        # The circuits to report now. The value says whether the report counts as a regular one. The
+        # cluster computes failure rates only from regular reports.
         self.due: dict[Key, bool] = {}
-        # Whether a busy node may delay that report for a moment.
+        # Whether a busy node may delay that report for a moment. All requests must have allowed it.
         self.can_wait = True
         # When the next regular report is due.
         self.regular_at = regular_at
-        # When the reporter must call `Gate.check`.
+        # For each circuit, when the reporter must run its timers, which `Gate.check` does.
         self.checks: dict[Key, float] = {}
-        # The circuits that need a view, and those that need the permit with this id.
+        # The circuits that need a view, as an ordered set.
         self.views: dict[Key, None] = {}
+        # The circuits that need a permit, each with the id that the client has chosen for it.
         self.permits: dict[Key, str] = {}
 
     def hurry(self, key: Key, can_wait: bool = False, regular: bool = False) -> None:
@@ -52,7 +57,7 @@ class WorkQueue:
             self._wake_reporter()
 
     def check(self, key: Key, at: float) -> None:
-        """Asks for a call of the circuit's `Gate.check` at this time, unless one comes earlier."""
+        """Asks the reporter to run the circuit's timers at the time `at` at the latest."""
         if at < self.checks.get(key, inf):
             self.checks[key] = at
             self._wake_reporter()
